@@ -113,6 +113,12 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     succeed(node.verb(&["job", "run", "-d", "huge"]));
     let told = succeed(node.verb(&["job", "history", "huge"]));
     assert!(told.contains("no machine has room for it") && told.contains("cpus"), "{told}");
+    let env = json!([{"name": "KEY", "value": {"secret": "none"}}]);
+    put(&node, "secret", &json!({"command": "true", "environmentVariables": env}));
+    succeed(node.verb(&["job", "run", "-d", "secret"]));
+    let told = succeed(node.verb(&["why", "secret"]));
+    assert!(told.contains("it waits for the secret none, which is not there"), "{told}");
+    succeed(node.verb(&["job", "rm", "secret"]));
     let why = succeed(node.verb(&["why", "huge"]));
     assert!(why.starts_with("huge: starts on request\n") && why.contains("no machine"), "{why}");
 

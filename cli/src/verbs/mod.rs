@@ -95,7 +95,7 @@ pub enum Verb {
     ///
     /// The options are those of `docker run`.
     #[command(
-        after_help = "Examples:\n  bramble run alpine -- uname -a\n  bramble run -v /srv:/srv debian sh -c 'du -s /srv'\n  bramble run -d -p 8000:80 --name web nginx\n  bramble run -d -e POSTGRES_PASSWORD=hidden -v data:/var/lib/postgresql/data postgres:16"
+        after_help = "Examples:\n  bramble run alpine -- uname -a\n  bramble run -e WORD=hello debian sh -c 'echo $WORD'\n  bramble run -d -p 8000:80 --name web nginx\n  bramble run -d -e POSTGRES_PASSWORD=hidden -v data:/var/lib/postgresql/data postgres:16"
     )]
     Run(docker::RunArgs),
     /// List jobs: what starts at certain times, after other jobs, or on request

@@ -17,6 +17,9 @@ pub fn why_a_run_waits(state: &State, offers: Vec<Offer>, one: &Instance, now: T
     if state.waits_for_run(one) {
         return "it waits for another run of this job".into();
     }
+    if let Some(secret) = state.missing_secrets(&run.app).first() {
+        return format!("it waits for the secret {secret}, which is not there");
+    }
     let outlook = present(state, offers, &run.app);
     if outlook.unplaced == 0 {
         return String::new();
