@@ -36,6 +36,7 @@ pub fn assignment(task_id: &str, run: bool) -> Assignment {
             alone: <_>::default(),
             devices: vec![],
             check_ports: vec![],
+            probe_early: false,
             subnet: None,
         },
         run,

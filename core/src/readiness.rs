@@ -7,8 +7,7 @@ impl State {
     /// When a ready task counts as working: at once if the app has checks, else after it has run
     /// for a while.
     pub fn proven_at(&self, app: &App, task: &Task) -> Option<Time> {
-        let checked = app.has_health_checks() || !app.readiness_checks.is_empty();
-        let after_ms = if checked { 0 } else { ready_after_ms(self, app) };
+        let after_ms = if app.is_checked() { 0 } else { ready_after_ms(self, app) };
         task.started_at.map(|at| at.plus_ms(after_ms))
     }
 

@@ -62,7 +62,8 @@ pub struct Load {
     pub memory_percent: f64,
     /// The app's own metric, of all instances together.
     pub metric: f64,
-    /// Whether requests or connections were under way, or began. Counted for apps that may go to zero.
+    /// Whether requests or connections were under way, began, or may be waiting for an instance that
+    /// starts. Counted for apps that may go to zero.
     pub busy: bool,
     /// Instances that run.
     pub running: u32,
@@ -105,7 +106,8 @@ impl Past {
     ) -> Option<Scaling> {
         let (need, reason) = need(policy, load);
         self.remember(now, need, load.complete);
-        let is_quiet = load.complete && !load.busy && load.running > 0;
+        // An app that tells of work, such as a queue, has it without requests.
+        let is_quiet = load.complete && !load.busy && load.metric == 0.0 && load.running > 0;
         self.quiet_since = self.quiet_since.filter(|_| is_quiet).or(is_quiet.then_some(now));
         // Who stopped an app does not want it to start by itself.
         if instances == 0 {
@@ -189,6 +191,8 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
                 // Time does not shrink in step with the load: so one at a time, or twice as many.
                 match load.latency_ms / target {
                     ratio if ratio > TOLERANCE => running * ratio.min(2.0),
+                    // Requests without any answer are no quick ones.
+                    0.0 if load.concurrency > 0.0 => running,
                     ratio if ratio < 0.5 => running - 1.0,
                     _ => running,
                 },
@@ -325,7 +329,8 @@ mod tests {
         (0..3).for_each(|_| world.second(load(900.0)));
         assert!(world.instances >= 2);
         (0..30).for_each(|_| world.second(load(900.0)));
-        assert_eq!(world.instances, 10);
+        (0..200).for_each(|_| world.second(Load { concurrency: 3.0, ..load(0.0) }));
+        assert_eq!(world.instances, 10, "requests that hang end nothing");
         (0..70).for_each(|_| world.second(load(5.0)));
         assert_eq!(world.instances, 9);
         (0..1000).for_each(|_| world.second(load(5.0)));
@@ -337,9 +342,9 @@ mod tests {
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         world.policy.idle_ms = Some(5_000);
         let quiet = Load { complete: true, ..Load::default() };
-        // One request at a time, each for longer than that; a machine that does not answer.
+        // One request at a time, each for longer than that; a machine that does not answer; a queue.
         let busy = Load { busy: true, ..quiet };
-        for load in [busy, Load::default(), busy] {
+        for load in [busy, Load::default(), Load { metric: 3.0, ..quiet }] {
             (0..60).for_each(|_| world.second(load));
         }
         assert_eq!(world.changes, []);
@@ -359,5 +364,9 @@ mod tests {
         assert_eq!(world.instances, 5);
         (0..200).for_each(|_| world.second(load(0.0, false)));
         assert_eq!(world.instances, 5, "a metric that is gone ends nothing");
+        (0..3).for_each(|_| world.second(load(f64::MAX, true)));
+        assert_eq!(world.instances, 10, "one that lies stays within the limits");
+        (0..200).for_each(|_| world.second(load(0.0, true)));
+        assert_eq!(world.instances, 1);
     }
 }

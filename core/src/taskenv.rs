@@ -287,6 +287,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         alone: AlonePolicy { after_end: after_end(instance), ..alone(app) },
         devices: devices(app, task),
         check_ports: ports(app, task).into_iter().map(|port| port.inside).collect(),
+        probe_early: crate::labels::policy(app).0.is_some(),
         subnet: None,
     }
 }

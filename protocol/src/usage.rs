@@ -56,6 +56,10 @@ pub struct AppTraffic {
     /// The time of all together.
     #[serde(default)]
     pub total_ms: u64,
+    /// The time of all together while it passes: also of those that have no answer yet, or never got one.
+    /// Older gateways do not tell it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub under_way_ms: Option<u64>,
     /// Connections and requests under way, and those that began since the start; counted for apps that go to
     /// zero.
     #[serde(default)]

@@ -18,6 +18,7 @@ mod membership;
 mod names;
 mod page;
 mod reach;
+mod scaling;
 mod services;
 mod setup;
 mod traffic;

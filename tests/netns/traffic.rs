@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use bramble_tests::lab::can_set_up;
-use bramble_tests::{bramble, has_tools, within};
+use bramble_tests::{bramble, has_tools};
 use serde_json::{Value, json};
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -82,7 +82,7 @@ print(counts, len(failed), "failed")
 print("\n".join(failed[:20]))
 "#;
 
-fn app(instances: u32, version: &str) -> Value {
+pub fn app(instances: u32, version: &str) -> Value {
     let server = SERVER.replace('\'', "\"");
     json!({"id": "/web", "cmd": format!("exec python3 -c '{server}' $PORT0 $PORT1"), "cpus": 0.3, "mem": 32,
         "instances": instances, "env": {"VERSION": version}, "labels": {"HAPROXY_0_VHOST": "web.lan"},
@@ -91,15 +91,15 @@ fn app(instances: u32, version: &str) -> Value {
 }
 
 /// Requests from one machine to all of them, until [`Clients::stop`].
-struct Clients(Child);
+pub struct Clients(Child);
 
 impl Clients {
-    fn start(cluster: &Cluster, host: usize) -> Clients {
+    pub fn start(cluster: &Cluster, host: usize) -> Clients {
         let addresses = cluster.lab.everyone().map(|host| cluster.lab.address(host).to_string());
         Self::of(cluster, host, "10", &addresses.collect::<Vec<_>>())
     }
 
-    fn of(cluster: &Cluster, host: usize, longest: &str, addresses: &[String]) -> Clients {
+    pub fn of(cluster: &Cluster, host: usize, longest: &str, addresses: &[String]) -> Clients {
         let mut client = cluster.lab.node(host).inside("python3");
         let client = client.args(["-c", CLIENT, longest]).args(addresses);
         let client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -107,7 +107,7 @@ impl Clients {
     }
 
     /// Gives the number of failures, and says which.
-    fn stop(self, while_what: &str) -> usize {
+    pub fn stop(self, while_what: &str) -> usize {
         let output = self.0.wait_with_output().expect("it ends");
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         println!("{while_what}: {said}");
@@ -187,131 +187,6 @@ fn no_request_is_lost_while_everything_changes() {
         deploy(cluster, 3, "3");
     });
     assert_eq!(failed, 0);
-}
-
-#[test]
-fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
-    let test = "an app that scales itself";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
-    let cluster = Cluster::form(1, 3);
-    let mut app = app(1, "1");
-    app["labels"]["BRAMBLE_AUTOSCALE_MAX"] = "4".into();
-    app["labels"]["BRAMBLE_AUTOSCALE_RPS"] = "10".into();
-    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
-    let healthy = |instances: u32| {
-        cluster.awaited(&format!("{instances} healthy tasks"), || {
-            let app = cluster.see(0, "/v2/apps/web")?;
-            let app = &app["app"];
-            let settled = app["instances"] == instances && app["tasksHealthy"] == instances;
-            settled.then_some(())
-        });
-    };
-    healthy(1);
-    // About 40 requests in a second: by two ways to each of the gateways.
-    let clients = Clients::start(&cluster, 3);
-    healthy(4);
-    let why = cluster.see(0, "/v1/bramble/why/web").expect("an answer");
-    let reason = why["scaled"].as_str().expect("a reason");
-    assert!(reason.contains("requests/s, 10 for each instance are wanted"), "{reason}");
-    assert_eq!(clients.stop("grown"), 0);
-    // One gateway has about 20.
-    let one = cluster.lab.address(0).to_string();
-    let clients = Clients::of(&cluster, 3, "10", std::slice::from_ref(&one));
-    within(Duration::from_secs(120), "fewer instances", || {
-        let app = cluster.see(0, "/v2/apps/web")?;
-        (app["app"]["instances"].as_u64()? < 4).then_some(())
-    });
-    assert_eq!(clients.stop("shrunk"), 0);
-    let history = cluster.see(0, "/v1/bramble/history/web").expect("an answer");
-    assert!(history.to_string().contains("scaled itself: "), "{history}");
-}
-
-/// Sends so many requests in each second, for so long, to an address: ADDRESS RATE SECONDS. Tells how many failed, the
-/// longest time of one, and the first.
-const LOAD: &str = r#"
-import http.client, sys, threading, time
-address, rate, seconds = sys.argv[1], float(sys.argv[2]), float(sys.argv[3])
-workers, began, lock = 40, time.monotonic(), threading.Lock()
-count, failed, longest = 0, [], 0
-def first():
-    sent = time.monotonic()
-    connection = http.client.HTTPConnection(address, 9000, timeout=20)
-    connection.request("GET", "/", headers={"Connection": "close"})
-    assert connection.getresponse().status == 200
-    return time.monotonic() - sent
-def work(number):
-    global count, longest
-    connection, turn = None, 0
-    while True:
-        due = began + (turn * workers + number) / rate
-        turn += 1
-        if due > began + seconds:
-            return
-        time.sleep(max(0, due - time.monotonic()))
-        sent, good = time.monotonic(), "wrong"
-        try:
-            connection = connection or http.client.HTTPConnection(address, 80, timeout=20)
-            connection.request("GET", "/", headers={"Host": "web.lan"})
-            answer = connection.getresponse()
-            good = (answer.status == 200 and answer.read() == b"ok") or answer.status
-        except (OSError, http.client.HTTPException) as error:
-            good = repr(error)
-        with lock:
-            count, longest = count + 1, max(longest, time.monotonic() - sent)
-            if good is not True:
-                connection = None
-                failed.append(good)
-awake = first()
-threads = [threading.Thread(target=work, args=(number,)) for number in range(workers)]
-for thread in threads: thread.start()
-for thread in threads: thread.join()
-print(f"{len(failed)} failed of {count}, the longest took {longest:.3f} s, the first {awake:.3f} s", failed[:5])
-"#;
-
-#[test]
-fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
-    let test = "from zero and back";
-    if !can_set_up(test) || !has_tools(test, &["python3"]) {
-        return;
-    }
-    let cluster = Cluster::form(1, 2);
-    let mut app = app(1, "1");
-    let labels = app["labels"].as_object_mut().expect("labels");
-    for (name, value) in [("MAX", "6"), ("RPS", "100"), ("IDLE", "5s")] {
-        labels.insert(format!("BRAMBLE_AUTOSCALE_{name}"), value.into());
-    }
-    // A task is ready as soon as it answers, not with the next check.
-    app.as_object_mut().expect("an app").remove("healthChecks");
-    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
-    let instances = || cluster.see(0, "/v2/apps/web")?["app"]["instances"].as_u64();
-    let sleeps = || cluster.awaited("no instance", || (instances()? == 0).then_some(()));
-    sleeps();
-    cluster.awaited("no task", || {
-        (cluster.see(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
-    });
-    let mut load = cluster.lab.node(2).inside("python3");
-    let address = cluster.lab.address(1).to_string();
-    let load = load.args(["-c", LOAD, &address, "500", "20"]).stdout(Stdio::piped()).spawn();
-    let began = std::time::Instant::now();
-    cluster.awaited("enough instances", || (instances()? >= 5).then_some(()));
-    println!("500 requests/s: enough instances after {:?}", began.elapsed());
-    let output = load.expect("python runs").wait_with_output().expect("it ends");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    println!("{said}");
-    assert!(said.starts_with("0 failed"), "{said}");
-    // Requests that arrive while the last instance ends start another one.
-    let mut labels = cluster.see(0, "/v2/apps/web").expect("the app")["app"]["labels"].clone();
-    labels["BRAMBLE_AUTOSCALE_IDLE"] = "1s".into();
-    cluster.write(&[0], "PUT", "/v2/apps/web", &json!({"labels": labels}).to_string());
-    for _ in 0..5 {
-        sleeps();
-        let load =
-            cluster.lab.node(2).inside("python3").args(["-c", LOAD, &address, "20", "1"]).output();
-        let said = String::from_utf8_lossy(&load.expect("python runs").stdout).into_owned();
-        assert!(said.starts_with("0 failed"), "{said}");
-    }
 }
 
 #[test]

@@ -34,6 +34,9 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     eventually("nothing wrong", || {
         good(node.bramble(&["why", "stuck"])).contains("nothing is wrong").then_some(())
     });
+    // Nothing could start it again.
+    let labels = r#"{"labels":{"BRAMBLE_AUTOSCALE_IDLE":"5s","BRAMBLE_SERVICE":"off"}}"#;
+    node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(422);
     // A load that is told nowhere.
     let labels =
         r#"{"labels":{"BRAMBLE_AUTOSCALE_MAX":"3","BRAMBLE_AUTOSCALE_METRIC":"queue=10"}}"#;

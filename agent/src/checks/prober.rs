@@ -14,11 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The first probe of a Marathon check comes after its interval, but no later than this.
 const FIRST_PROBE_MS_MAX: u64 = 5_000;
 /// An interval of zero would be a busy loop.
 const INTERVAL_MS_MIN: u64 = 100;
+/// Shortest and longest pause between early probes.
+const EARLY_PAUSE_MIN: Duration = Duration::from_millis(20);
+const EARLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// What one probe found.
 #[derive(Debug)]
@@ -95,22 +99,32 @@ impl<P: RunsCommands> Prober<P> {
     }
 
     async fn health(self, index: usize, check: HealthCheck, target: Target) {
-        tokio::time::sleep(first_pause(&check)).await;
+        let began = Instant::now();
+        let mut due = began + first_pause(&check);
+        let mut early = self.assignment.spec.probe_early;
         loop {
+            let at = if early { due.min(Instant::now() + early_pause(began)) } else { due };
+            tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
             let late = || Outcome::failure(format!("no answer within {timeout} ms"));
             let outcome = outcome.unwrap_or_else(late);
+            early &= outcome.probed != Probed::Success;
+            // Only probes at the times of the definition count against a task.
+            if early && at < due {
+                continue;
+            }
             if self.found.send(Finding::Health(index, outcome)).await.is_err() {
                 return;
             }
-            pause(check.interval_ms).await;
+            due = Instant::now() + interval(check.interval_ms);
         }
     }
 
     /// Probe until the task is ready: Marathon runs readiness checks only during deployments, and a
     /// deployment waits until its tasks are ready.
     async fn readiness(self, index: usize, check: ReadinessCheck, target: HttpTarget) {
+        let began = Instant::now();
         loop {
             let answer = self.bounded(check.timeout_ms, probe::answered(&target)).await.flatten();
             let status = answer.as_ref().map(|answer| answer.status);
@@ -120,7 +134,8 @@ impl<P: RunsCommands> Prober<P> {
             if self.found.send(Finding::Readiness(index, result)).await.is_err() || ready {
                 return;
             }
-            pause(check.interval_ms).await;
+            let (usual, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
+            tokio::time::sleep(if early { usual.min(early_pause(began)) } else { usual }).await;
         }
     }
 
@@ -136,7 +151,7 @@ impl<P: RunsCommands> Prober<P> {
             if self.found.send(Finding::Check(result)).await.is_err() {
                 return;
             }
-            pause(check.interval_ms).await;
+            tokio::time::sleep(interval(check.interval_ms)).await;
         }
     }
 
@@ -175,8 +190,13 @@ impl<P: RunsCommands> Prober<P> {
     }
 }
 
-async fn pause(interval_ms: u64) {
-    tokio::time::sleep(Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN))).await;
+fn interval(interval_ms: u64) -> Duration {
+    Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN))
+}
+
+/// Short beside the time that the task has taken so far.
+fn early_pause(began: Instant) -> Duration {
+    (began.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
 }
 
 /// The pause before the first probe: Mesos' checks define their own delay.

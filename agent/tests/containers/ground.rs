@@ -231,6 +231,7 @@ fn assignment(id: &str, command: TaskCommand, image: Option<TaskImage>) -> Assig
             alone: <_>::default(),
             devices: vec![],
             check_ports: vec![],
+            probe_early: false,
             subnet: None,
         },
         run: true,

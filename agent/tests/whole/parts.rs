@@ -201,6 +201,7 @@ pub fn command_task(id: &str, line: &str) -> Assignment {
             alone: <_>::default(),
             devices: vec![],
             check_ports: vec![],
+            probe_early: false,
             subnet: None,
         },
         run: true,

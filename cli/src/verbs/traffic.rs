@@ -55,6 +55,7 @@ fn summary(traffic: &Traffic) -> String {
     for (id, app) in &traffic.apps {
         let within = |percent| match app.within_ms(percent) {
             Some(ms) => format!("<= {ms} ms"),
+            None if app.requests == 0 => "-".into(),
             None => "> 16 s".into(),
         };
         table.row(vec![

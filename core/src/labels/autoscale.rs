@@ -54,7 +54,10 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         }
         read
     };
-    let (min, max) = (number(LABEL_AUTOSCALE_MIN), number(LABEL_AUTOSCALE_MAX));
+    // Others write so that an app goes to zero.
+    let to_zero = given(LABEL_AUTOSCALE_MIN) == Some("0");
+    let min = if to_zero { None } else { number(LABEL_AUTOSCALE_MIN) };
+    let max = number(LABEL_AUTOSCALE_MAX);
     let mut targets = Vec::new();
     for (label, measure, unit, expected) in TARGETS {
         let Some(text) = given(label) else { continue };
@@ -78,8 +81,9 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         read.as_ref().err().iter().for_each(|told| wrong(LABEL_AUTOSCALE_IDLE, told));
         read.ok()
     });
-    if idle_ms.is_some() && app.pod.is_none() && app.service_ports().is_empty() {
-        wrong(LABEL_AUTOSCALE_IDLE, "needs a port of the app: a request there starts it again");
+    if to_zero && given(LABEL_AUTOSCALE_IDLE).is_none() {
+        let told = format!("0 needs {LABEL_AUTOSCALE_IDLE}: the time without requests, like 5m");
+        wrong(LABEL_AUTOSCALE_MIN, &told);
     }
     let labels = TARGETS.iter().map(|(label, ..)| *label).chain([LABEL_AUTOSCALE_METRIC]);
     let first = labels.clone().find(|label| given(label).is_some());
@@ -140,13 +144,10 @@ fn target(text: &str, unit: &str, measure: Measure) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{AppId, PortDefinition, Protocol};
+    use crate::model::AppId;
 
     fn with(labels: &[(&str, &str)]) -> (Option<Policy>, Vec<&'static str>) {
         let mut app = App::with_defaults(AppId::new("/a"));
-        let (port, protocol, name) = (0, Protocol::Tcp, None);
-        app.port_definitions =
-            vec![PortDefinition { port, protocol, name, labels: <_>::default() }];
         let named = |(name, value): &(&str, &str)| (format!("BRAMBLE_{name}"), value.to_string());
         app.labels = labels.iter().map(named).collect();
         let (policy, bad) = policy(&app);
@@ -177,6 +178,8 @@ mod tests {
         assert_eq!((policy.metric, policy.idle_ms), (Some(metric), Some(5_000)));
         let policy = with(&[("AUTOSCALE_IDLE", "5s"), ("AUTOSCALE_MIN", "2")]).0.expect("a policy");
         assert_eq!((policy.min, policy.max), (2, 2));
+        let idle = ("AUTOSCALE_IDLE", "5s");
+        assert_eq!(with(&[idle, ("AUTOSCALE_MIN", "0")]), with(&[idle]));
         assert_eq!(with(&[]), (None, vec![]));
     }
 
@@ -189,6 +192,7 @@ mod tests {
             (vec![max, ("AUTOSCALE_METRIC", "queue")], LABEL_AUTOSCALE_METRIC),
             (vec![max, ("AUTOSCALE_METRIC", "/m queue{a}=1")], LABEL_AUTOSCALE_METRIC),
             (vec![("AUTOSCALE_CPU", "70%")], LABEL_AUTOSCALE_CPU),
+            (vec![max, ("AUTOSCALE_RPS", "9"), ("AUTOSCALE_MIN", "0")], LABEL_AUTOSCALE_MIN),
             (vec![("AUTOSCALE_MIN", "2")], LABEL_AUTOSCALE_MIN),
             (vec![max, ("AUTOSCALE_CPU", "170%")], LABEL_AUTOSCALE_CPU),
             (vec![max, ("AUTOSCALE_RPS", "0")], LABEL_AUTOSCALE_RPS),

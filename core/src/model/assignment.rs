@@ -68,6 +68,9 @@ pub struct TaskSpec {
     /// own. Empty if the master is of an older version: then checks use `host_ports`.
     #[serde(default)]
     pub check_ports: Vec<u16>,
+    /// Clients wait for it: until its checks succeed, they are also probed between their times.
+    #[serde(default)]
+    pub probe_early: bool,
     /// The address range of the containers on the agent.
     #[serde(default)]
     pub subnet: Option<SubnetShare>,

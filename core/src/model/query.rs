@@ -30,6 +30,11 @@ impl App {
             && (!self.has_health_checks() || task.healthy == Some(true))
             && task.probes.are_ready(self.readiness_checks.len())
     }
+
+    /// Whether probes tell when its tasks are ready.
+    pub fn is_checked(&self) -> bool {
+        self.has_health_checks() || !self.readiness_checks.is_empty()
+    }
 }
 
 impl State {

@@ -8,8 +8,8 @@ mod trial;
 
 pub use http::{HostProof, HttpRoute, HttpRoutes, HttpUser, Routed};
 pub use names::{Names, SrvTarget, ZONE, fingerprint, label_of, name_of};
-pub(crate) use ports::options;
 pub use ports::{Balance, OpenTo, PortOptions, Vip};
+pub(crate) use ports::{can_be_woken, options};
 
 use crate::model::{
     AgentId, AppId, AppRecord, Goal, Instance, Protocol, State, Task, TaskId, TaskState, Time,
@@ -106,11 +106,22 @@ pub enum Readiness {
 }
 
 impl Service {
-    /// The backends that clients are sent to: those that are ready; without any, all that run.
+    /// The backends that clients are sent to: those that are ready; without any, all that run, unless
+    /// clients can wait for a better one.
     pub fn serving(&self) -> impl Iterator<Item = &Backend> {
         let ready = self.backends.iter().any(|backend| backend.readiness == Readiness::Ready);
-        let serves = move |backend: &&Backend| !ready || backend.readiness == Readiness::Ready;
-        self.backends.iter().filter(serves)
+        let awaits_checks = self.ports.iter().any(|port| port.options.awaits_checks);
+        let wakes = self.wakes();
+        self.backends.iter().filter(move |backend| match backend.readiness {
+            Readiness::Ready => true,
+            Readiness::Starting => !ready && !awaits_checks,
+            Readiness::Draining => !ready && !wakes,
+        })
+    }
+
+    /// Whether gateways hold its clients until an instance runs.
+    pub fn wakes(&self) -> bool {
+        self.ports.iter().any(|port| port.options.wakes)
     }
 }
 

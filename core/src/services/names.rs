@@ -75,6 +75,8 @@ impl Names {
             [master, ZONE] => vec![self.master(master)?],
             [label, FRAMEWORK, ZONE] | [label, FRAMEWORK, "slave", ZONE] => {
                 match self.backends(label) {
+                    // A connection to its service port, at any gateway, starts it.
+                    Some(_) if self.sleeps(label) => self.nodes(|node| node.agent),
                     Some(backends) => backends.map(|backend| backend.ip).collect(),
                     None => vec![self.task(label)?.ip],
                 }
@@ -156,6 +158,11 @@ impl Names {
 
     fn backends(&self, label: &str) -> Option<impl Iterator<Item = &Backend>> {
         Some(self.services(label)?.flat_map(Service::serving))
+    }
+
+    fn sleeps(&self, label: &str) -> bool {
+        let sleeps = |service: &Service| service.wakes() && service.serving().next().is_none();
+        self.services(label).is_some_and(|mut services| services.all(sleeps))
     }
 
     /// The task with a name of its own, whether it is ready or not.

@@ -26,6 +26,9 @@ pub struct PortOptions {
     /// Without a task, connections and requests wait until one runs, which they start.
     #[serde(skip_serializing_if = "is_false")]
     pub wakes: bool,
+    /// They also wait until it is ready: the app has checks that tell it.
+    #[serde(skip_serializing_if = "is_false")]
+    pub awaits_checks: bool,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -148,6 +151,23 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
 
 /// The ports of an app or a pod, in the order in which its tasks have them.
 pub(super) fn ports(app: &App) -> Vec<ServicePort> {
+    let mut ports = labelled_ports(app);
+    for port in &mut ports {
+        port.options.awaits_checks = port.options.wakes && app.is_checked();
+    }
+    ports
+}
+
+/// Whether gateways see any client of an app that could start it.
+pub(crate) fn can_be_woken(app: &App) -> bool {
+    ports(app).iter().any(|port| {
+        // An app gets its service ports after it was checked; a pod has none.
+        let is_led = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();
+        is_led && port.protocol != Protocol::Udp && port.options.open_to != OpenTo::Nobody
+    })
+}
+
+fn labelled_ports(app: &App) -> Vec<ServicePort> {
     // marathon-lb counts all ports of an app, also those that no host port leads to.
     if let Some(pod) = &app.pod {
         let endpoints = pod.containers.iter().flat_map(|container| &container.endpoints);

@@ -137,3 +137,26 @@ fn a_name_is_made_of_the_path_from_its_end() {
     assert!(target.name.split('.').all(|part| part.len() <= 63), "{}", target.name);
     assert_eq!(names.addresses(&target.name), Some(vec![target.ip]));
 }
+
+#[test]
+fn clients_of_an_app_that_goes_to_zero_wait_at_the_gateways_for_a_task_that_serves() {
+    use Readiness::{Draining, Ready, Starting};
+    for (readiness, awaits_checks, expected) in [
+        (None, false, "[10.0.0.1, 10.0.0.3]"),
+        (Some(Draining), false, "[10.0.0.1, 10.0.0.3]"),
+        (Some(Starting), true, "[10.0.0.1, 10.0.0.3]"),
+        (Some(Starting), false, "[10.0.0.3]"),
+        (Some(Ready), true, "[10.0.0.3]"),
+    ] {
+        let options = PortOptions { wakes: true, awaits_checks, ..PortOptions::default() };
+        let task = |readiness| backend("a.instance-1", "10.0.0.3", &[31_001], readiness);
+        let service = Service {
+            ports: vec![ServicePort { options, ..port(None, Protocol::Tcp) }],
+            backends: readiness.map(task).into_iter().collect(),
+        };
+        let services = [(AppId::new("/a"), service.into())].into();
+        let names = Names::of(ServiceTable { services, ..names().table().clone() });
+        let found = names.addresses("a.marathon.mesos").expect("the name");
+        assert_eq!(format!("{found:?}"), expected, "{readiness:?}");
+    }
+}

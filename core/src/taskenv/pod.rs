@@ -62,6 +62,7 @@ fn blank() -> TaskSpec {
         alone: <_>::default(),
         devices: Vec::new(),
         check_ports: Vec::new(),
+        probe_early: false,
         subnet: None,
     }
 }
@@ -94,6 +95,7 @@ fn container(
         volumes: volumes(pod, container),
         local_volumes: local_volumes(container, kept),
         kill_grace_ms: container.kill_grace_ms.unwrap_or(KILL_GRACE_DEFAULT_MS),
+        probe_early: crate::labels::policy(app).0.is_some(),
         health_checks: container.health_check.iter().filter_map(|c| probes.health(c)).collect(),
         tty: container.tty.unwrap_or(false),
         fetch: container.artifacts.clone(),

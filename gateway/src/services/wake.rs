@@ -23,7 +23,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Longest wait for its answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long a task that runs may take until it accepts connections, and the pause between two tries.
-pub(super) const LISTENS_AFTER: Duration = Duration::from_secs(30);
+pub(super) const LISTENS_AFTER: Duration = WAIT_MAX;
 pub(super) const TRY_EVERY: Duration = Duration::from_millis(15);
 /// The node's socket in the run directory.
 const API_SOCKET: &str = "bramble.sock";

@@ -195,7 +195,9 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
             changed.chain(apps_of).chain(broken(state, apps, *force)).collect()
         }
         Command::EnforceRole { group, .. } => vec![group.0.clone()],
-        Command::ResetDelay { app_id: AppId(id) } | Command::StayStopped { app_id: AppId(id) } => {
+        Command::ResetDelay { app_id: AppId(id) }
+        | Command::StayStopped { app_id: AppId(id) }
+        | Command::Scale { app_id: AppId(id), .. } => {
             vec![id.clone()]
         }
         Command::Decommission { ids } | Command::Wipe { ids } | Command::StopRuns { ids, .. } => {

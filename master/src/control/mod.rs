@@ -8,6 +8,7 @@ mod deployer;
 mod findings;
 mod jobs;
 mod level;
+mod load;
 mod metric;
 mod placer;
 

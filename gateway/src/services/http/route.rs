@@ -50,6 +50,8 @@ impl Web {
         let (route, mut target) = (route.clone(), target.clone());
         // A long answer must not hold an old table.
         drop(known);
+        let app = target.app.clone();
+        let asking = app.as_ref().map(|app| self.counters.asking(app));
         let path = parts.uri.path().to_string();
         if target.options.wakes
             && target.servers.is_empty()
@@ -58,15 +60,13 @@ impl Web {
             target = awake;
         }
         let request = Request::from_parts(parts, body);
-        let app = target.app.clone();
         let mut answer = self.forward(&route, target, request, (host, &path), visit).await;
+        drop(asking);
         // For the log.
         app.into_iter().for_each(|app| _ = answer.extensions_mut().insert(app));
         answer
     }
-}
 
-impl Web {
     /// The target of a request to an app that may have gone to zero, once an instance runs.
     pub(super) async fn awake(
         &self,

@@ -5,6 +5,7 @@ use bramble_protocol::gateway::{Access, AppTraffic, Traffic};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Requests that are remembered.
@@ -23,7 +24,39 @@ pub(super) struct Counters {
 #[derive(Default)]
 struct Counted {
     apps: BTreeMap<AppId, AppTraffic>,
+    under_way: BTreeMap<AppId, UnderWay>,
     log: Log,
+}
+
+/// The requests to an app that have no answer yet.
+struct UnderWay {
+    requests: u32,
+    /// When their number changed, and the time of all requests until then.
+    changed: Instant,
+    before: Duration,
+}
+
+impl UnderWay {
+    fn total(&self, now: Instant) -> Duration {
+        self.before + (now - self.changed) * self.requests
+    }
+
+    fn add(&mut self, requests: i32) {
+        let now = Instant::now();
+        (self.before, self.changed) = (self.total(now), now);
+        self.requests = self.requests.saturating_add_signed(requests);
+    }
+}
+
+/// Counts a request as under way until it is dropped.
+pub(super) struct Asking<'a>(&'a Counters, &'a AppId);
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        if let Some(own) = self.0.counted().under_way.get_mut(self.1) {
+            own.add(-1);
+        }
+    }
 }
 
 /// An answered request.
@@ -119,6 +152,19 @@ impl Counters {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A request to an app begins.
+    pub fn asking<'a>(&'a self, app: &'a AppId) -> Asking<'a> {
+        let all = &mut self.counted().under_way;
+        match all.get_mut(app) {
+            Some(own) => own.add(1),
+            None => {
+                let (changed, before) = (Instant::now(), Duration::ZERO);
+                all.insert(app.clone(), UnderWay { requests: 1, changed, before });
+            }
+        }
+        Asking(self, app)
+    }
+
     /// Count an answered request.
     pub fn note(&self, answered: &Answered<'_>) {
         let mut counted = self.counted();
@@ -140,15 +186,22 @@ impl Counters {
 
     /// Forget the apps that are gone.
     pub fn keep(&self, is_there: impl Fn(&AppId) -> bool) {
-        self.counted().apps.retain(|app, _| is_there(app));
+        let mut counted = self.counted();
+        counted.apps.retain(|app, _| is_there(app));
+        counted.under_way.retain(|app, own| own.requests > 0 || is_there(app));
     }
 
     /// What was counted; the latest requests only if `with_log`.
     pub fn report(&self, with_log: bool) -> Traffic {
         let counted = self.counted();
+        let (mut apps, now) = (counted.apps.clone(), Instant::now());
+        for (app, own) in &counted.under_way {
+            let ms = u64::try_from(own.total(now).as_millis()).ok();
+            apps.entry(app.clone()).or_default().under_way_ms = ms;
+        }
         Traffic {
             seconds: self.since.elapsed().as_secs(),
-            apps: counted.apps.clone(),
+            apps,
             log: if with_log { counted.log.all() } else { Vec::new() },
         }
     }
@@ -193,5 +246,16 @@ mod tests {
         assert!(path.starts_with(&last.path) && last.path.len() > TEXT_BYTES_MAX - 2);
         counters.keep(|_| false);
         assert!(counters.report(true).apps.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_count_before_they_have_an_answer() {
+        let (counters, web) = (Counters::new(), AppId::new("/web"));
+        let mut asking = vec![counters.asking(&web), counters.asking(&web)];
+        for expected in [2000, 3000, 3000] {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            assert_eq!(counters.report(false).apps[&web].under_way_ms, Some(expected));
+            asking.pop();
+        }
     }
 }

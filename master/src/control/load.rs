@@ -1,0 +1,154 @@
+//! What apps have to do, from the counters of gateways and cgroups.
+
+use super::Control;
+use bramble_core::model::{AgentId, AppId, Goal, State, TaskId, Time};
+use bramble_core::scaling::Load;
+use bramble_protocol::message::StreamRequest;
+use bramble_protocol::usage::{AppTraffic, Measured};
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// An agent that takes longer tells nothing this time.
+const ANSWER_MAX: Duration = Duration::from_millis(800);
+/// Milliseconds in which a new task may use its cpus to start, not for its load.
+const STARTS_MS: u64 = 30_000;
+
+/// What an agent told, and when. `None`: it did not answer.
+pub(super) type Told = (AgentId, Instant, Option<Measured>);
+
+/// Ask all agents for their counters.
+pub(super) async fn measure(control: &Control) -> Vec<Told> {
+    let agents = control.streams.connected();
+    let ask = async |agent: AgentId| {
+        let answer = async {
+            let opened = control.streams.open(&agent, StreamRequest::Measure).await;
+            opened.ok()?.answer::<Measured>().await.ok()
+        };
+        let answer = tokio::time::timeout(ANSWER_MAX, answer).await.ok().flatten();
+        (agent, Instant::now(), answer)
+    };
+    join_all(agents.into_iter().map(ask)).await
+}
+
+/// What an app had to do between two measurements.
+pub(super) fn load(
+    state: &State,
+    now: Time,
+    app: &AppId,
+    before: &[Told],
+    present: &[Told],
+) -> Load {
+    let tasks: BTreeMap<&TaskId, bool> = state
+        .instances_of(app)
+        .filter_map(|instance| instance.task.as_ref())
+        .filter_map(|task| Some((&task.id, now.since_ms(task.started_at?) >= STARTS_MS)))
+        .collect();
+    let running = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
+    let was_asked = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
+    let wanted = || state.instances_of(app).filter(|one| one.goal == Goal::Running);
+    let complete =
+        wanted().filter_map(|one| one.task.as_ref()).all(|task| was_asked(&task.agent_id));
+    let mut started = wanted().filter_map(|one| state.app_of(one).zip(one.task.as_ref()));
+    let busy = !started.any(|(app, task)| app.is_ready(task));
+    let mut load = Load { running, complete, busy, ..Load::default() };
+    let (mut requests, mut waited_ms) = (0.0, 0.0);
+    let (mut settled, mut fresh) = (Vec::new(), Vec::new());
+    let mut memory = 0;
+    for (agent, at, told) in present {
+        let earlier = before.iter().find(|(id, ..)| id == agent);
+        let (Some(now), Some((_, since, Some(then)))) = (told, earlier) else {
+            load.complete = false;
+            continue;
+        };
+        let seconds = (*at - *since).as_secs_f64().max(0.001);
+        let none = AppTraffic::default();
+        let traffic = |of: &Measured| of.traffic.get(app).cloned();
+        let (new, old) = (traffic(now).unwrap_or_default(), traffic(then).unwrap_or(none));
+        load.busy |= new.open > 0 || new.begun != old.begun;
+        let (answered, ms) =
+            (new.requests.checked_sub(old.requests), new.total_ms.checked_sub(old.total_ms));
+        let (Some(answered), Some(ms)) = (answered, ms) else {
+            // Its gateway began anew.
+            load.complete = false;
+            continue;
+        };
+        load.rate += answered as f64 / seconds;
+        let under_way = |total: u64| total.saturating_sub(old.under_way_ms.unwrap_or(0));
+        load.concurrency += new.under_way_ms.map_or(ms, under_way) as f64 / 1000.0 / seconds;
+        requests += answered as f64;
+        waited_ms += ms as f64;
+        for task in now.tasks.iter().filter(|task| task.app == *app) {
+            memory += task.memory_bytes;
+            let old = then.tasks.iter().find(|old| old.id == task.id);
+            let busy = old.and_then(|old| task.busy_ms.checked_sub(old.busy_ms));
+            let cores_milli = busy.unwrap_or(0) as f64 / seconds;
+            match tasks.get(&task.id) {
+                Some(true) => settled.push(cores_milli),
+                _ => fresh.push(cores_milli),
+            }
+        }
+    }
+    // New tasks count as if they did no more than the others.
+    let usual = settled.iter().sum::<f64>() / settled.len().max(1) as f64;
+    let used =
+        settled.iter().chain(fresh.iter().map(|own| if *own > usual { &usual } else { own }));
+    if let Some(record) = state.apps.get(app) {
+        let given = record.app.resources;
+        load.cpu_percent = percent(used.sum(), given.cpus_milli);
+        load.memory_percent = percent(memory as f64, given.mem_bytes);
+    }
+    if requests > 0.0 {
+        load.latency_ms = waited_ms / requests;
+    }
+    load
+}
+
+fn percent(used: f64, given: u64) -> f64 {
+    if given == 0 { 0.0 } else { used * 100.0 / given as f64 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_core::model::{App, AppRecord, Instance, InstanceId, Task, TaskState};
+    use bramble_protocol::usage::TaskUse;
+
+    /// The load of an app whose task began at 0 on `pi`, and computes all the time, as `agent` tells it.
+    fn told_by(agent: &str, stage: TaskState, now: Time) -> Load {
+        let (app, task_id) = (AppId::new("/a"), TaskId::new("a"));
+        let mut state = State::default();
+        let record = AppRecord::new(App::with_defaults(app.clone()));
+        let id = InstanceId::compose(&app, "1");
+        let mut instance = Instance::waiting(id.clone(), app.clone(), record.app.version, Time(0));
+        let task = Task::staging(task_id.clone(), AgentId::new("pi"), "pi", Time(0));
+        instance.task = Some(Task { state: stage, started_at: Some(Time(0)), ..task });
+        state.apps.insert(app.clone(), record);
+        state.instances.insert(id, instance);
+        let began = Instant::now();
+        let after = |ms: u64| {
+            let used =
+                TaskUse { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
+            let waiting = AppTraffic { under_way_ms: Some(8 * ms), ..AppTraffic::default() };
+            let (tasks, traffic) = (vec![used], [(app.clone(), waiting)].into());
+            let measured = Measured { tasks, traffic, ..Measured::default() };
+            [(AgentId::new(agent), began + Duration::from_millis(ms), Some(measured))]
+        };
+        load(&state, now, &app, &after(1000), &after(2000))
+    }
+
+    #[test]
+    fn the_start_of_a_task_ends_also_where_nothing_is_written() {
+        assert_eq!(told_by("pi", TaskState::Running, Time(1)).cpu_percent, 0.0);
+        assert_eq!(told_by("pi", TaskState::Running, Time(STARTS_MS)).cpu_percent, 100.0);
+    }
+
+    #[test]
+    fn requests_without_an_answer_and_machines_that_are_away_count() {
+        let load = told_by("pi", TaskState::Running, Time(1));
+        assert_eq!((load.concurrency, load.complete, load.busy), (8.0, true, false));
+        assert!(!told_by("other", TaskState::Running, Time(1)).complete);
+        assert!(told_by("pi", TaskState::Starting, Time(1)).busy);
+    }
+}

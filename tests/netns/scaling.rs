@@ -1,0 +1,222 @@
+//! Apps that follow their load, down to no instance.
+
+use crate::cluster::Cluster;
+use crate::traffic::{Clients, app};
+use bramble_tests::lab::can_set_up;
+use bramble_tests::{has_tools, succeed, within};
+use serde_json::{Value, json};
+use std::process::Stdio;
+use std::time::Duration;
+
+#[test]
+fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
+    let test = "an app that scales itself";
+    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 3);
+    let mut app = app(1, "1");
+    app["labels"]["BRAMBLE_AUTOSCALE_MAX"] = "4".into();
+    app["labels"]["BRAMBLE_AUTOSCALE_RPS"] = "10".into();
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    let healthy = |instances: u32| {
+        cluster.awaited(&format!("{instances} healthy tasks"), || {
+            let app = cluster.see(0, "/v2/apps/web")?;
+            let app = &app["app"];
+            let settled = app["instances"] == instances && app["tasksHealthy"] == instances;
+            settled.then_some(())
+        });
+    };
+    healthy(1);
+    // About 40 requests in a second: by two ways to each of the gateways.
+    let clients = Clients::start(&cluster, 3);
+    healthy(4);
+    let why = cluster.see(0, "/v1/bramble/why/web").expect("an answer");
+    let reason = why["scaled"].as_str().expect("a reason");
+    assert!(reason.contains("requests/s, 10 for each instance are wanted"), "{reason}");
+    assert_eq!(clients.stop("grown"), 0);
+    // One gateway has about 20.
+    let one = cluster.lab.address(0).to_string();
+    let clients = Clients::of(&cluster, 3, "10", std::slice::from_ref(&one));
+    within(Duration::from_secs(120), "fewer instances", || {
+        let app = cluster.see(0, "/v2/apps/web")?;
+        (app["app"]["instances"].as_u64()? < 4).then_some(())
+    });
+    assert_eq!(clients.stop("shrunk"), 0);
+    let history = cluster.see(0, "/v1/bramble/history/web").expect("an answer");
+    assert!(history.to_string().contains("scaled itself: "), "{history}");
+}
+
+/// Sends so many requests in each second, for so long, to an address: ADDRESS RATE SECONDS. Tells how many failed, the
+/// longest time of one, and the first.
+const LOAD: &str = r#"
+import http.client, sys, threading, time
+address, rate, seconds = sys.argv[1], float(sys.argv[2]), float(sys.argv[3])
+workers, began, lock = 40, time.monotonic(), threading.Lock()
+count, failed, longest = 0, [], 0
+def first():
+    sent = time.monotonic()
+    connection = http.client.HTTPConnection(address, 9000, timeout=20)
+    connection.request("GET", "/", headers={"Connection": "close"})
+    assert connection.getresponse().status == 200
+    return time.monotonic() - sent
+def work(number):
+    global count, longest
+    connection, turn = None, 0
+    while True:
+        due = began + (turn * workers + number) / rate
+        turn += 1
+        if due > began + seconds:
+            return
+        time.sleep(max(0, due - time.monotonic()))
+        sent, good = time.monotonic(), "wrong"
+        try:
+            connection = connection or http.client.HTTPConnection(address, 80, timeout=20)
+            connection.request("GET", "/", headers={"Host": "web.lan"})
+            answer = connection.getresponse()
+            good = (answer.status == 200 and answer.read() == b"ok") or answer.status
+        except (OSError, http.client.HTTPException) as error:
+            good = repr(error)
+        with lock:
+            count, longest = count + 1, max(longest, time.monotonic() - sent)
+            if good is not True:
+                connection = None
+                failed.append(good)
+awake = first()
+threads = [threading.Thread(target=work, args=(number,)) for number in range(workers)]
+for thread in threads: thread.start()
+for thread in threads: thread.join()
+print(f"{len(failed)} failed of {count}, the longest took {longest:.3f} s, the first {awake:.3f} s", failed[:5])
+"#;
+
+#[test]
+fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
+    let test = "from zero and back";
+    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 2);
+    let mut app = app(1, "1");
+    let labels = app["labels"].as_object_mut().expect("labels");
+    for (name, value) in [("MAX", "6"), ("RPS", "100"), ("IDLE", "5s")] {
+        labels.insert(format!("BRAMBLE_AUTOSCALE_{name}"), value.into());
+    }
+    // Without checks, the first request is tried at a task until that listens.
+    app.as_object_mut().expect("an app").remove("healthChecks");
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    let instances = || cluster.see(0, "/v2/apps/web")?["app"]["instances"].as_u64();
+    let sleeps = || cluster.awaited("no instance", || (instances()? == 0).then_some(()));
+    sleeps();
+    cluster.awaited("no task", || {
+        (cluster.see(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
+    });
+    let mut load = cluster.lab.node(2).inside("python3");
+    let address = cluster.lab.address(1).to_string();
+    let load = load.args(["-c", LOAD, &address, "500", "20"]).stdout(Stdio::piped()).spawn();
+    let began = std::time::Instant::now();
+    cluster.awaited("enough instances", || (instances()? >= 5).then_some(()));
+    println!("500 requests/s: enough instances after {:?}", began.elapsed());
+    let output = load.expect("python runs").wait_with_output().expect("it ends");
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    println!("{said}");
+    assert!(said.starts_with("0 failed"), "{said}");
+    // Requests that arrive while the last instance ends start another one.
+    let mut labels = cluster.see(0, "/v2/apps/web").expect("the app")["app"]["labels"].clone();
+    labels["BRAMBLE_AUTOSCALE_IDLE"] = "1s".into();
+    cluster.write(&[0], "PUT", "/v2/apps/web", &json!({"labels": labels}).to_string());
+    for _ in 0..5 {
+        sleeps();
+        let load =
+            cluster.lab.node(2).inside("python3").args(["-c", LOAD, &address, "20", "1"]).output();
+        let said = String::from_utf8_lossy(&load.expect("python runs").stdout).into_owned();
+        assert!(said.starts_with("0 failed"), "{said}");
+    }
+}
+
+/// Listens at once, and refuses everything for its first seconds. It never answers at `/hang`.
+const WARMS_UP: &str = r#"
+import http.server, sys, threading, time
+warm = time.monotonic() + 4
+class Web(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path == "/hang":
+            threading.Event().wait()
+        self.send_response(200 if time.monotonic() > warm else 503)
+        self.end_headers()
+        self.wfile.write(b"queue 30")
+http.server.ThreadingHTTPServer(("", int(sys.argv[1])), Web).serve_forever()
+"#;
+
+fn warming(id: &str, port: u16, labels: &Value) -> Value {
+    json!({"id": id, "cmd": format!("exec python3 -c '{WARMS_UP}' $PORT0"), "cpus": 0.2, "mem": 32,
+        "labels": labels, "portDefinitions": [{"port": port}]})
+}
+
+fn until_instances(cluster: &Cluster, id: &str, wanted: u32) {
+    cluster.awaited(&format!("{wanted} instances of {id}"), || {
+        (cluster.see(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == wanted).then_some(())
+    });
+}
+
+#[test]
+fn the_first_request_waits_until_the_app_is_ready() {
+    let test = "an app that warms up";
+    if !can_set_up(test) || !has_tools(test, &["python3", "curl"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 1);
+    let labels = json!({"BRAMBLE_AUTOSCALE_IDLE": "1s", "HAPROXY_0_VHOST": "web.lan"});
+    let mut app = warming("web", 9000, &labels);
+    // Only early probes can find it healthy, and one that counted would end it.
+    app["healthChecks"] = json!([{"protocol": "MESOS_HTTP", "path": "/", "delaySeconds": 3600,
+        "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1}]);
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    for port in [80, 9000] {
+        until_instances(&cluster, "web", 0);
+        cluster.awaited("no task", || {
+            (cluster.see(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
+        });
+        let mut curl = cluster.lab.node(0).inside("curl");
+        let url = format!("http://{}:{port}/", cluster.lab.address(1));
+        curl.args(["-sSf", "--noproxy", "*", "-H", "Host: web.lan", &url]);
+        assert_eq!(succeed(curl), "queue 30");
+    }
+    let history = cluster.see(0, "/v1/bramble/history/web").expect("an answer").to_string();
+    assert_eq!(history.matches("a request arrived").count(), 2, "{history}");
+}
+
+#[test]
+fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
+    let test = "other targets";
+    if !can_set_up(test) || !has_tools(test, &["python3", "curl"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 1);
+    let app = |id: &str, port, target: &str, value: &str| {
+        let labels = json!({"BRAMBLE_AUTOSCALE_MAX": "2", format!("BRAMBLE_AUTOSCALE_{target}"): value,
+            "HAPROXY_0_VHOST": format!("{id}.lan")});
+        warming(id, port, &labels)
+    };
+    let mut busy = app("busy", 9000, "CPU", "20%");
+    (busy["cmd"], busy["cpus"]) = ("while :; do :; done".into(), json!(0.05));
+    let apps = json!([
+        busy,
+        app("mute", 9001, "METRIC", "/hang queue=10"),
+        app("queue", 9002, "METRIC", "max(queue)=10"),
+        app("slow", 9003, "CONCURRENCY", "0.5"),
+    ]);
+    cluster.write(&[0], "PUT", "/v2/apps", &apps.to_string());
+    until_instances(&cluster, "queue", 2);
+
+    let mut curl = cluster.lab.node(0).inside("curl");
+    let url = format!("http://{}/hang", cluster.lab.address(1));
+    curl.args(["-s", "--noproxy", "*", "--retry", "5", "-H", "Host: slow.lan", &url]);
+    let mut hangs = curl.stdout(Stdio::null()).spawn().expect("curl runs");
+    until_instances(&cluster, "slow", 2);
+    hangs.kill().and_then(|()| hangs.wait()).expect("it ends");
+
+    until_instances(&cluster, "busy", 2);
+    until_instances(&cluster, "mute", 1);
+    let why = cluster.see(0, "/v1/bramble/why/mute").expect("an answer").to_string();
+    assert!(why.contains("/hang: no answer within"), "{why}");
+}
