@@ -177,8 +177,19 @@ pub enum Command {
     SucceedJob { name: JobName },
     /// Stop runs of jobs; those that are `overdue` count as failed.
     StopRuns { ids: Vec<InstanceId>, overdue: bool },
+    /// What a run says of itself, by the id of its task.
+    ReportRun { name: JobName, task_id: TaskId, report: RunReport },
     /// A person stops an app that went to zero by itself.
     StayStopped { app_id: AppId },
+}
+
+/// What a run says of itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunReport {
+    /// It has processed so many more elements.
+    Progress(u64),
+    /// Its work has ended with this status code.
+    End(i32),
 }
 
 /// A job whose time has come.
@@ -338,6 +349,8 @@ pub enum Rejection {
     JobsTooEarly,
     #[error("Job '{0}' not found")]
     JobUnknown(JobName),
+    #[error("task '{0}' is not the last one of a known run: a run has its id in $mesos_task_id")]
+    RunUnknown(TaskId),
     #[error("job '{job}': its parent '{parent}' does not exist: create that one first")]
     ParentUnknown { job: JobName, parent: JobName },
     #[error("job '{0}' would wait for itself, through its parents")]

@@ -12,6 +12,8 @@ pub struct JobView {
     pub name: String,
     pub command: String,
     pub shell: bool,
+    #[serde(rename = "async")]
+    pub reports_end: bool,
     pub executor: Value,
     pub executor_flags: Value,
     pub task_info_data: Value,
@@ -92,6 +94,7 @@ impl JobView {
             name: job.name.0.clone(),
             command: job.command.clone(),
             shell: job.shell,
+            reports_end: job.reports_end,
             executor: or("executor", "".into()),
             executor_flags: or("executorFlags", "".into()),
             task_info_data: or("taskInfoData", "".into()),

@@ -1,9 +1,11 @@
-//! Jobs while their leaders are lost.
+//! Jobs while their leaders and machines are lost.
 
 use crate::cluster::Cluster;
 use bramble_tests::lab::can_set_up;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
 
 /// Runs in the history between two looks at it, at most: older ones are forgotten.
 const HISTORY: usize = 50;
@@ -47,6 +49,9 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
         cluster.lab.kill(leader);
         let others = (0..cluster.masters).filter(|host| *host != leader).collect::<Vec<_>>();
         cluster.leader_among(&others);
+        // It may lead again, with a clock that has jumped.
+        let offset = if round == 1 { "-10" } else { "3600" };
+        cluster.lab.node_mut(leader).set_variable("BRAMBLE_TEST_CLOCK_OFFSET_S", offset);
         cluster.lab.start([leader]);
         cluster.until_whole();
         ended(&cluster);
@@ -57,4 +62,39 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
     assert_eq!((&job["successes"], &job["skipped"]), (&json!(60), &json!(0)), "{job}");
     let twice: Vec<_> = seen.0.iter().filter(|(_, runs)| runs.len() != 1).collect();
     assert!(twice.is_empty(), "started more than once: {twice:?}");
+}
+
+#[test]
+fn who_waits_for_a_run_outlasts_the_master_and_learns_that_a_power_cut_left_no_outcome() {
+    if !can_set_up("a run without power") {
+        return;
+    }
+    let mut cluster = Cluster::form(1, 1);
+    let job = json!({"command": "exec sleep 77091", "retries": 0, "mem": 8, "disk": 1,
+        "constraints": [["hostname", "EQUALS", cluster.lab.node(1).name]]});
+    cluster.write(&[0], "PUT", "/v1/bramble/jobs/long", &job.to_string());
+    let runs = |cluster: &Cluster, wanted: Value| {
+        cluster.awaited(&format!("the runs {wanted}"), || {
+            let job = cluster.see(0, "/v1/bramble/jobs/long")?;
+            let states: Value =
+                job["runs"].as_array()?.iter().map(|run| run["state"].clone()).collect();
+            (states == wanted).then_some(())
+        });
+    };
+    cluster.write(&[0], "POST", "/v1/bramble/jobs/long/runs", "");
+    runs(&cluster, json!(["running"]));
+    let mut second = cluster.lab.node(0).verb(&["job", "run", "long", "--", "--wrong"]);
+    let mut second = second.stderr(Stdio::piped()).spawn().expect("it starts");
+    let mut said =
+        BufReader::new(second.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    assert_eq!(said.next().as_deref(), Some("it waits for another run of this job"));
+    cluster.lab.kill(0);
+    cluster.lab.power_off(1);
+    cluster.lab.power_on(1);
+    cluster.lab.start([0]);
+    let said: Vec<String> = said.collect();
+    assert!(said.iter().any(|line| line.contains("--wrong")), "{said:?}");
+    assert_eq!(second.wait().expect("it ends").code(), Some(1));
+    runs(&cluster, json!(["failed", "unknown"]));
+    assert!(cluster.sleepers("77091").is_empty());
 }

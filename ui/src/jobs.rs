@@ -125,6 +125,7 @@ pub fn outcome(texts: &Texts, outcome: Outcome) -> String {
         Outcome::Failed => ("bad", "&#10005;", texts.failed),
         Outcome::Killed => ("stops", "&#9662;", texts.killed),
         Outcome::Unknown => ("bad", "?", texts.unknown_end),
+        Outcome::Unreported => ("starts", "&#8230;", texts.unreported),
     };
     format!("<i class=\"{class}\" aria-hidden=\"true\">{sign}</i> {}", Text(word))
 }

@@ -45,7 +45,8 @@ fn state(name: &str) -> State {
 
 /// A job with a past, and one that waits for it.
 fn add_jobs(state: &mut State, text: &str) {
-    let schedule = Schedule { rule: Rule::Cron("0 3 * * *".into()), zone: text.into() };
+    let schedule =
+        Schedule { rule: Rule::Cron("0 3 * * *".into()), zone: text.into(), times: None };
     let parents = Trigger::Parents([JobName::new("nightly")].into());
     for (name, trigger) in [("nightly", Trigger::Schedule(schedule)), ("report", parents)] {
         let mut job = Job::new(JobName::new(name), trigger, App::with_defaults(AppId::new("/x")));
@@ -58,6 +59,7 @@ fn add_jobs(state: &mut State, text: &str) {
             ended: Time(7),
             outcome: Outcome::Failed,
             tries: 1,
+            processed: 0,
             exit_code: Some(1),
             message: text.into(),
             last: Some((

@@ -295,7 +295,8 @@ texts! {
     succeeded: "succeeded", "성공", "成功", "成功";
     failed: "failed", "실패", "失败", "失敗";
     killed: "stopped", "중지됨", "已停止", "停止";
-    unknown_end: "end unknown: its machine went away", "결과를 알 수 없음: 머신이 응답하지 않음", "结果未知：其机器已失联", "結果不明: マシンが応答しなくなりました";
+    unknown_end: "end unknown", "결과를 알 수 없음", "结果未知", "結果不明";
+    unreported: "end not reported yet", "종료가 아직 보고되지 않음", "尚未报告结束", "終了は未報告";
     switched_off: "switched off", "꺼짐", "已停用", "無効";
     switch_on: "Switch on", "켜기", "启用", "有効にする";
     switch_off: "Switch off", "끄기", "停用", "無効にする";

@@ -2,7 +2,7 @@
 
 use super::performer::Ending;
 use super::pod::judge_pod;
-use bramble_core::model::{BYTES_PER_MIB, ContainerStatus, TaskSpec, TaskState};
+use bramble_core::model::{BYTES_PER_MIB, ContainerStatus, EXITED_WITH, TaskSpec, TaskState};
 
 /// An exit code above this number stands for a signal.
 const SIGNAL_BASE: i32 = 128;
@@ -105,7 +105,7 @@ fn oom_text(limit: Option<u64>) -> String {
 fn exit_text(code: i32) -> String {
     let signal = code - SIGNAL_BASE;
     if !(1..=SIGNAL_MAX).contains(&signal) {
-        return format!("Command exited with status {code}");
+        return format!("{EXITED_WITH} {code}");
     }
     match signal_name(signal) {
         Some(name) => format!("Command terminated with signal {name}"),

@@ -1,9 +1,10 @@
 //! Follows a run of a job: its output, and how it ended.
 
 use super::{encode, logs};
-use crate::client::Client;
+use crate::client::{Client, again};
 use crate::signals::EndSignals;
 use anyhow::{Context, Result};
+use bramble_core::model::EXITED_WITH;
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
 use std::time::Duration;
@@ -43,9 +44,12 @@ pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
 
 async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     let mut printed: Option<String> = None;
-    let mut told = String::new();
+    let mut told = (0, String::new());
+    let path = path(&started.job);
     loop {
-        let details = details(client, &started.job).await?;
+        // The run goes on while a leader is elected.
+        let answer = again(|| client.get(&path)).await?;
+        let details: JobDetails = serde_json::from_value(answer).context("reading the answer")?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
             eprintln!("the run is not known any more");
             return Ok(EXIT_NO_RUN);
@@ -68,11 +72,12 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         }
         // The seconds until the next try would be news each time.
         let news = waits(&run);
-        let (fact, _) = news.split_once("; the next one begins").unwrap_or((news, ""));
-        if fact != told && !fact.is_empty() {
+        let counts_down = run.state == "waiting" && run.tries > 0;
+        let fact = (run.tries, if counts_down { run.state.clone() } else { news.into() });
+        if fact != told && !news.is_empty() {
             eprintln!("{news}");
         }
-        told = fact.into();
+        told = fact;
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -88,12 +93,12 @@ fn waits(run: &RunView) -> &str {
 fn code(run: &RunView) -> u8 {
     let own = run.exit_code.and_then(|code| u8::try_from(code).ok());
     match run.state.as_str() {
-        "succeeded" => own.unwrap_or(0),
+        "succeeded" | "unreported" => own.unwrap_or(0),
         "killed" => EXIT_KILLED,
         _ => match own.filter(|code| *code != 0) {
             Some(code) => {
                 // The command has said the rest itself.
-                if !run.message.starts_with("Command exited with status") {
+                if !run.message.starts_with(EXITED_WITH) {
                     eprintln!("{}", run.message);
                 }
                 code

@@ -45,20 +45,12 @@ pub enum ScheduleError {
     Zone(String),
 }
 
-/// A schedule as it was read, with the number of starts.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parsed {
-    pub schedule: Schedule,
-    /// `None` = no limit.
-    pub times: Option<u32>,
-}
-
 /// Read a schedule. Without a start time, it starts at `now`; `zone` replaces the offset of the
 /// start time, whose date and hour stay.
 ///
 /// # Errors
 /// What is wrong, and an example.
-pub fn parse(text: &str, zone: &str, now: Time) -> Result<Parsed, ScheduleError> {
+pub fn parse(text: &str, zone: &str, now: Time) -> Result<Schedule, ScheduleError> {
     let (text, zone) = (text.trim(), zone.trim());
     let known = find_zone(zone)?;
     let repeats = text.strip_prefix(['R', 'r']).filter(|rest| rest.contains('/'));
@@ -83,14 +75,14 @@ pub fn parse(text: &str, zone: &str, now: Time) -> Result<Parsed, ScheduleError>
     };
     let zone = if zone.is_empty() { own } else { zone.to_string() };
     let rule = Rule::Every { start, period: period.to_uppercase() };
-    Ok(Parsed { schedule: Schedule { rule, zone }, times })
+    Ok(Schedule { rule, zone, times })
 }
 
-fn cron_schedule(text: &str, zone: &str, now: Time) -> Result<Parsed, ScheduleError> {
+fn cron_schedule(text: &str, zone: &str, now: Time) -> Result<Schedule, ScheduleError> {
     read_cron(text)?;
-    let schedule = Schedule { rule: Rule::Cron(text.into()), zone: zone.into() };
+    let schedule = Schedule { rule: Rule::Cron(text.into()), zone: zone.into(), times: None };
     match schedule.next_after(now) {
-        Some(_) => Ok(Parsed { schedule, times: None }),
+        Some(_) => Ok(schedule),
         None => Err(ScheduleError::Never(text.into())),
     }
 }
@@ -225,8 +217,8 @@ impl Schedule {
     }
 
     /// The first start after `after` of a job that is new there, and how many there are from then on:
-    /// of `times` starts, those up to `after` are over.
-    pub fn begin(&self, after: Time, times: Option<u32>) -> (Option<Time>, Option<u32>) {
+    /// those up to `after` are over.
+    pub fn begin(&self, after: Time) -> (Option<Time>, Option<u32>) {
         let past = match &self.rule {
             Rule::Every { start, period } if *start <= after => {
                 let start = find_zone(&self.zone).ok().and_then(|zone| zoned(*start, zone));
@@ -236,7 +228,7 @@ impl Schedule {
             _ => None,
         };
         let gone = past.map_or(0, |(number, _)| u32::try_from(number).unwrap_or(u32::MAX));
-        let left = times.map(|times| times.saturating_sub(gone));
+        let left = self.times.map(|times| times.saturating_sub(gone));
         (self.next_after(after).filter(|_| left != Some(0)), left)
     }
 
@@ -250,9 +242,7 @@ impl Schedule {
             }
         }
     }
-}
 
-impl Schedule {
     /// A time with the date and hour of the schedule's zone, as it can be read again with that zone.
     fn written(&self, time: Time) -> String {
         let zone = find_zone(&self.zone).unwrap_or(TimeZone::UTC);

@@ -2,7 +2,7 @@
 
 mod calendar;
 
-pub use calendar::{Parsed, ScheduleError, parse, period_ms};
+pub use calendar::{ScheduleError, parse, period_ms};
 
 use crate::command::{Command, Deal, DueRun};
 use crate::model::{

@@ -20,7 +20,7 @@ fn at(text: &str) -> Time {
 }
 
 fn schedule(text: &str, zone: &str) -> Schedule {
-    parse(text, zone, at("2026-01-01T00:00:00Z")).expect("a schedule").schedule
+    parse(text, zone, at("2026-01-01T00:00:00Z")).expect("a schedule")
 }
 
 /// The next due times after `after`, in the zone's own time.
@@ -126,11 +126,11 @@ fn the_start_keeps_its_hour_in_the_zone_and_is_written_back_so() {
     ] {
         let read = parse(text, zone, now).expect(text);
         assert_eq!(read.times, Some(5));
-        let first = read.schedule.next_after(Time(0));
+        let first = read.next_after(Time(0));
         assert_eq!(first, Some(at(start)), "{text} {zone}");
-        let back = read.schedule.to_text(first, read.times);
+        let back = read.to_text(first, read.times);
         assert_eq!(back, format!("R5/{written}/P1D"));
-        let again = parse(&back, zone, now).expect("its own text").schedule;
+        let again = parse(&back, zone, now).expect("its own text");
         assert_eq!(again.next_after(Time(0)), first, "{back}");
     }
 }
@@ -139,7 +139,7 @@ fn the_start_keeps_its_hour_in_the_zone_and_is_written_back_so() {
 fn a_new_job_leaves_out_what_is_long_past() {
     let begin = |text: &str, after: &str| {
         let read = parse(text, "", at("2026-01-01T00:00:00Z")).expect("a schedule");
-        let (next, left) = read.schedule.begin(at(after), read.times);
+        let (next, left) = read.begin(at(after));
         (next.map(|next| next.to_timestamp()), left)
     };
     let time = |text: &str| Some(format!("2026-01-{text}.000Z"));

@@ -8,7 +8,7 @@ use crate::model::{
     App, Cause, JOBS_MAX, Job, JobName, JobRecord, RUNS_AT_ONCE_MAX, RunCounts,
     SINGLE_RUNS_KEPT_MAX, State, Time, Trigger,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Create a job, or replace its definition.
@@ -87,9 +87,9 @@ fn forget_single(state: &mut State) {
         let single = record.job.trigger == Trigger::Single && !record.runs.is_empty();
         (single && state.runs_of(name).is_empty()).then(|| (record.job.app.version, name.clone()))
     };
-    let past: BTreeMap<Time, JobName> = state.jobs.iter().filter_map(over).collect();
+    let past: BTreeSet<(Time, JobName)> = state.jobs.iter().filter_map(over).collect();
     let many = (past.len() + 1).saturating_sub(SINGLE_RUNS_KEPT_MAX as usize);
-    for name in past.into_values().take(many) {
+    for (_, name) in past.into_iter().take(many) {
         state.jobs.remove(&name);
     }
 }
@@ -132,12 +132,14 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
     state.jobs_at = at;
     let mut events = Vec::new();
     for DueRun { job: name, due, deal, next } in all {
+        let again = had_run(state, name, *due);
         let Some(record) = state.jobs.get_mut(name).filter(|r| r.next == Some(*due)) else {
             continue;
         };
         let record = Arc::make_mut(record);
         record.next = *next;
         match deal {
+            Deal::Start if again => continue,
             Deal::Start => {}
             Deal::Skip => {
                 record.counts.skipped = record.counts.skipped.saturating_add(1);
@@ -155,6 +157,16 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
         events.extend(runs::add(state, name, app, (Cause::Schedule, *due)));
     }
     events
+}
+
+/// Whether a due time is known to have had its run: it comes again if a clock goes far back, or a
+/// schedule is changed just then.
+fn had_run(state: &State, name: &JobName, due: Time) -> bool {
+    let present = state.runs_of(name).into_iter().filter_map(|one| one.owner.run());
+    let past = state.jobs.get(name).into_iter().flat_map(|record| &record.runs);
+    let mut all =
+        present.map(|run| (run.cause, run.due)).chain(past.map(|run| (run.cause, run.due)));
+    all.any(|run| run == (Cause::Schedule, due))
 }
 
 /// Start a job because somebody asks for it.

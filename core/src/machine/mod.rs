@@ -144,6 +144,7 @@ fn follow(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection>
         Command::RunJob { name, app } => jobs::run_now(state, name, app.as_deref()),
         Command::SucceedJob { name } => jobs::succeed(state, name),
         Command::StopRuns { ids, overdue } => Ok(runs::stop(state, ids, *overdue)),
+        Command::ReportRun { name, task_id, report } => runs::report(state, name, task_id, *report),
         Command::StayStopped { app_id } => {
             scaling::stay_stopped(state, app_id);
             Ok(Vec::new())

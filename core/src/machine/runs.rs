@@ -1,10 +1,12 @@
 //! Runs of jobs: how they start, what follows from the end of a task, and what is remembered.
 
 use super::{backoff, instances};
+use crate::command::{Rejection, RunReport};
 use crate::event::Event;
 use crate::model::{
     App, Cause, FailedTry, Goal, Instance, InstanceId, JobName, LaunchDelay, Outcome, Owner,
-    PastRun, RUNS_AT_ONCE_MAX, Run, RunCounts, State, Task, TaskState, TaskStatus, Time, Trigger,
+    PastRun, RUNS_AT_ONCE_MAX, Run, RunCounts, State, Task, TaskId, TaskState, TaskStatus, Time,
+    Trigger,
 };
 use std::sync::Arc;
 
@@ -12,6 +14,9 @@ use std::sync::Arc;
 const TOO_LONG: &str = "it took longer than its job allows (maxCompletionTime)";
 /// What a run ends with whose machine went away.
 const NO_OUTCOME: &str = "its machine went away: it may have ended its work or not";
+
+/// How a run ended, its exit code, and what people are told.
+type End = (Outcome, Option<i32>, String);
 
 /// Add a run. If its job allows only one at a time, it waits for the others; for a start by the
 /// calendar or by parents, one that waits already does for both.
@@ -45,6 +50,8 @@ pub(super) fn add(
         stop_after_ms: job.stop_after_ms,
         overdue: false,
         failed: None,
+        reported: None,
+        processed: 0,
     };
     let (path, now) = (name.path(), state.now);
     let id = fresh_id(state, name);
@@ -82,19 +89,68 @@ pub(super) fn task_ended(
     // What the agent has tried by itself, while it saw no master, counts too.
     instance.incarnation = instance.incarnation.saturating_add(task.restarts);
     let wanted = instance.goal == Goal::Running;
-    let succeeded = task.state == TaskState::Finished;
-    if wanted && !succeeded && instance.incarnation <= run.retries.saturating_add(1) {
-        run.delay = backoff::after_failure(run.delay, &run.app.backoff, now);
-        run.failed = Some(failed_try(task, ending(task, status)));
-        return Vec::new();
-    }
-    let outcome = match (succeeded, wanted) {
-        (true, _) => Outcome::Succeeded,
-        (false, false) if !run.overdue => Outcome::Killed,
-        _ => Outcome::Failed,
+    let finished = task.state == TaskState::Finished;
+    let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
+    // After a power cut, for example: the task may have run, and nobody saw its end.
+    let may_have_run = task.started_at.is_some() || task.state == TaskState::Killed;
+    let with = |outcome| (outcome, status.exit_code, ending(task, status));
+    let end = match run.reported.take() {
+        Some(code) if reports => as_reported(code),
+        None if reports => (Outcome::Unreported, None, String::new()),
+        _ if finished => with(Outcome::Succeeded),
+        _ if run.overdue => (Outcome::Failed, status.exit_code, TOO_LONG.into()),
+        _ if !wanted => with(Outcome::Killed),
+        _ if may_have_run && status.exit_code.is_none() => with(Outcome::Unknown),
+        _ => with(Outcome::Failed),
     };
-    let message = if run.overdue { TOO_LONG.into() } else { ending(task, status) };
-    over(state, id, Some(task), (outcome, status.exit_code, message))
+    let again = wanted && instance.incarnation <= run.retries.saturating_add(1);
+    match end {
+        (Outcome::Failed | Outcome::Unknown, _, message) if again => {
+            run.delay = backoff::after_failure(run.delay, &run.app.backoff, now);
+            run.failed = Some(failed_try(task, message));
+            Vec::new()
+        }
+        end => over(state, id, Some(task), end),
+    }
+}
+
+fn as_reported(code: i32) -> End {
+    let outcome = if code == 0 { Outcome::Succeeded } else { Outcome::Failed };
+    (outcome, Some(code), format!("status {code} was reported"))
+}
+
+/// Note what a run says of itself. An end counts once, and only where its job waits for it.
+pub(super) fn report(
+    state: &mut State,
+    name: &JobName,
+    task_id: &TaskId,
+    report: RunReport,
+) -> Result<Vec<Event>, Rejection> {
+    let instance = task_id.instance().and_then(|id| state.instances.get_mut(&id));
+    if let Some(Instance { task: Some(task), owner: Owner::Job(run), .. }) = instance
+        && (&task.id, &run.job) == (task_id, name)
+    {
+        let run = Arc::make_mut(run);
+        match report {
+            RunReport::Progress(more) => run.processed = run.processed.saturating_add(more),
+            RunReport::End(code) => run.reported = run.reported.or(Some(code)),
+        }
+        return Ok(Vec::new());
+    }
+    let mut runs = state.jobs.get_mut(name).into_iter().flat_map(|of| &mut Arc::make_mut(of).runs);
+    let past = runs.find(|run| run.last.as_ref().is_some_and(|(last, ..)| last == task_id));
+    let past = past.ok_or_else(|| Rejection::RunUnknown(task_id.clone()))?;
+    match report {
+        RunReport::Progress(more) => past.processed = past.processed.saturating_add(more),
+        RunReport::End(code) if past.outcome == Outcome::Unreported => {
+            (past.outcome, past.exit_code, past.message) = as_reported(code);
+            past.ended = state.now;
+            let past = past.clone();
+            return Ok(count(state, name, past));
+        }
+        RunReport::End(_) => {}
+    }
+    Ok(Vec::new())
 }
 
 fn failed_try(task: &Task, message: String) -> FailedTry {
@@ -118,6 +174,7 @@ pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     let Owner::Job(run) = &mut instance.owner else { return Vec::new() };
     let run = Arc::make_mut(run);
     run.started = run.started.or(task.as_ref().and_then(|task| task.started_at));
+    run.reported = None;
     instance.incarnation = instance.incarnation.saturating_add(1);
     if instance.goal == Goal::Running && instance.incarnation <= run.retries.saturating_add(1) {
         instance.since = now;
@@ -154,7 +211,7 @@ fn over(
     state: &mut State,
     id: &InstanceId,
     task: Option<&Task>,
-    (outcome, exit_code, message): (Outcome, Option<i32>, String),
+    (outcome, exit_code, message): End,
 ) -> Vec<Event> {
     let mut events = Vec::new();
     let Some(instance) = state.instances.get(id).cloned() else { return events };
@@ -167,6 +224,7 @@ fn over(
         ended: state.now,
         outcome,
         tries: instance.incarnation.saturating_sub(1),
+        processed: run.processed,
         exit_code,
         message,
         last: task
@@ -176,9 +234,15 @@ fn over(
     let name = run.job.clone();
     instances::remove(state, id, &mut events);
     state.remember_run(&name, past.clone());
-    events.push(Event::RunEnded { job: name.clone(), run: Box::new(past) });
-    let now = state.now;
-    let Some(record) = state.jobs.get_mut(&name).map(Arc::make_mut) else { return events };
+    events.extend(count(state, &name, past));
+    events
+}
+
+/// Count the outcome of a run at its job, and start what waited for it.
+fn count(state: &mut State, name: &JobName, past: PastRun) -> Vec<Event> {
+    let (now, outcome) = (state.now, past.outcome);
+    let mut events = vec![Event::RunEnded { job: name.clone(), run: Box::new(past) }];
+    let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) else { return events };
     let released = match outcome {
         Outcome::Succeeded => {
             count_success(&mut record.counts, now);
@@ -186,7 +250,7 @@ fn over(
             record.job.disabled |= record.left == Some(0);
             true
         }
-        Outcome::Killed => false,
+        Outcome::Killed | Outcome::Unreported => false,
         Outcome::Failed | Outcome::Unknown => {
             let counts = &mut record.counts;
             counts.errors = counts.errors.saturating_add(1);
@@ -196,7 +260,7 @@ fn over(
         }
     };
     if released {
-        events.extend(release_children(state, &name));
+        events.extend(release_children(state, name));
     }
     events
 }

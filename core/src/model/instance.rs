@@ -220,6 +220,9 @@ impl TaskState {
     }
 }
 
+/// How the message of a task begins that ended by itself, as in Mesos.
+pub const EXITED_WITH: &str = "Command exited with status";
+
 /// An agent's report on a task. The agent keeps it until the master has committed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskStatus {

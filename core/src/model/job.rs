@@ -89,6 +89,8 @@ pub struct Job {
     pub concurrent: bool,
     /// Jobs that wait for this one also start when it fails.
     pub soft_error: bool,
+    /// A run whose command succeeded has no outcome until somebody reports one (`async` of Chronos 2).
+    pub reports_end: bool,
     /// A run is stopped after this long.
     pub stop_after_ms: Option<u64>,
     pub description: String,
@@ -128,6 +130,7 @@ impl Job {
             disabled: false,
             concurrent: false,
             soft_error: false,
+            reports_end: false,
             stop_after_ms: None,
             description: String::new(),
             owner: String::new(),
@@ -158,6 +161,8 @@ pub struct Schedule {
     pub rule: Rule,
     /// Name in the time zone database, or `+02:00`; empty = UTC.
     pub zone: String,
+    /// How many starts it has in all; `None` = no limit.
+    pub times: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,6 +265,10 @@ pub struct Run {
     pub overdue: bool,
     /// The last try that failed.
     pub failed: Option<FailedTry>,
+    /// The status code that was reported for the present try.
+    pub reported: Option<i32>,
+    /// Elements that it says it has processed.
+    pub processed: u64,
 }
 
 /// A try of a run that failed, while the run goes on.
@@ -301,6 +310,8 @@ pub struct PastRun {
     pub outcome: Outcome,
     /// How often it was started.
     pub tries: u32,
+    /// Elements that it says it has processed.
+    pub processed: u64,
     pub exit_code: Option<i32>,
     /// What the agent said at the end, or why there is no outcome.
     pub message: String,
@@ -316,6 +327,8 @@ pub enum Outcome {
     Killed,
     /// Its machine went away while it ran: it may have done its work or not.
     Unknown,
+    /// Its command has ended, and the work goes on elsewhere until its end is reported.
+    Unreported,
 }
 
 impl Outcome {
@@ -326,12 +339,13 @@ impl Outcome {
             Outcome::Failed => "failed",
             Outcome::Killed => "killed",
             Outcome::Unknown => "unknown",
+            Outcome::Unreported => "unreported",
         }
     }
 }
 
 impl State {
-    /// The runs of a job that have not ended, in the order in which they were started.
+    /// The runs of a job that have not ended, in the order of their ids.
     pub fn runs_of(&self, name: &JobName) -> Vec<&super::Instance> {
         let path = name.path();
         let prefix = InstanceId::prefix(&path);

@@ -83,11 +83,10 @@ impl State {
     pub fn waits_for_run(&self, instance: &Instance) -> bool {
         let Some(run) = instance.owner.run() else { return false };
         let concurrent = self.jobs.get(&run.job).is_some_and(|record| record.job.concurrent);
-        let turn = |one: &Instance| (one.owner.run().map(|run| run.due), one.id.clone());
         // One that failed goes on when it is tried again; the others follow in their order.
+        let turn = |one: &Instance| (one.incarnation == 1, one.owner.run().map(|run| run.due));
         let goes_on = |other: &&Instance| {
-            let is_first = instance.incarnation == 1 && turn(other) < turn(instance);
-            other.task.is_some() || other.incarnation > 1 || is_first
+            other.task.is_some() || (turn(other), &other.id) < (turn(instance), &instance.id)
         };
         let others = self.runs_of(&run.job).into_iter().filter(|other| other.id != instance.id);
         !concurrent && others.into_iter().any(|other| goes_on(&other))

@@ -2,10 +2,11 @@
 
 use crate::bench::{Bench, agent, app};
 use bramble_core::attention::{Concern, Subject, attention};
-use bramble_core::command::{Command, Rejection};
+use bramble_core::command::{Command, Rejection, RunReport};
 use bramble_core::jobs;
 use bramble_core::model::*;
 use bramble_core::taskenv;
+use proptest::prelude::*;
 use std::collections::BTreeSet;
 
 const HOUR: u64 = 3_600_000;
@@ -21,7 +22,7 @@ fn parents(names: &[&str]) -> Trigger {
 /// A job that starts each hour, first when it is made.
 fn hourly(job: &str) -> Job {
     let read = jobs::parse("R/1970-01-01T01:00:00Z/PT1H", "", Time(0)).expect("a schedule");
-    Job::new(name(job), Trigger::Schedule(read.schedule), app("/x", 1))
+    Job::new(name(job), Trigger::Schedule(read), app("/x", 1))
 }
 
 fn cluster() -> Bench {
@@ -396,4 +397,73 @@ fn a_job_that_is_sent_again_unchanged_has_no_start_twice() {
     again(&mut bench);
     assert_eq!(lead(&mut bench), 0);
     assert_eq!(bench.state.jobs[&name("a")].next, Some(Time(12 * HOUR)));
+}
+
+#[test]
+fn failed_runs_take_turns_once_their_job_allows_only_one() {
+    let mut bench = cluster();
+    put(&mut bench, Job { concurrent: true, retries: 1, ..hourly("a") }).expect("it is made");
+    (0..2).for_each(|_| drop(bench.must(Command::RunJob { name: name("a"), app: None })));
+    end_all(&mut bench, TaskState::Failed);
+    put(&mut bench, hourly("a")).expect("it is changed");
+    bench.clock += RETRY_DELAY_MS;
+    for left in [1, 0] {
+        end_all(&mut bench, TaskState::Finished);
+        assert_eq!(active(&bench, "a"), left);
+    }
+}
+
+#[test]
+fn a_hundred_thousand_overdue_runs_are_never_there_at_once() {
+    for (missed, concurrent, most) in
+        [(Missed::Once, true, 1), (Missed::All, false, 1), (Missed::All, true, RUNS_AT_ONCE_MAX)]
+    {
+        let mut bench = cluster();
+        put(&mut bench, Job { missed, concurrent, ..hourly("a") }).expect("it is made");
+        bench.clock += 100_000 * HOUR;
+        lead(&mut bench);
+        assert_eq!(active(&bench, "a"), most as usize, "{missed:?}");
+        // Its owner has had enough of them.
+        put(&mut bench, hourly("a")).expect("it is changed");
+        lead(&mut bench);
+        assert_eq!(bench.state.jobs[&name("a")].next, Some(Time(bench.clock + HOUR)));
+    }
+}
+
+#[test]
+fn an_end_that_is_reported_while_the_command_runs_counts_for_that_try() {
+    let mut bench = cluster();
+    put(&mut bench, Job { reports_end: true, retries: 1, ..hourly("a") }).expect("it is made");
+    bench.must(Command::RunJob { name: name("a"), app: None });
+    for (code, expected) in [(3, vec![]), (0, vec![Outcome::Succeeded])] {
+        let id = bench.place().decisions.remove(0).instance_id;
+        let task_id = bench.state.instances[&id].task.as_ref().expect("a task").id.clone();
+        bench.must(Command::ReportRun { name: name("a"), task_id, report: RunReport::End(code) });
+        end_all(&mut bench, TaskState::Finished);
+        assert_eq!(outcomes(&bench, "a"), expected);
+        bench.clock += RETRY_DELAY_MS;
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+    /// The date jumps about within two days. The reference looks at each hour.
+    #[test]
+    fn however_a_clock_jumps_each_hour_that_it_reached_has_one_run(
+        dates in prop::collection::vec(10 * HOUR..58 * HOUR, 1..8),
+    ) {
+        let mut bench = cluster();
+        put(&mut bench, Job { missed: Missed::All, ..hourly("a") }).expect("it is made");
+        let mut latest = 0;
+        for date in dates {
+            latest = latest.max(date);
+            while let Some(command) = jobs::due(&bench.state, Time(date), Time(bench.clock)).commands.pop() {
+                bench.must(command);
+                end_all(&mut bench, TaskState::Finished);
+            }
+            let ran: Vec<u64> = bench.state.jobs[&name("a")].runs.iter().map(|run| run.due.0).collect();
+            prop_assert_eq!(ran, (11..=latest / HOUR).map(|hour| hour * HOUR).collect::<Vec<_>>());
+        }
+    }
 }

@@ -322,6 +322,12 @@ resources! {
     "/v1/scheduler/task/kill/{job}", Leader {
         DELETE Operate Any => |call, at, _| jobs::kill(call, at.text(0)).await,
     }
+    "/v1/scheduler/task/{id}", Leader {
+        PUT Operate Any => |call, at, content| jobs::report_end(call, at.text(0), content.body).await,
+    }
+    "/v1/scheduler/job/{job}/task/{id}/progress", Leader {
+        POST Operate Any => |call, at, content| jobs::progress(call, at.text(0), at.text(1), content.body).await,
+    }
     "/v1/scheduler/stats/{percentile}", Leader {
         GET View Any => |call, at, _| Ok(jobs::percentile(call, at.text(0))),
     }

@@ -390,6 +390,7 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
     match rejection {
         Rejection::AppUnknown(_)
         | Rejection::JobUnknown(_)
+        | Rejection::RunUnknown(_)
         | Rejection::GroupUnknown(_)
         | Rejection::DeploymentUnknown(_)
         | Rejection::AgentUnknown(_)

@@ -215,6 +215,7 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
         }
         Command::RemoveJob { name }
         | Command::RunJob { name, .. }
+        | Command::ReportRun { name, .. }
         | Command::SucceedJob { name } => vec![name.path().0],
         _ => vec![WHOLE.into()],
     }

@@ -19,8 +19,7 @@ const RETRIES: u64 = 2;
 const CPUS: f64 = 0.1;
 const MEM: f64 = 128.0;
 const DISK: f64 = 256.0;
-/// Most tries of a run.
-const RETRIES_MAX: u64 = 1000;
+
 /// A job as a request wants it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobRequest {
@@ -32,49 +31,51 @@ pub struct JobRequest {
     pub counts: RunCounts,
 }
 
-/// Which names of jobs are allowed.
+/// Whose endpoint a job was sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Names {
-    /// Letters, digits, `_`, `-` and `.`.
-    Usual,
-    /// Also spaces and `#`, as in Chronos 2.
-    Old,
+pub enum Dialect {
+    /// Names may also have spaces and `#`.
+    Chronos2,
+    /// It has no `async`.
+    Chronos3,
+    Own,
 }
 
 /// Read a job. Without a schedule and parents, it starts only when somebody asks for it. `known` gives
-/// the job that has its name already. `anew`: sent again, a schedule that starts now a few times does so.
+/// the job that has its name already.
 ///
 /// # Errors
 /// All that is wrong, by field.
 pub fn job(
     body: &Value,
-    names: Names,
+    dialect: Dialect,
     now: Time,
     known: impl Fn(&JobName) -> Option<Arc<JobRecord>>,
-    anew: bool,
 ) -> Result<JobRequest, Vec<FieldError>> {
     let Some(object) = body.as_object() else {
         return Err(vec![FieldError::new("/", "must be an object: one job")]);
     };
     let mut read = Reader { object, errors: Vec::new() };
-    let name = read.name(names);
+    let known =
+        known(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
+    // A job keeps its name, wherever it is changed.
+    let name = known.as_ref().map_or_else(|| read.name(dialect), |known| known.job.name.clone());
     let shell = read.flag("shell", true);
     let command = read.text("command");
     let arguments = read.texts("arguments");
     let app = app(&mut read, &command, shell, &arguments, now);
     let late_ms = read.period("epsilon", LATE_MS);
     // What was due before a job was here is not missed, except for a moment ago.
-    let known = known(&name);
-    let start = known.as_ref().and_then(|record| same_start(&record.job, object, anew));
-    let begins = match known.is_some() && !(start.is_none() && starts_now(object)) {
+    let kept = known.as_ref().and_then(|record| same_schedule(record, object, dialect));
+    let begins = match known.is_some() && !(kept.is_none() && starts_now(object)) {
         true => now,
         false => Time(now.0.saturating_sub(late_ms.max(1))),
     };
-    let (trigger, next, left) = read.trigger(start.unwrap_or(now), begins);
+    let (trigger, next, left) = read.trigger(kept, now, begins);
     let missed = read.missed();
     let retry_delay_ms = read.number("retryDelaySeconds", RETRY_DELAY_MS / 1000) * 1000;
     let stop_after_s = read.number("maxCompletionTime", 0);
-    let retries = read.number("retries", RETRIES).min(RETRIES_MAX);
+    let retries = read.number("retries", RETRIES);
     let mut job = Job {
         retries: u32::try_from(retries).unwrap_or(u32::MAX),
         missed,
@@ -82,6 +83,7 @@ pub fn job(
         disabled: read.flag("disabled", false),
         concurrent: read.flag("concurrent", false),
         soft_error: read.flag("softError", false),
+        reports_end: read.flag("async", false) && dialect != Dialect::Chronos3,
         stop_after_ms: (stop_after_s > 0).then_some(stop_after_s.saturating_mul(1000)),
         description: read.text("description"),
         owner: read.text("owner"),
@@ -210,17 +212,22 @@ fn starts_now(object: &Map<String, Value>) -> bool {
     schedule.split('/').nth(1).is_some_and(|start| start.trim().is_empty())
 }
 
-/// When a job began whose schedule says no start, if it is sent again with the same schedule.
-fn same_start(job: &Job, object: &Map<String, Value>, anew: bool) -> Option<Time> {
-    let schedule = object.get("schedule")?.as_str()?.trim();
-    let is_limited = !schedule.to_uppercase().starts_with("R/");
-    let written: Map<String, Value> = serde_json::from_str(&job.written).ok()?;
+/// The schedule of a job, if it is sent again as it was written, or as it is shown: from its next start on,
+/// which may be the 28th for a job of the 31st.
+fn same_schedule(
+    record: &JobRecord,
+    object: &Map<String, Value>,
+    dialect: Dialect,
+) -> Option<Schedule> {
+    let Trigger::Schedule(known) = &record.job.trigger else { return None };
+    let text = |key: &str| object.get(key).and_then(Value::as_str).unwrap_or_default().trim();
+    let as_shown = text("schedule") == known.to_text(record.next, record.left)
+        && text("scheduleTimeZone") == known.zone;
+    let written: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
     let same = |key: &str| written.get(key) == object.get(key);
-    let Trigger::Schedule(Schedule { rule: Rule::Every { start, .. }, .. }) = &job.trigger else {
-        return None;
-    };
-    let goes_on = same("schedule") && same("scheduleTimeZone") && !(anew && is_limited);
-    goes_on.then_some(*start)
+    // Chronos' clients so start a job once more.
+    let anew = dialect != Dialect::Own && known.times.is_some();
+    (as_shown || (same("schedule") && same("scheduleTimeZone") && !anew)).then(|| known.clone())
 }
 
 /// The fields as they were written: an answer repeats most of them.
@@ -348,10 +355,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn name(&mut self, names: Names) -> JobName {
+    fn name(&mut self, dialect: Dialect) -> JobName {
         let name = self.text("name");
         let fits = |c: char| match c {
-            ' ' | '#' => names == Names::Old,
+            ' ' | '#' => dialect == Dialect::Chronos2,
             c => c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'),
         };
         if name.is_empty() {
@@ -364,7 +371,12 @@ impl<'a> Reader<'a> {
         JobName(name)
     }
 
-    fn trigger(&mut self, now: Time, begins: Time) -> (Trigger, Option<Time>, Option<u32>) {
+    fn trigger(
+        &mut self,
+        kept: Option<Schedule>,
+        now: Time,
+        begins: Time,
+    ) -> (Trigger, Option<Time>, Option<u32>) {
         let (schedule, zone) = (self.text("schedule"), self.text("scheduleTimeZone"));
         let parents: BTreeSet<JobName> = self.texts("parents").into_iter().map(JobName).collect();
         if !parents.is_empty() {
@@ -376,14 +388,14 @@ impl<'a> Reader<'a> {
         if schedule.trim().is_empty() {
             return (Trigger::Request, None, None);
         }
-        match jobs::parse(&schedule, &zone, now) {
+        match kept.map_or_else(|| jobs::parse(&schedule, &zone, now), Ok) {
             Ok(read) => {
-                let begins = match &read.schedule.rule {
+                let begins = match &read.rule {
                     Rule::Every { .. } => begins,
                     Rule::Cron(_) => begins.max(now),
                 };
-                let (next, left) = read.schedule.begin(begins, read.times);
-                (Trigger::Schedule(read.schedule), next, left)
+                let (next, left) = read.begin(begins);
+                (Trigger::Schedule(read), next, left)
             }
             Err(error) => {
                 let field = match error {
@@ -541,5 +553,26 @@ impl<'a> Reader<'a> {
             last_error: time(self, "lastError"),
             skipped: 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::chronos::JobView;
+
+    #[test]
+    fn a_job_that_is_sent_as_it_was_shown_keeps_its_day() {
+        let now = timestamp::parse("2027-02-10T00:00:00.000Z").expect("a time");
+        let body =
+            json!({"name": "a b", "command": "true", "schedule": "R9/2027-01-31T00:00Z/P1M"});
+        let JobRequest { job: first, next, left, counts } =
+            job(&body, Dialect::Chronos2, now, |_| None).expect("a job");
+        let (succeeded_parents, runs) = Default::default();
+        let known = Arc::new(JobRecord { job: first, next, left, counts, succeeded_parents, runs });
+        let shown = json!(JobView::of(&known));
+        assert_eq!(shown["schedule"], "R8/2027-02-28T00:00:00.000Z/P1M");
+        let again = job(&shown, Dialect::Own, now, |_| Some(known.clone())).expect("a job");
+        assert_eq!((&again.job.trigger, again.next, again.left), (&known.job.trigger, next, left));
     }
 }

@@ -56,7 +56,7 @@ pub struct JobDetails {
 pub struct RunView {
     pub id: String,
     /// `waiting`, `starting` or `running`; `succeeded`, `failed`, `killed`, or `unknown`: the
-    /// machine went away.
+    /// machine went away; `unreported`: an `async` job has not told its end yet.
     pub state: String,
     /// `schedule`, `parents` or `request`.
     pub cause: String,

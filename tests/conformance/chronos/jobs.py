@@ -53,8 +53,10 @@ def everything_that_the_client_can_do(client):
     assert client.scheduler_graph() == "node,etl,fresh,idle\nnode,report,fresh,idle\nlink,etl,report\n"
     zeros = [f"{part}thPercentile" for part in (75, 95, 98, 99)] + ["median", "mean", "count"]
     assert client.job_stat("etl") == {"histogram": dict.fromkeys(zeros, 0), "taskStatHistory": []}
-    assert client.scheduler_stat_mean() == [{"jobNameLabel": name, "time": 0} for name in ("etl", "report")]
-    assert client.metrics()["version"]
+    for which in ("75th", "95th", "98th", "99th", "median", "mean"):
+        times = getattr(client, f"scheduler_stat_{which}")()
+        assert times == [{"jobNameLabel": name, "time": 0} for name in ("etl", "report")], times
+    assert {"version", "gauges"} <= client.metrics().keys()
 
     client.run("etl")
     count = "successCount"
@@ -107,9 +109,43 @@ def what_the_client_does_not_ask(path, prefix):
         ask("DELETE", f"{path}/job/with%20spaces", status=204)
 
 
+def schedules_that_are_sent_again():
+    shown = lambda: json.loads(ask("GET", "/v1/scheduler/job/again"))
+    for repeats in ("R0", "R5", "R9", "R"):
+        schedule = f"{repeats}/2099-01-31T00:00:00.000Z/P1M"
+        ask("POST", "/v1/scheduler/iso8601", job("again", schedule=schedule), 204)
+        assert shown()["schedule"] == schedule, shown()
+    ask("DELETE", "/v1/scheduler/job/again", status=204)
+
+
+def runs_that_report():
+    last = lambda: json.loads(ask("GET", "/scheduler/job/stat/far"))["taskStatHistory"][0]
+    own = lambda name: json.loads(ask("GET", f"/v1/bramble/jobs/{name}"))
+    ask("POST", "/scheduler/iso8601", job("far", schedule="R0//P1D", **{"async": True}), 204)
+    ask("POST", "/scheduler/dependency", job("after", parents=["far"]), 204)
+    for code, status in ((3, "Fail"), (0, "Success")):
+        ask("PUT", "/scheduler/job/far", status=204)
+        until("the end of its command", lambda: own("far")["runs"][0]["state"] == "unreported")
+        assert own("after")["runs"] == []
+        task = last()["taskId"]
+        for _ in range(2):
+            more = {"numAdditionalElementsProcessed": 5}
+            ask("POST", f"/scheduler/job/far/task/{task}/progress", more, 204)
+            ask("PUT", f"/scheduler/task/{task}", {"statusCode": code}, 204)
+        assert (last()["status"], last()["numElementsProcessed"]) == (status, 10), last()
+    until("what waited for it", lambda: own("after")["successes"] == 1)
+    assert (own("far")["successes"], own("far")["errors"]) == (1, 1), own("far")
+    assert "statusCode: must be" in ask("PUT", f"/scheduler/task/{task}", {}, 400)
+    assert "$mesos_task_id" in ask("PUT", "/scheduler/task/none", {"statusCode": 0}, 400)
+    for name in ("after", "far"):
+        ask("DELETE", f"/scheduler/job/{name}", status=204)
+
+
 HOST = URL.removeprefix("http://")
 for version in ("v1", None):
     everything_that_the_client_can_do(chronos.connect(HOST, scheduler_api_version=version))
 what_the_client_does_not_ask("/v1/scheduler", "new")
 what_the_client_does_not_ask("/scheduler", "old")
+schedules_that_are_sent_again()
+runs_that_report()
 print("all of Chronos' API answers")

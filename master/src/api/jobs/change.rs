@@ -5,7 +5,7 @@ use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use crate::api::{body, change};
-use crate::normalize::job::{JobRequest, Names, job, with_arguments};
+use crate::normalize::job::{Dialect, JobRequest, job, with_arguments};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::deploy::INSTANCES_PER_COMMAND_MAX;
@@ -52,12 +52,14 @@ pub(in crate::api) async fn put_dependent(call: &Call, body: Body) -> Result<Rep
 
 /// Create or replace a job.
 pub(super) async fn put(call: &Call, body: &Value) -> Result<(), ApiError> {
-    let names = if call.path.starts_with(OLD) { Names::Old } else { Names::Usual };
+    let dialect = match &call.path {
+        path if path.starts_with(OLD) => Dialect::Chronos2,
+        path if path.starts_with(OWN) => Dialect::Own,
+        _ => Dialect::Chronos3,
+    };
     let store = &call.shared.api.store;
-    // As in Chronos, which so starts a job once more.
-    let anew = !call.path.starts_with(OWN);
     let known = |name: &JobName| store.read(|state| state.jobs.get(name).cloned());
-    let read = job(&call.definition(body.clone()), names, store.date(), known, anew);
+    let read = job(&call.definition(body.clone()), dialect, store.date(), known);
     let JobRequest { job, next, left, counts } =
         read.map_err(|details| ApiError::NotValid { details })?;
     if call.query.flag("dryRun", false) {

@@ -4,6 +4,7 @@ mod change;
 mod chronos;
 mod graph;
 mod native;
+mod report;
 mod stats;
 
 pub(super) use change::{kill, put_dependent, put_scheduled, remove, run as run_now, succeed};
@@ -12,6 +13,7 @@ pub(super) use graph::{csv, dot};
 pub(super) use native::{
     kill as kill_runs, list as summaries, one, put, remove as remove_own, run, run_once,
 };
+pub(super) use report::{end as report_end, progress};
 pub(super) use stats::{percentile, stat};
 
 use super::call::Call;

@@ -4,7 +4,7 @@ use super::{as_chronos, find, is_listed};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
-use bramble_core::model::{JobRecord, Outcome, PastRun, Time};
+use bramble_core::model::{Instance, JobRecord, Outcome, PastRun, Time};
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -42,9 +42,25 @@ pub(in crate::api) fn stat(call: &Call, name: &str) -> Result<Reply, ApiError> {
             "mean": mean(&taken),
             "count": taken.len(),
         });
-        let runs = record.runs.iter().rev().take(HISTORY_MAX);
-        let history: Vec<Value> = runs.map(|run| past(name, run)).collect();
+        let mut history: Vec<Value> = call.api().store.read(|state| {
+            state.runs_of(&record.job.name).into_iter().filter_map(present).collect()
+        });
+        history.extend(record.runs.iter().rev().take(HISTORY_MAX).map(|run| past(name, run)));
         reply::json(StatusCode::OK, &json!({ "histogram": histogram, "taskStatHistory": history }))
+    }))
+}
+
+fn present(instance: &Instance) -> Option<Value> {
+    let (run, task) = instance.owner.run().zip(instance.task.as_ref())?;
+    Some(json!({
+        "taskId": task.id.as_str(),
+        "jobName": run.job,
+        "slaveId": task.agent_id.as_str(),
+        "startTime": task.started_at.map_or("N/A".into(), american),
+        "endTime": "N/A",
+        "duration": "N/A",
+        "status": "Running",
+        "numElementsProcessed": run.processed,
     }))
 }
 
@@ -61,7 +77,12 @@ fn past(name: &str, run: &PastRun) -> Value {
         "startTime": run.started.map_or("N/A".into(), american),
         "endTime": american(run.ended),
         "duration": format!("{}m{}s", seconds / 60, seconds % 60),
-        "status": if run.outcome == Outcome::Succeeded { "Success" } else { "Fail" },
+        "status": match run.outcome {
+            Outcome::Succeeded => "Success",
+            Outcome::Unreported => "Running",
+            _ => "Fail",
+        },
+        "numElementsProcessed": run.processed,
     })
 }
 

@@ -1,0 +1,62 @@
+//! What runs say of themselves: their progress, and the end of work that goes on elsewhere.
+
+use super::as_chronos;
+use crate::api::call::Call;
+use crate::api::error::ApiError;
+use crate::api::reply::{self, Reply};
+use crate::api::{body, change};
+use axum::body::Body;
+use bramble_core::command::{Command, RunReport};
+use bramble_core::model::{InstanceId, JobName, TaskId};
+use bramble_protocol::rest::error::FieldError;
+use http::StatusCode;
+use serde_json::Value;
+use std::str::FromStr;
+
+/// `POST job/{job}/task/{id}/progress`.
+pub(in crate::api) async fn progress(
+    call: &Call,
+    name: &str,
+    task: &str,
+    body: Body,
+) -> Result<Reply, ApiError> {
+    let field = "numAdditionalElementsProcessed";
+    let more = number(call, body, field, "must be a whole number of at least 0").await;
+    as_chronos(commit(call, JobName::new(name), task, more.map(RunReport::Progress)).await)
+}
+
+/// `PUT task/{id}`.
+pub(in crate::api) async fn end(call: &Call, task: &str, body: Body) -> Result<Reply, ApiError> {
+    let code = number(call, body, "statusCode", "must be a whole number: 0 for a success").await;
+    let has_it = |name: &&JobName| task.starts_with(&InstanceId::prefix(&name.path()));
+    let name = call.api().store.read(|state| state.jobs.keys().rfind(has_it).cloned());
+    // Without a job, it is refused as any unknown task is.
+    let name = name.unwrap_or_else(|| JobName::new(""));
+    as_chronos(commit(call, name, task, code.map(RunReport::End)).await)
+}
+
+/// A field of the body; it may be written as a text.
+async fn number<T: FromStr>(
+    call: &Call,
+    body: Body,
+    field: &str,
+    expected: &str,
+) -> Result<T, ApiError> {
+    let text = match &body::any_json(&call.headers, body).await?[field] {
+        Value::String(text) => text.trim().to_string(),
+        other => other.to_string(),
+    };
+    let details = vec![FieldError::new(format!("/{field}"), expected)];
+    text.parse().map_err(|_| ApiError::NotValid { details })
+}
+
+async fn commit(
+    call: &Call,
+    name: JobName,
+    task: &str,
+    report: Result<RunReport, ApiError>,
+) -> Result<Reply, ApiError> {
+    change::commit(call, Command::ReportRun { name, task_id: TaskId::new(task), report: report? })
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
