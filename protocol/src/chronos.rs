@@ -188,3 +188,12 @@ pub fn status(record: &JobRecord) -> &'static str {
         Some(false) => "failure",
     }
 }
+
+/// A list of texts in a job. Forms have one field for all of them.
+pub fn words(value: &Value) -> Option<Vec<String>> {
+    if let Value::String(text) = value {
+        let words = text.split([',', ' ']).map(str::trim).filter(|word| !word.is_empty());
+        return Some(words.map(str::to_string).collect());
+    }
+    value.as_array()?.iter().map(|one| one.as_str().map(str::to_string)).collect()
+}

@@ -142,7 +142,17 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     assert_eq!(waits.wait_with_output().expect("it ends").status.code(), Some(130));
     eventually("the end of one", || (running() == 1).then_some(()));
 
-    // The same file again starts nothing, and a mistake in one job of a file changes none.
+    succeed(node.verb(&["job", "kill", "two"]));
+    succeed(node.verb(&["job", "kill", "huge"]));
+    eventually("no more runs", || (running() == 0).then_some(()));
+}
+
+#[test]
+fn the_same_file_again_starts_nothing_and_one_with_a_mistake_changes_nothing() {
+    if !can_run_containers("files of jobs") {
+        return;
+    }
+    let node = Node::start();
     let file = node.root().join("jobs.json");
     let deploy = |jobs: &Value| {
         std::fs::write(&file, jobs.to_string()).expect("it is written");
@@ -156,6 +166,18 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
         {"name": "bad", "command": "true", "shedule": "@daily"},
     ]));
     assert!(code == Some(1) && err.contains("/shedule: a job has no such field"), "{err}");
+    let volumes = json!([{"hostPath": "/srv", "containerPath": "/srv", "readOnly": true}]);
+    let stays = json!([{"containerPath": "data", "persistent": {"size": 1}}]);
+    for (field, value, told) in [
+        ("parents", json!(["nobody"]), "has a job nobody"),
+        ("parents", json!(["good", "bad"]), "a cycle"),
+        ("container", json!({"image": "tool", "volumes": volumes}), "volumes(0)/readOnly"),
+        ("container", json!({"image": "tool", "volumes": stays}), "no persistent volumes"),
+    ] {
+        let bad = json!({"name": "bad", "command": "true", field: value});
+        let (code, _, err) = deploy(&json!([{"name": "good", "command": "true"}, bad]));
+        assert!(code == Some(1) && err.contains(told), "{err}");
+    }
     node.api("GET", "/v1/bramble/jobs/good", None).expect(404);
     // One that would run outside its container.
     let container = json!({"img": "tool"});
@@ -176,11 +198,10 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     assert_eq!(job(&node, "hourly"), begun);
     let words = json!({"command": "printf", "shell": false, "arguments": ["none"]});
     put(&node, "words", &words);
-    let told = succeed(node.verb(&["job", "run", "words", "--", "[%s]", "a b", "$HOME"]));
-    assert_eq!(told, "[a b][$HOME]");
-    succeed(node.verb(&["job", "kill", "two"]));
-    succeed(node.verb(&["job", "kill", "huge"]));
-    eventually("no more runs", || (running() == 0).then_some(()));
+    let told = succeed(node.verb(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
+    assert_eq!(told, "[a b][][$HOME]");
+    put(&node, "line", &json!({"command": "echo\n", "arguments": ["true"]}));
+    assert_eq!(succeed(node.verb(&["job", "run", "line"])), "true\n");
 }
 
 #[test]

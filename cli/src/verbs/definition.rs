@@ -20,7 +20,7 @@ pub enum Definition {
         body: Value,
     },
     Apps(Value),
-    /// Jobs in Chronos' JSON, parents before those that wait for them.
+    /// Jobs in Chronos' JSON.
     Jobs(Vec<Value>),
 }
 
@@ -77,28 +77,6 @@ fn is_job(value: &Value) -> bool {
     has("name") && !has("id") && ["schedule", "parents", "command"].into_iter().any(has)
 }
 
-/// Put parents before the jobs that wait for them, as far as all are in the file.
-fn in_order(mut open: Vec<Value>) -> Vec<Value> {
-    let mut ordered: Vec<Value> = Vec::new();
-    while !open.is_empty() {
-        let waits = |job: &Value| {
-            let parents = job.get("parents").and_then(Value::as_array).into_iter().flatten();
-            parents
-                .into_iter()
-                .any(|parent| open.iter().any(|other| other.get("name") == Some(parent)))
-        };
-        let (later, now): (Vec<Value>, Vec<Value>) = open.iter().cloned().partition(waits);
-        if now.is_empty() {
-            // They wait for each other, which the API explains.
-            ordered.extend(later);
-            break;
-        }
-        ordered.extend(now);
-        open = later;
-    }
-    ordered
-}
-
 fn understand(value: Value) -> Result<Definition> {
     match value {
         Value::Array(jobs) if !jobs.is_empty() && jobs.iter().all(is_job) => {
@@ -106,7 +84,7 @@ fn understand(value: Value) -> Result<Definition> {
             if let Some(at) = (1..names.len()).find(|at| names[..*at].contains(&names[*at])) {
                 bail!("two jobs have the name {}; each needs one of its own", names[at]);
             }
-            return Ok(Definition::Jobs(in_order(jobs)));
+            return Ok(Definition::Jobs(jobs));
         }
         Value::Array(items) if items.iter().any(is_job) => {
             bail!("it has jobs and something else; give the jobs a file of their own")
@@ -257,7 +235,7 @@ mod tests {
             (
                 json!([{"name": "c", "parents": ["b", "x"]}, {"name": "b", "parents": ["a"]},
                     {"name": "a", "schedule": "@daily"}]),
-                "jobs a b c",
+                "jobs c b a",
             ),
             (json!({"apps": [{"id": "a"}]}), "1"),
             (json!({"cmd": "x"}), "it has no \"id\"; give the app one"),

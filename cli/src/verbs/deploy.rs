@@ -1,7 +1,7 @@
 //! `deploy`: creates or changes apps, and waits until they run or have failed.
 
 use super::definition::{self, Definition};
-use super::{Common, app_path, list, number, pods, rollouts, runs, text, why};
+use super::{Common, app_path, job_files, list, number, pods, rollouts, text, why};
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
@@ -68,7 +68,7 @@ pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u
                 created => created?,
             }
         }
-        Definition::Jobs(jobs) => return put_jobs(client, common, jobs).await,
+        Definition::Jobs(jobs) => return job_files::deploy(client, common, jobs).await,
         Definition::Apps(_) => {
             definition.keep_counts(client).await?;
             put(client, "/v2/apps", &definition, force).await?
@@ -77,27 +77,6 @@ pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u
     let ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
     report(client, common, &answer, &ids, &args.wait).await
-}
-
-/// Create or replace jobs; they start when they are due.
-async fn put_jobs(client: &Client, common: &Common, jobs: &[Value]) -> Result<u8> {
-    // Nothing is half done because of a mistake in the last one.
-    for job in jobs.iter().filter(|_| jobs.len() > 1) {
-        let name = text(job, "name");
-        let path = format!("{}?dryRun=true", runs::path(name));
-        let answer = client.call(Method::PUT, &path, Some(&bytes(job))).await;
-        answer.with_context(|| format!("job {name}"))?;
-    }
-    for job in jobs {
-        let name = text(job, "name");
-        let answer = client.call(Method::PUT, &runs::path(name), Some(&bytes(job))).await;
-        let answer = answer.with_context(|| format!("job {name}"))?;
-        match common.json {
-            true => print_json(&answer)?,
-            false => print(&format!("job {name}\n"))?,
-        }
-    }
-    Ok(0)
 }
 
 fn bytes(body: &Value) -> Vec<u8> {

@@ -17,6 +17,7 @@ mod exec;
 mod haproxy;
 mod history;
 mod images;
+mod job_files;
 mod jobs;
 mod login;
 mod logs;

@@ -70,10 +70,9 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         if ended {
             return Ok(code(&run));
         }
-        // The seconds until the next try would be news each time.
+        // The seconds until the next try, or what is free on a machine, would be news each time.
         let news = waits(&run);
-        let counts_down = run.state == "waiting" && run.tries > 0;
-        let fact = (run.tries, if counts_down { run.state.clone() } else { news.into() });
+        let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
         if fact != told && !news.is_empty() {
             eprintln!("{news}");
         }

@@ -8,7 +8,7 @@ use bramble_core::model::*;
 use bramble_core::validate;
 use bramble_protocol::rest::error::{FieldError, fields};
 use bramble_protocol::rest::parse;
-use bramble_protocol::timestamp;
+use bramble_protocol::{chronos, timestamp};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -125,9 +125,11 @@ fn invocation(
     arguments: &[String],
     has_image: bool,
 ) -> (Option<String>, Option<Vec<String>>) {
-    let words: Vec<&str> =
-        std::iter::once(command).chain(arguments.iter().map(String::as_str)).collect();
-    let given = words.into_iter().filter(|word| !word.is_empty());
+    // After the end of a line, a shell would take the arguments for a command.
+    let command = if arguments.is_empty() { command } else { command.trim_end() };
+    let command = Some(command).filter(|command| !command.is_empty());
+    let arguments = arguments.iter().map(String::as_str).filter(|word| !shell || !word.is_empty());
+    let given = command.into_iter().chain(arguments);
     match shell {
         true => {
             let mut line = given.collect::<Vec<_>>().join(" ");
@@ -174,6 +176,9 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
     }
     let (app, errors) = checked(&definition, now);
     read.errors.extend(errors.into_iter().map(in_chronos));
+    if app.is_resident() {
+        read.refuse("container/volumes", "a job has no persistent volumes; give a hostPath");
+    }
     app
 }
 
@@ -283,15 +288,7 @@ impl<'a> Reader<'a> {
     }
 
     fn texts(&mut self, field: &str) -> Vec<String> {
-        // Forms have one field for all.
-        if let Some(Value::String(text)) = self.get(field) {
-            let words = text.split([',', ' ']).map(str::trim).filter(|word| !word.is_empty());
-            return words.map(str::to_string).collect();
-        }
-        let list = self.get(field).map(|value| {
-            let list = value.as_array()?;
-            list.iter().map(|one| one.as_str().map(str::to_string)).collect::<Option<Vec<_>>>()
-        });
+        let list = self.get(field).map(chronos::words);
         list.unwrap_or_else(|| Some(Vec::new())).unwrap_or_else(|| {
             self.refuse(field, "must be a list of texts");
             Vec::new()

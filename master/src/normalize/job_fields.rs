@@ -70,6 +70,17 @@ const CONTAINER: [&str; 8] = [
     "privileged",
 ];
 
+/// Lists in a job, with the fields of their items.
+const LISTS: [(&str, &[&str]); 6] = [
+    ("/environmentVariables", &["name", "value"]),
+    ("/fetch", &["uri", "executable", "cache", "extract", "output_file", "destPath"]),
+    ("/container/volumes", &VOLUME),
+    ("/container/docker/volumes", &VOLUME),
+    ("/container/parameters", &["key", "value"]),
+    ("/container/docker/parameters", &["key", "value"]),
+];
+const VOLUME: [&str; 6] = ["hostPath", "containerPath", "mode", "secret", "external", "persistent"];
+
 /// Fields that no job has.
 pub fn unknown(body: &Value) -> Vec<FieldError> {
     let job = strangers(Some(body), "", "a job", &[&FIELDS, &KEPT]);
@@ -77,7 +88,13 @@ pub fn unknown(body: &Value) -> Vec<FieldError> {
     let docker = container.and_then(|container| container.get("docker"));
     let outer = strangers(container, "/container", "a job's container", &[&CONTAINER, &["docker"]]);
     let inner = strangers(docker, "/container/docker", "a job's container", &[&CONTAINER]);
-    job.into_iter().chain(outer).chain(inner).collect()
+    let items = LISTS.into_iter().flat_map(|(path, known)| {
+        let items = body.pointer(path).and_then(Value::as_array).into_iter().flatten().enumerate();
+        items.flat_map(move |(at, item)| {
+            strangers(Some(item), &format!("{path}({at})"), "this item", &[known])
+        })
+    });
+    job.into_iter().chain(outer).chain(inner).chain(items).collect()
 }
 
 /// The fields of an object that are not among the known ones.
