@@ -132,6 +132,7 @@ texts! {
     suspend: "Suspend", "일시 중단", "暂停", "一時停止";
     destroy: "Destroy", "삭제", "销毁", "削除";
     destroy_asks: "Destroy it? Data of its persistent volumes is kept for 7 days.", "삭제할까요? 영구 볼륨의 데이터는 7일 동안 보관됩니다.", "要销毁吗？持久卷的数据会保留 7 天。", "削除しますか？永続ボリュームのデータは7日間保持されます。";
+    deployed: "Deploy", "배포", "部署", "デプロイ";
     promote: "Promote", "승격", "提升", "昇格";
     withdraw: "Withdraw", "철회", "撤回", "取り下げ";
     kill: "Stop", "중지", "停止", "停止";

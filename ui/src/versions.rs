@@ -61,13 +61,18 @@ fn notes(request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     let mut html = format!("<details><summary>{}</summary><ul>", Text(texts.history));
     for note in record.notes.iter().rev() {
-        if let Deed::Scaled { before, instances, reason } = &note.deed {
-            let what = format!("{}: {before} -> {instances}. {reason}", texts.instances);
-            add!(html, "<li>{} {}</li>", Since(note.at), Text(what));
-            continue;
-        }
         let who = note.user.as_deref().unwrap_or(texts.this_machine);
-        add!(html, "<li>{} {} ({})</li>", Since(note.at), Text(who), Text(&note.from));
+        let by = |deed: &str| format!("{who} ({}): {deed}", note.from);
+        let what = match &note.deed {
+            Deed::Deployed => by(texts.deployed),
+            Deed::TakenBack => by(texts.take_back),
+            Deed::Promoted => by(texts.promote),
+            Deed::Stopped { .. } => by(texts.kill),
+            Deed::Scaled { before, instances, reason } => {
+                format!("{}: {before} -> {instances}. {reason}", texts.instances)
+            }
+        };
+        add!(html, "<li>{} {}</li>", Since(note.at), Text(what));
     }
     html + "</ul></details>"
 }
