@@ -1,6 +1,7 @@
 //! How many instances an app needs for its load: decided from the loads of the last minute.
 
-use crate::model::{AppRecord, Deed, Time};
+use crate::level;
+use crate::model::{AppRecord, Deed, DeploymentId, State, Time};
 use std::collections::VecDeque;
 
 /// A load up to this much above what the instances should carry may be chance.
@@ -209,8 +210,9 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
         }
     });
     let own = policy.metric.as_ref().map(|Metric { name, target, .. }| {
-        let reason = format!("{name} is {:.1}, {target} for each instance are wanted", load.metric);
-        (load.metric / target, reason)
+        let told = load.metric;
+        let shown = if told < 1e12 { format!("{told:.1}") } else { format!("{told:.1e}") };
+        (told / target, format!("{name} is {shown}, {target} for each instance are wanted"))
     });
     each.chain(own).max_by(|(a, _), (b, _)| a.total_cmp(b)).unwrap_or_default()
 }
@@ -219,6 +221,15 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
 pub fn scaled_itself(record: &AppRecord) -> bool {
     let own = |deed: &Deed| matches!(deed, Deed::Scaled { .. });
     record.notes.iter().any(|note| note.at == record.app.version && own(&note.deed))
+}
+
+/// Whether a deployment ends for any change, without force: one by which an app scales itself.
+pub fn gives_way(state: &State, id: &DeploymentId) -> bool {
+    let Some(deployment) = state.deployments.get(id) else { return false };
+    let own =
+        |record: &AppRecord| record.app.version == deployment.version && scaled_itself(record);
+    state.level >= level::JOBS
+        && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(own))
 }
 
 /// Whether a person chose the number of instances a short while ago.

@@ -186,6 +186,37 @@ fn the_first_request_waits_until_the_app_is_ready() {
 }
 
 #[test]
+fn an_app_that_sleeps_is_stopped_by_scaling_it_and_not_by_deploying_it() {
+    let test = "changes of an app that sleeps";
+    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 1);
+    let mut app = warming("/shop/web", 9000, &json!({"BRAMBLE_AUTOSCALE_IDLE": "1s"}));
+    let put = |path: &str, body: &Value| cluster.write(&[0], "PUT", path, &body.to_string());
+    let why =
+        || cluster.see(0, "/v1/bramble/why/shop/web").expect("an answer")["scaled"].to_string();
+    let own = "/v2/apps/shop/web?partialUpdate=false";
+    for (path, stop) in [
+        ("/v2/apps/shop/web", json!({"instances": 0})),
+        ("/v2/apps", json!([{"id": "/shop/web", "instances": 0}])),
+        ("/v2/groups/shop", json!({"scaleBy": 0})),
+    ] {
+        // Another version: a mere number that a person sets would stay for minutes.
+        app["env"] = json!({"WAY": path});
+        put(&format!("{own}&force=true"), &app);
+        until_instances(&cluster, "shop/web", 0);
+        // As `bramble deploy` and the page send it.
+        let mut again = app.clone();
+        again["instances"] = 0.into();
+        put(own, &again);
+        assert!(why().contains("the next request starts it"), "{}", why());
+        put(path, &stop);
+        assert!(why().contains("it is stopped"), "{path}: {}", why());
+    }
+}
+
+#[test]
 fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
     let test = "other targets";
     if !can_set_up(test) || !has_tools(test, &["python3", "curl"]) {

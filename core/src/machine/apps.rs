@@ -2,7 +2,7 @@
 
 use super::deployments::DEPLOYMENTS_MAX;
 use super::draft::{Draft, draft};
-use super::{groups, instances, kept, rollouts, scope, service_ports};
+use super::{groups, instances, kept, rollouts, scaling, scope, service_ports};
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
@@ -11,6 +11,7 @@ use crate::model::{
     APP_VERSIONS_MAX, App, AppId, AppRecord, Deployment, DeploymentId, Goal, Group, InstanceId,
     LaunchDelay, Plan, State, Time, Undo,
 };
+use crate::scaling::gives_way;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -59,7 +60,7 @@ pub(super) fn deploy_change(
     let replaces = request.unlocks.replaces.filter(|id| state.deployments.contains_key(id));
     let mut locks = state.locked_by(&changed);
     locks.retain(|id| Some(id) != replaces);
-    if !request.force && !locks.is_empty() {
+    if !request.force && !locks.iter().all(|id| gives_way(state, id)) {
         return Err(Rejection::Locked(locks));
     }
     if request.force && request.unlocks.unchanged {
@@ -122,6 +123,7 @@ fn settled(
 ) -> Result<Draft, Rejection> {
     let mut draft = draft(state, groups, apps)?;
     service_ports::assign(state, &mut draft.apps)?;
+    draft.apps.values_mut().flatten().for_each(|app| scaling::keep_serving(state, app));
     draft.set_versions(state, restores);
     groups::stamp(state, &mut draft);
     Ok(draft)

@@ -36,6 +36,10 @@ fn trial(state: &State, old: &App, new: &App) -> Option<Rollout> {
         Some(earlier) if same => (earlier.stable, new.instances),
         Some(earlier) => (earlier.stable, earlier.stable_instances),
         None if same => return None,
+        // The version that slept answers while the new one is tried.
+        None if state.apps.get(&old.id).is_some_and(|record| record.sleeps) => {
+            (worked(state, old), new.instances)
+        }
         None => (worked(state, old), old.instances),
     };
     let (asked, _) = asked(new);

@@ -3,8 +3,28 @@
 use super::{apps, notes};
 use crate::command::{AppChange, Rejection};
 use crate::event::Event;
-use crate::model::{App, AppId, AppNote, Deed, DeploymentId, State, Time};
+use crate::labels::policy;
+use crate::level;
+use crate::model::{App, AppId, AppNote, AppRecord, Deed, DeploymentId, State, Time};
 use crate::scaling::scaled_itself;
+use std::sync::Arc;
+
+/// Give a changed app the instances that its load needs now, where its number only tells of an earlier load.
+pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
+    let changes =
+        |record: &&AppRecord| state.level >= level::JOBS && !app.has_config_of(&record.app);
+    let Some(record) = state.apps.get(&app.id).filter(changes) else { return };
+    let goes_back = record.at_version(app.version).is_some_and(|then| then.has_config_of(app));
+    let needed = match policy(app).0 {
+        // Whether a new version works shows now, not at the next request.
+        policy if record.sleeps && app.instances == 0 => policy.map_or(1, |own| own.min.max(1)),
+        Some(policy) if goes_back => record.app.instances.min(policy.max),
+        _ => return,
+    };
+    if app.instances < needed {
+        Arc::make_mut(app).instances = needed;
+    }
+}
 
 /// No request starts an app any more that went to zero by itself.
 pub(super) fn stay_stopped(state: &mut State, app_id: &AppId) {

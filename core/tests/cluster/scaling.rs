@@ -115,9 +115,8 @@ fn an_app_that_went_to_zero_sleeps_until_a_request_or_a_person_ends_it() {
     scale(&mut bench, version, 0).expect("nobody is in the way");
     bench.finish();
     assert!(sleeps(&bench));
-    // Another configuration does not wake it.
+    // The same definition again does not wake it.
     let mut other = app("/a", 0);
-    other.cmd = Some("another one".into());
     bench.update(other.clone());
     bench.finish();
     assert!(sleeps(&bench));
@@ -129,4 +128,58 @@ fn an_app_that_went_to_zero_sleeps_until_a_request_or_a_person_ends_it() {
     other.instances = 0;
     bench.update(other);
     assert!(!sleeps(&bench), "a person has stopped it");
+}
+
+/// An app that went to zero by itself, and its definition with another command.
+fn asleep() -> (Bench, App) {
+    let mut bench = started();
+    let mut idle = app("/a", 1);
+    for (name, value) in [("IDLE", "5s"), ("MAX", "5"), ("RPS", "10")] {
+        idle.labels.insert(format!("BRAMBLE_AUTOSCALE_{name}"), value.into());
+    }
+    bench.update(idle.clone());
+    bench.finish();
+    let (version, _) = present(&bench);
+    scale(&mut bench, version, 0).expect("nobody is in the way");
+    bench.finish();
+    (bench, App { instances: 0, cmd: Some("another one".into()), ..idle })
+}
+
+#[test]
+fn a_new_version_of_an_app_that_sleeps_is_tried_beside_the_old_one() {
+    let (mut bench, mut other) = asleep();
+    let old = bench.stored("/a").app.cmd.clone();
+    other.labels.insert("BRAMBLE_CANARY".into(), "1".into());
+    let id = bench.update(other.clone());
+    for _ in 0..5 {
+        bench.settle();
+        bench.place();
+        bench.obey();
+    }
+    let commands = |bench: &Bench| {
+        let of = |one: &Instance| bench.stored("/a").at_version(one.version).unwrap().cmd.clone();
+        let mut all: Vec<_> = bench.instances("/a").into_iter().map(of).collect();
+        all.sort();
+        all
+    };
+    assert_eq!(commands(&bench), [other.cmd, old.clone()]);
+    bench.roll_back(&id, UndoReason::Withdrawn).expect("it is a canary");
+    bench.finish();
+    assert_eq!(commands(&bench), [old]);
+}
+
+#[test]
+fn going_back_keeps_the_instances_that_the_load_needs() {
+    let (mut bench, other) = asleep();
+    let slept = App::clone(&bench.stored("/a").app);
+    bench.update(other);
+    bench.finish();
+    let (version, instances) = present(&bench);
+    assert_eq!(instances, 1, "a new version starts");
+    scale(&mut bench, version, 4).expect("it is scaled");
+    // That deployment is under way, and keeps nobody out.
+    assert_eq!(bench.state.deployments.len(), 1);
+    bench.update(slept.clone());
+    bench.finish();
+    assert_eq!((&bench.stored("/a").app.cmd, bench.instances("/a").len()), (&slept.cmd, 4));
 }

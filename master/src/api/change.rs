@@ -87,6 +87,19 @@ async fn start(
     Ok(started(call.api(), deployment_id, &committed))
 }
 
+/// Who scales an app to zero that sleeps does not want the next request to start it.
+pub(crate) async fn stay_stopped(
+    call: &Call,
+    apps: impl IntoIterator<Item = AppId>,
+) -> Result<(), ApiError> {
+    for app_id in apps {
+        if call.api().store.read(|state| state.apps.get(&app_id).is_some_and(|app| app.sleeps)) {
+            commit(call, Command::StayStopped { app_id }).await?;
+        }
+    }
+    Ok(())
+}
+
 /// After the removal of apps: with `wipe` remove their data too, else it is kept for a while.
 pub(crate) async fn wipe(call: &Call, removed: impl Fn(&AppId) -> bool) -> Result<(), ApiError> {
     if !call.query.flag("wipe", false) {

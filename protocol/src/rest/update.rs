@@ -100,6 +100,13 @@ impl AppUpdate {
         self.version.given().copied().filter(|_| self.has_only_version_and_id())
     }
 
+    /// Whether it asks for no instances, and for nothing else.
+    pub fn only_stops(&self) -> bool {
+        let (id, instances) = (self.id.clone(), self.instances.clone());
+        instances.given() == Some(&0)
+            && *self == AppUpdate { id, instances, ..AppUpdate::default() }
+    }
+
     /// Whether only `version` and `id` are given (otherwise `version` is an error in an update).
     pub fn has_only_version_and_id(&self) -> bool {
         let bare = AppUpdate {

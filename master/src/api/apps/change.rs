@@ -9,8 +9,8 @@ use crate::api::{accept, body, change, native};
 use crate::normalize::{normalize, resolve_id};
 use crate::propose::ProposeError;
 use axum::body::Body;
-use bramble_core::command::{AppChange, Command, Rejection};
-use bramble_core::model::{App, AppId, AppRecord, State, Time};
+use bramble_core::command::{AppChange, Rejection};
+use bramble_core::model::{App, AppId, AppRecord, Time};
 use bramble_core::validate::{self, Violation};
 use bramble_protocol::rest::app::AppView;
 use bramble_protocol::rest::classic::{classic, is_classic};
@@ -56,10 +56,15 @@ impl<'a> Request<'a> {
         Ok(change::result(status, &started))
     }
 
-    /// Commit the changes and answer with their deployment.
-    async fn finish(&self, status: StatusCode, changes: Vec<AppChange>) -> Result<Reply, ApiError> {
+    /// Commit the changes of a list of apps and answer with their deployment.
+    async fn finish_many(&self, may_create: bool) -> Result<Reply, ApiError> {
+        let updates = parse::app_updates(&self.body).map_err(wrong_type)?;
+        let changes = many(self, &updates, may_create)?;
+        let stopped = updates.iter().zip(&changes).filter(|(update, _)| update.only_stops());
+        let stopped: Vec<AppId> = stopped.map(|(_, change)| change.app_id().clone()).collect();
         let started = change::apps(self.call, changes, self.force).await?;
-        Ok(change::result(status, &started))
+        change::stay_stopped(self.call, stopped).await?;
+        Ok(change::result(StatusCode::OK, &started))
     }
 }
 
@@ -125,18 +130,8 @@ pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, Api
         AppChange::Create(_) => StatusCode::CREATED,
         _ => StatusCode::OK,
     };
-    stay_stopped(call, &update, &change).await?;
+    change::stay_stopped(call, update.only_stops().then(|| change.app_id().clone())).await?;
     request.finish_one(status, change).await
-}
-
-/// Who sets an app to zero that sleeps does not want the next request to start it.
-async fn stay_stopped(call: &Call, update: &AppUpdate, to: &AppChange) -> Result<(), ApiError> {
-    let app_id = to.app_id().clone();
-    let sleeps = |state: &State| state.apps.get(&app_id).is_some_and(|record| record.sleeps);
-    if update.instances.given() == Some(&0) && call.api().store.read(sleeps) {
-        change::commit(call, Command::StayStopped { app_id }).await?;
-    }
-    Ok(())
 }
 
 /// `PATCH /v2/apps/{id}`: never creates.
@@ -146,7 +141,7 @@ pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, A
     let _turn = call.shared.editing.one(&id).await;
     let record = request.record(&id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     let change = next(&update, id, Some(&record), Some(&record.app), (true, request.now()), "")?;
-    stay_stopped(call, &update, &change).await?;
+    change::stay_stopped(call, update.only_stops().then(|| change.app_id().clone())).await?;
     request.finish_one(StatusCode::OK, change).await
 }
 
@@ -154,20 +149,21 @@ pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, A
 pub(crate) async fn put_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let _turn = call.shared.editing.all().await;
-    let changes = many(&request, true)?;
-    request.finish(StatusCode::OK, changes).await
+    request.finish_many(true).await
 }
 
 /// `PATCH /v2/apps`: many apps, all of which must exist.
 pub(crate) async fn patch_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let _turn = call.shared.editing.all().await;
-    let changes = many(&request, false)?;
-    request.finish(StatusCode::OK, changes).await
+    request.finish_many(false).await
 }
 
-fn many(request: &Request<'_>, may_create: bool) -> Result<Vec<AppChange>, ApiError> {
-    let updates = parse::app_updates(&request.body).map_err(wrong_type)?;
+fn many(
+    request: &Request<'_>,
+    updates: &[AppUpdate],
+    may_create: bool,
+) -> Result<Vec<AppChange>, ApiError> {
     let partial = request.partial || !may_create;
     let mut changes: Vec<AppChange> = Vec::new();
     let mut latest = BTreeMap::new();

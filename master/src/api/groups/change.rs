@@ -15,7 +15,7 @@ use axum::body::Body;
 use bramble_core::command::{Command, GroupChange, Rejection};
 use bramble_core::event::Event;
 use bramble_core::machine;
-use bramble_core::model::{DeploymentId, GroupId, Plan, Time};
+use bramble_core::model::{AppId, DeploymentId, GroupId, Plan, Time};
 use bramble_protocol::rest::deployment::step;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::event::EventBody;
@@ -73,7 +73,15 @@ pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply,
             .map_err(crate::propose::ProposeError::from)?;
         return Ok(reply::json(StatusCode::OK, &steps(&plan)));
     }
-    Ok(change::result(StatusCode::OK, &start(call, &id, work).await?))
+    let started = start(call, &id, work).await?;
+    if update.scale_by_ppm.given() == Some(&0) {
+        let apps: Vec<AppId> = call
+            .api()
+            .store
+            .read(|state| state.apps_below(&id).map(|(app, _)| app.clone()).collect());
+        change::stay_stopped(call, apps).await?;
+    }
+    Ok(change::result(StatusCode::OK, &started))
 }
 
 /// `DELETE /v2/groups/{id}`: removes everything in it, and with `wipe` also the data.

@@ -8,6 +8,7 @@ use crate::api::{body, change};
 use axum::body::Body;
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::model::{App, AppId, Goal, Instance, InstanceId, State, Task, TaskId};
+use bramble_core::scaling::gives_way;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::task::{OneTask, TaskJson, TaskList};
 use http::StatusCode;
@@ -161,7 +162,7 @@ impl Victims {
     /// kills nothing.
     fn smaller(&self, state: &State, force: bool) -> Result<Vec<AppChange>, ApiError> {
         let locks = state.locked_by(self.by_app.keys());
-        if !force && !locks.is_empty() {
+        if !force && !locks.iter().all(|id| gives_way(state, id)) {
             let locked = crate::propose::ProposeError::Rejected(Rejection::Locked(locks));
             return Err(ApiError::Propose(locked));
         }
