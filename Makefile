@@ -129,6 +129,8 @@ deb:
 bench: release
 	@cross/prerequisites.sh bench
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) $(ARGS)
+	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \
+		cargo run --quiet --locked --release -j $(JOBS) -p bramble-core --example due
 
 fuzz:
 	@cross/prerequisites.sh fuzz

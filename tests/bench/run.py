@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Measure bramble on this machine and print a report with medians. Run by `make bench`.
 
-usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs] [--idle SECONDS]
+usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling] [--idle SECONDS]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
-HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), and many jobs (`jobs`).
+HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`), and an app
+that follows its load (`scaling`).
 `--quick` is for trying the measures out, not for numbers. `--idle` is how long six nodes are
 watched writing nothing to disk.
 
@@ -32,12 +33,13 @@ sys.dont_write_bytecode = True
 import cluster  # noqa: E402
 import gateway  # noqa: E402
 import jobs  # noqa: E402
+import scaling  # noqa: E402
 import services  # noqa: E402
 
 parser = argparse.ArgumentParser(description="Measure bramble on this machine.")
 parser.add_argument("binary")
 parser.add_argument("--quick", action="store_true")
-parser.add_argument("--only", choices=["one", "many", "gateway", "services", "jobs"])
+parser.add_argument("--only", choices=["one", "many", "gateway", "services", "jobs", "scaling"])
 parser.add_argument("--idle", type=int, metavar="SECONDS")
 OPTIONS = parser.parse_args()
 QUICK = OPTIONS.quick
@@ -307,6 +309,8 @@ def main():
             in_a_directory(services.measure, binary, rows)
         if OPTIONS.only in (None, "jobs"):
             in_a_directory(jobs.measure, binary, rows)
+        if OPTIONS.only in (None, "scaling"):
+            in_a_directory(scaling.measure, binary, rows)
     finally:
         report(rows)
 
