@@ -19,6 +19,9 @@ use thiserror::Error;
 
 /// Most sandboxes of ended tasks that are kept.
 pub const KEPT_MAX: usize = 50;
+/// Of so many apps and jobs the latest one stays beyond that: a job of every minute must not displace the
+/// output of last night's.
+const OWNERS_MAX: usize = 200;
 /// Most bytes in sandboxes of ended tasks that are kept.
 pub const KEPT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Longest time a sandbox is kept after its last change.
@@ -164,14 +167,18 @@ impl Sandboxes {
     ) -> Result<(), SandboxError> {
         let mut ended = self.ended(keep, at)?;
         ended.sort_by_key(|(_, changed)| std::cmp::Reverse(*changed));
-        let mut bytes = 0u64;
+        let (mut bytes, mut owners) = (0u64, BTreeSet::new());
         for (count, (path, changed)) in ended.into_iter().enumerate() {
             // If the clock was set back, ages are negative; they count as zero.
             let age = now.duration_since(changed).unwrap_or_default();
             let old = age > KEPT_AGE_MAX && age < AGE_BELIEVED_MAX;
-            bytes = bytes.saturating_add(bytes_in(&path));
-            if count < KEPT_MAX && bytes <= KEPT_BYTES_MAX && !old {
-                continue;
+            let is_latest =
+                owners.len() < OWNERS_MAX && owner(&path).is_some_and(|one| owners.insert(one));
+            if (count < KEPT_MAX || is_latest) && !old {
+                bytes = bytes.saturating_add(bytes_in(&path));
+                if bytes <= KEPT_BYTES_MAX {
+                    continue;
+                }
             }
             tracing::debug!(path = %path.display(), "removing an old sandbox");
             if let Err(error) = remove(&path) {
@@ -205,6 +212,11 @@ impl Sandboxes {
         }
         Ok(ended)
     }
+}
+
+/// The app or job of a sandbox, as its tasks' ids name it.
+fn owner(sandbox: &Path) -> Option<String> {
+    Some(sandbox.file_name()?.to_str()?.rsplit_once(".instance-")?.0.to_string())
 }
 
 fn file_name(id: &TaskId) -> Result<&str, SandboxError> {
@@ -347,5 +359,24 @@ mod tests {
         assert_eq!(names(&data.path().join("sandboxes")), left, "a jump is no age");
         sandboxes.sweep_at(&keep, now + KEPT_AGE_MAX * 2, later).unwrap();
         assert_eq!(names(&data.path().join("sandboxes")), ["t000"]);
+    }
+
+    #[test]
+    fn a_frequent_job_does_not_displace_the_last_output_of_another() {
+        let data = tempfile::tempdir().unwrap();
+        let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
+        let now = SystemTime::now();
+        let run = |job: &str, minutes_ago: u64| {
+            let task = id(&format!("@jobs_{job}.instance-{minutes_ago}._app.1"));
+            let (sandbox, _) = sandboxes.create(&task).unwrap();
+            let ended = now - Duration::from_secs(60 * minutes_ago);
+            fs::File::open(&sandbox).unwrap().set_modified(ended).unwrap();
+            sandbox
+        };
+        let (last, earlier) = (run("nightly", 600), run("nightly", 2040));
+        (0..100).for_each(|minutes| drop(run("often", minutes)));
+        sandboxes.sweep_at(&BTreeSet::new(), now, Instant::now() + YOUNG * 2).unwrap();
+        assert!(last.exists() && !earlier.exists());
+        assert_eq!(names(&data.path().join("sandboxes")).len(), KEPT_MAX + 1);
     }
 }
