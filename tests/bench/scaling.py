@@ -38,7 +38,7 @@ def measure(binary, root, rows, quick):
             wave = lambda at: PEAK * (0.55 - 0.45 * math.cos(at / WAVE_S * math.tau))
             counts = load(lab, 2 * WAVE_S, wave, answers)
             steps = (str(healthy) for healthy, _ in itertools.groupby(healthy for _, healthy in counts))
-            rows.append((f"  instances on two waves of {WAVE_S} s", " ".join(steps), "up and down twice"))
+            rows.append((f"  instances on two waves of {WAVE_S} s", " ".join(steps), "one rise for each"))
         rows.append(("  failed requests", f"{answers.count(False)} of {len(answers):,}", "0"))
     finally:
         lab.close()

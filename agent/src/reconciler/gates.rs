@@ -7,7 +7,8 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 /// Tasks whose container is being created at the same time. More would only share the same cores:
 /// one start takes about 30 ms of CPU.
 pub(super) const STARTS_MAX: usize = 8;
-/// Of these, at most as many are runs of jobs, and no more than there are processors.
+/// Of these, at most as many are runs of jobs, and one for every two processors: reports and the ends
+/// of earlier runs keep the other one busy.
 const RUNS_STARTED_MAX: usize = 6;
 /// Tasks whose image is being fetched at the same time: they share bandwidth and disk anyway.
 const FETCHES_MAX: usize = 8;
@@ -52,7 +53,7 @@ impl Gates {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             starts: Semaphore::new(STARTS_MAX),
-            runs: Semaphore::new(processors.min(RUNS_STARTED_MAX)),
+            runs: Semaphore::new(processors.div_ceil(2).min(RUNS_STARTED_MAX)),
             apps: watch::Sender::new(0),
             fetches: Semaphore::new(FETCHES_MAX),
             probes: Arc::new(Semaphore::new(PROBES_MAX)),

@@ -9,8 +9,9 @@ use crate::model::{
     Goal, InstanceId, JobRecord, Missed, Owner, RUNS_AT_ONCE_MAX, State, Time, Trigger,
 };
 
-/// Largest number of runs in one command: a log entry must fit into one stored value.
-const RUNS_PER_COMMAND_MAX: usize = 200;
+/// Largest number of runs in one command: a log entry must fit into one stored value, and changes of the
+/// state wait while the next starts are computed.
+const RUNS_PER_COMMAND_MAX: usize = 100;
 
 /// What jobs need now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -342,7 +342,7 @@ fn many_that_are_due_at_once_start_in_portions() {
         put(&mut bench, hourly(&format!("a{number}"))).expect("it is made");
     }
     bench.clock = 11 * HOUR;
-    assert_eq!(lead(&mut bench), 3);
+    assert_eq!(lead(&mut bench), 5);
     assert_eq!(bench.state.instances.len(), 450);
 }
 
