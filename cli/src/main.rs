@@ -122,6 +122,12 @@ struct UninstallArgs {
 }
 
 fn main() -> ExitCode {
+    // A release has no tables for unwinding: with RUST_BACKTRACE, each error would abort it.
+    // SAFETY: there is no other thread yet.
+    #[allow(unsafe_code)]
+    unsafe {
+        std::env::set_var("RUST_LIB_BACKTRACE", "0");
+    }
     let arguments: Vec<OsString> = std::env::args_os().collect();
     // An executor must have no second thread, async runtime or large heap when it clones its
     // container, so it is started before anything else happens.

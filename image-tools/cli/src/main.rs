@@ -222,6 +222,12 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 fn main() -> ExitCode {
+    // A release has no tables for unwinding: with RUST_BACKTRACE, each error would abort it.
+    // SAFETY: there is no other thread yet.
+    #[allow(unsafe_code)]
+    unsafe {
+        std::env::set_var("RUST_LIB_BACKTRACE", "0");
+    }
     let Arguments { verb } = Arguments::parse();
     let done = match verb {
         Verb::Build(args) => build(args),
