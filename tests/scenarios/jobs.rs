@@ -256,7 +256,15 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
         log().lines().filter(began).count()
     };
     let end = |task: &str| {
-        for pid in cgroup_processes(&format!("{}/{task}", agent.cgroup_parent)) {
+        // The first process of a container ignores the signal until it has set its trap.
+        let sleeps = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n")
+        };
+        let processes = eventually("its loop", || {
+            let all = cgroup_processes(&format!("{}/{task}", agent.cgroup_parent));
+            all.iter().any(sleeps).then_some(all)
+        });
+        for pid in processes {
             let _ended = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
     };
