@@ -88,10 +88,15 @@ fn a_cluster_that_was_in_another_century_goes_on() {
     }
 }
 
-/// Milliseconds within the month of a version such as `2099-08-21T10:00:00.123Z`.
+/// Milliseconds since a fixed epoch for a version such as `2099-08-21T10:00:00.123Z`.
 fn millis(version: &str) -> u64 {
     let part = |from: usize, to: usize| version[from..to].parse::<u64>().expect("digits");
-    let (day, hour) = (part(8, 10), part(11, 13));
+    // Counting years from March puts the leap day last.
+    let months = part(0, 4) * 12 + part(5, 7) - 3;
+    let (year, month) = (months / 12, months % 12);
+    let leap_days = year / 4 - year / 100 + year / 400;
+    let day = year * 365 + leap_days + (153 * month + 2) / 5 + part(8, 10);
+    let hour = part(11, 13);
     let seconds = ((day * 24 + hour) * 60 + part(14, 16)) * 60 + part(17, 19);
     seconds * 1000 + part(20, 23)
 }

@@ -73,13 +73,13 @@ fn people_see_and_start_their_jobs() {
     let jobs = json!([
         {"name": "report", "command": "echo the report", "parents": ["backup"]},
         {"name": "backup", "command": "echo saved $CHRONOS_JOB_NAME", "arguments": ["all"],
-            "schedule": "0 3 * * *", "scheduleTimeZone": "Europe/Berlin"},
+            "schedule": "0 3 1 1 *", "scheduleTimeZone": "Europe/Berlin"},
     ]);
     std::fs::write(&file, format!("\u{feff}{jobs}\r\n")).expect("it is written");
     let made = succeed(node.verb(&["deploy", &file.display().to_string()]));
     assert_eq!(made, "job backup\njob report\n");
     let list = succeed(node.verb(&["jobs"]));
-    assert!(list.contains("0 3 * * *") && list.contains("after backup"), "{list}");
+    assert!(list.contains("0 3 1 1 *") && list.contains("after backup"), "{list}");
     assert_eq!(succeed(node.verb(&["job", "run", "backup"])), "saved backup all\n");
     eventually("the report", || (job(&node, "report")["successes"] == 1).then_some(()));
     assert_eq!(succeed(node.verb(&["job", "logs", "report"])), "the report\n");
@@ -158,7 +158,7 @@ fn the_same_file_again_starts_nothing_and_one_with_a_mistake_changes_nothing() {
         std::fs::write(&file, jobs.to_string()).expect("it is written");
         said(&node.bramble(&["deploy", &file.display().to_string()]))
     };
-    let past = json!({"name": "past", "command": "true", "schedule": "R/2020-01-01T03:00:00Z/P1D"});
+    let past = json!({"name": "past", "command": "true", "schedule": "R/2020-01-01T03:00:00Z/P1M"});
     (0..2).for_each(|_| assert_eq!(deploy(&past).0, Some(0)));
     assert_eq!(job(&node, "past")["runs"], json!([]));
     let (code, _, err) = deploy(&json!([

@@ -56,7 +56,6 @@ fn a_running_task_is_given_more_and_can_use_it() {
     node.api("POST", "/v2/apps", Some(&sleeper("grows", 4))).expect(201);
     let (id, version) = task(&node, "grows");
     let pids = cgroup_processes(&node.cgroup_parent);
-    let init = pids.first().copied().expect("a process");
     let larger = r#"{"mem":96,"cpus":0.5,"disk":10}"#;
     node.api("PUT", "/v2/apps/grows", Some(larger)).expect(200);
     node.deployed();
@@ -66,7 +65,8 @@ fn a_running_task_is_given_more_and_can_use_it() {
     let app = node.get("/v2/apps/grows")["app"].clone();
     assert_eq!(app["version"], new_version.as_str());
     assert_eq!(app["versionInfo"]["lastConfigChangeAt"], new_version.as_str());
-    assert!(cgroup_processes(&node.cgroup_parent).contains(&init), "the same process");
+    let now = cgroup_processes(&node.cgroup_parent);
+    assert!(pids.iter().any(|pid| now.contains(pid)), "the same process: {pids:?} {now:?}");
     let memory = limit_file(&node, &id, MEMORY);
     assert_eq!(read(&memory), (96 << 20).to_string());
     let quota = read(&limit_file(&node, &id, ["cpu.cfs_quota_us", "cpu.max"]));

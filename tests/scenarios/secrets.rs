@@ -137,6 +137,13 @@ fn says_all(node: &Node, task: &str, password: &str) {
     eventually("what the task says of its secrets", || (logs(node, task) == told).then_some(()));
 }
 
+/// Kills every process: after PIDs wrap around, the lowest one may be a health check.
+fn kill_tasks(node: &Node) {
+    for pid in cgroup_processes(&node.cgroup_parent) {
+        let _exited = kill(Pid::from_raw(pid), Signal::SIGKILL);
+    }
+}
+
 #[test]
 fn tasks_have_their_secrets_and_nothing_else_does() {
     if !can_run_containers("secrets") {
@@ -170,7 +177,7 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
     // There may be a health check, too.
     let now = cgroup_processes(&node.cgroup_parent);
     assert!(before.iter().any(|pid| now.contains(pid)), "the same process: {before:?} {now:?}");
-    kill(Pid::from_raw(before[0]), Signal::SIGKILL).expect("it lives");
+    kill_tasks(&node);
     let next = eventually("another task", || {
         let tasks = node.running("vaulted", 1);
         tasks[0]["id"].as_str().filter(|id| *id != task).map(str::to_string)
@@ -218,7 +225,7 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     let removed = node.bramble(&["secret", "rm", "prod/password"]);
     assert!(String::from_utf8_lossy(&removed.stdout).contains("/vaulted"), "{removed:?}");
     assert_eq!(only_task(&node), task, "what runs keeps it");
-    kill(Pid::from_raw(cgroup_processes(&node.cgroup_parent)[0]), Signal::SIGKILL).expect("lives");
+    kill_tasks(&node);
     eventually("the missing secret's name again", || why().contains(missing).then_some(()));
     let absent = node.bramble(&["secret", "rm", "prod/password"]);
     let absent = String::from_utf8_lossy(&absent.stderr).into_owned();

@@ -43,7 +43,8 @@ fn a_user_logs_in_from_another_machine() {
         let words = ["login", &url, "--user", "joe", "--fingerprint", fingerprint];
         from_afar(&node, &words, password)
     };
-    let other = login(&shown.trim().replace("A", "B"), PASSWORD);
+    let (rest, last) = shown.trim().split_at(shown.trim().len() - 1);
+    let other = login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
     assert!(said(&other).contains("that is another one"), "{other:?}");
     let wrong = login(shown.trim(), "wrong-password");
     assert!(said(&wrong).contains("wrong"), "{wrong:?}");

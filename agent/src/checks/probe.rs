@@ -161,15 +161,17 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_listening_is_a_failure() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        assert_eq!(tcp(address).await.probed, Probed::Success);
-        drop(listener);
+        // The port is bound, so no other test can take it, but nothing listens yet.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap();
         assert_eq!(tcp(address).await.probed, Probed::Failure);
         for tls in [false, true] {
             let target = HttpTarget { address, tls, path: "/".into() };
             assert_eq!(http(&target, false).await.probed, Probed::Failure);
         }
+        let _listener = socket.listen(1).unwrap();
+        assert_eq!(tcp(address).await.probed, Probed::Success);
     }
 
     #[tokio::test]

@@ -289,8 +289,10 @@ mod tests {
 
     #[tokio::test]
     async fn where_no_server_is_that_is_known_at_once() {
-        let gone =
-            UdpSocket::bind("127.0.0.1:0").await.expect("binds").local_addr().expect("bound");
+        // A connected socket reserves the port, and the kernel refuses all other senders.
+        let reserved = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
+        let gone = reserved.local_addr().expect("bound");
+        reserved.connect(gone).await.expect("connects");
         let asked = timeout(SERVER_MAX, over_udp(gone, QUESTION)).await;
         assert!(asked.expect("in time").is_err());
     }

@@ -63,14 +63,14 @@ def everything_that_the_client_can_do(client):
     until("both runs", lambda: [one[count] for one in client.list()] == [1, 1])
     stat = client.job_stat("etl")
     assert stat["histogram"]["count"] == 1 and stat["taskStatHistory"][0]["status"] == "Success", stat
-    client.update(job("etl", schedule="R/2030-01-01T00:00:00Z/P1D", command="sleep 1000"))
+    client.update(job("etl", schedule="R/2099-01-01T00:00:00Z/P1D", command="sleep 1000"))
     client.run("etl")
     until("the run", lambda: "1 running" in client.scheduler_graph())
     client.delete_tasks("etl")
     until("its end", lambda: "running" not in client.scheduler_graph())
     client.delete("etl")
     # What waited for it has its schedule now.
-    assert client.list()[0]["schedule"] == "R/2030-01-01T00:00:00.000Z/P1D", client.list()
+    assert client.list()[0]["schedule"] == "R/2099-01-01T00:00:00.000Z/P1D", client.list()
     client.delete("report")
     assert client.list() == []
 
