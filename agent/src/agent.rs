@@ -5,6 +5,7 @@ use crate::config::AgentConfig;
 use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, Surroundings};
 use crate::hardware::{Claims, Hardware, Watcher};
+use crate::host_monitor::HostMonitor;
 use crate::images::{ImageError, Images, ImagesConfig};
 use crate::inventory::{self, ATTRIBUTE_NO_MEMORY_CGROUP, InventoryError};
 use crate::ledger::{Ledger, LedgerError};
@@ -36,9 +37,6 @@ const OWNER_FILE: &str = "node";
 
 /// Longest time between two removals of image content that nothing needs.
 const TIDY_EVERY: Duration = Duration::from_secs(15 * 60);
-
-/// Time between two looks for removed rules of published ports.
-const MEND_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub enum AgentError {
@@ -300,14 +298,22 @@ impl Agent {
                 reach: reach.subscribe(),
                 held: reconciling.held.clone(),
                 published: network.published(),
+                runtime: streams.runtime.clone(),
             },
         );
         let (leading, last) = (tokio::spawn(leading), gateway.clone());
         let hardware = watcher.watch();
         let following = tokio::spawn(follow_devices(hardware.clone(), reconciling.clone()));
+        let monitor = HostMonitor {
+            network,
+            gateway: gateway.clone(),
+            runtime: streams.runtime.clone(),
+            sysfs: streams.meter.sysfs.clone(),
+            alerts: watcher.alerts(),
+        };
+        let monitoring = tokio::spawn(monitor.run());
         let watching = tokio::spawn(watcher.run());
         let metering = tokio::spawn(streams.meter.clone().keep());
-        let mending = tokio::spawn(mend_network(Arc::clone(&network)));
         let tidying = tokio::spawn(tidy_images(streams.images.clone(), streams.runtime.clone()));
         let directory = Arc::clone(links.directory());
         streams.images.meet(links, NodeId::new(agent.id.as_str()));
@@ -335,7 +341,7 @@ impl Agent {
         last.save();
         watching.abort();
         tidying.abort();
-        mending.abort();
+        monitoring.abort();
         metering.abort();
         following.abort();
     }
@@ -361,17 +367,6 @@ impl Agent {
         handle.stop_gateway().await;
         runtime.remove_parent();
         stopped.map(|()| living)
-    }
-}
-
-/// Look for a firewall that has removed the rules for published ports.
-async fn mend_network(network: Arc<Network>) {
-    loop {
-        tokio::time::sleep(MEND_EVERY).await;
-        if let Err(error) = network.mend().await {
-            let error: &dyn std::error::Error = &error;
-            tracing::warn!(error, "published ports do not answer");
-        }
     }
 }
 

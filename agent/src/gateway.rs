@@ -8,7 +8,8 @@ mod kept;
 use crate::config::{AgentConfig, NamesFor};
 use crate::network::{PortMaps, Transport};
 use crate::reconciler::Held;
-use bramble_core::model::Reach;
+use crate::runtime::Runtime;
+use bramble_core::model::{HostAlert, Reach};
 use bramble_core::services::{OpenTo, ServiceTable};
 use bramble_net::{NodeKey, read_frame, remove_table, write_frame};
 use bramble_protocol::API_HOST;
@@ -67,6 +68,7 @@ pub struct Gateway {
     serves: watch::Sender<u64>,
     /// Whether the present leader numbers its tables: an earlier version does not know the answer to them.
     numbered: watch::Sender<bool>,
+    alert: watch::Sender<Option<HostAlert>>,
 }
 
 /// A table, and its number as the leader counts.
@@ -83,6 +85,7 @@ pub struct Surroundings {
     pub reach: watch::Receiver<Reach>,
     pub held: watch::Receiver<Held>,
     pub published: watch::Receiver<PortMaps>,
+    pub runtime: Runtime,
 }
 
 /// Where the gateway answers, and where another program has the port.
@@ -121,6 +124,7 @@ impl Gateway {
             occupied: watch::Sender::default(),
             serves: watch::Sender::default(),
             numbered: watch::Sender::default(),
+            alert: watch::Sender::default(),
         }
     }
 
@@ -191,6 +195,11 @@ impl Gateway {
         self.occupied.subscribe()
     }
 
+    /// Why the gateway cannot write its nftables rules, if it cannot.
+    pub fn alert(&self) -> Option<HostAlert> {
+        self.alert.borrow().clone()
+    }
+
     /// Keep the gateway running, with the program `executable`, and the table on disk.
     pub async fn keep(self, executable: PathBuf, around: Surroundings) {
         if self.names == NamesFor::Nobody && self.services == OpenTo::Nobody {
@@ -254,7 +263,10 @@ impl Gateway {
 
     /// Send every change to the gateway until it ends.
     async fn inform(&self, stream: UnixStream, around: &mut Surroundings) -> io::Result<()> {
-        let Surroundings { reach, held, published } = around;
+        let Surroundings { reach, held, published, runtime } = around;
+        if let Some(pid) = stream.peer_cred()?.pid() {
+            runtime.detach_from_service(pid);
+        }
         let (mut receive, mut send) = stream.into_split();
         let (mut table, mut bridge) = (self.table.subscribe(), self.bridge.subscribe());
         let (mut told_table, mut told_names, mut told_machine) = (None, None, None);
@@ -271,6 +283,10 @@ impl Gateway {
                     }
                     FromGateway::Serves(number) => {
                         self.serves.send_replace(number);
+                        continue;
+                    }
+                    FromGateway::Alert(alert) => {
+                        self.alert.send_replace(alert);
                         continue;
                     }
                     FromGateway::HandsOver(_) | FromGateway::Knows(_) | FromGateway::Traffic(_) => {

@@ -7,11 +7,13 @@
 mod agent;
 pub mod checks;
 pub mod clock;
+mod clock_sync;
 pub mod config;
 pub mod executor;
 pub mod fetch;
 mod gateway;
 pub mod hardware;
+mod host_monitor;
 pub mod images;
 pub mod inventory;
 pub mod ledger;

@@ -13,7 +13,7 @@ use crate::fetch::Fetcher;
 use crate::gateway::Gateway;
 use crate::hardware::{Claims, Hardware};
 use crate::images::{ImageOnDisk, Images, Login};
-use crate::network::{Network, last_requests, name_servers};
+use crate::network::{Network, last_requests};
 use crate::reconciler::{Container, Ending, Found, Performer, Progress, TaskEnd, UNPLUGGED, Whole};
 use crate::runtime::config::ConfigError;
 use crate::runtime::{
@@ -319,7 +319,6 @@ impl Machine {
             sandbox,
             work_dir,
             volumes,
-            resolv_conf: bridged.then(crate::network::resolv_conf),
             hostname: if bridged { short_name(assignment) } else { self.name.clone() },
             secrets,
             devices,
@@ -403,13 +402,7 @@ impl Machine {
         let Some(server) = self.gateway.name_server(bridge.gateway(), bridge.prefix()).await else {
             return;
         };
-        let written = self.runtime.task_dir(task_id.as_str()).map(|dir| {
-            let path = dir.join("resolv.conf");
-            // Overwritten, not replaced: the mount refers to its inode.
-            std::fs::read_to_string(&path)
-                .and_then(|text| std::fs::write(&path, name_servers::only(&text, server)))
-        });
-        if let Ok(Err(error)) = written {
+        if let Err(error) = self.runtime.set_dns_server(task_id.as_str(), server) {
             tracing::warn!(%task_id, %error, "a container does not know the names of the cluster");
         }
     }

@@ -21,9 +21,15 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use verbs::{Common, Verb};
 
+/// `cross/build.sh` passes the version with its commit.
+const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
+    Some(version) => version,
+    None => concat!(env!("CARGO_PKG_VERSION"), " (development build)"),
+};
+
 /// One computer out of small machines: Marathon-compatible, no Docker daemon, no ZooKeeper.
 #[derive(Parser, Debug)]
-#[command(name = "bramble", version, max_term_width = 100)]
+#[command(name = "bramble", version = VERSION, max_term_width = 100)]
 #[command(after_help = "Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no bramble \
     answers, 4 --wait ran out of time, 5 --wait stopped at a canary or a second set that waits for \
     `promote` or `withdraw`; exec: the command's own.")]
@@ -72,6 +78,14 @@ enum Command {
     /// keys, images, volumes), and a unit in /etc/systemd/system. The program itself stays.
     #[command(mut_args(config::hide_running))]
     Uninstall(UninstallArgs),
+    /// Check that this host's kernel has the features that a node needs
+    ///
+    /// Creates a bridge, nftables rules and mounts in temporary namespaces, and changes nothing on
+    /// the host. Requires root.
+    CheckKernel,
+    /// Stop the node and its containers while the host shuts down (bramble-shutdown.service)
+    #[command(hide = true)]
+    StopForShutdown(NodeArgs),
     /// Print what lets a shell complete commands and options
     #[command(
         after_help = "Examples:\n  bramble completion bash | sudo tee /etc/bash_completion.d/bramble\n  \
@@ -188,6 +202,11 @@ fn run(cli: Cli) -> Result<u8> {
             let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
             let asked = node::Uninstall { yes: args.yes, keep_data: args.keep_data };
             client(node::uninstall(config, asked, common.json))
+        }
+        Command::CheckKernel => client(node::check_kernel(common.json)),
+        Command::StopForShutdown(args) => {
+            let Some(config) = node_config(&args, &common)? else { return Ok(0) };
+            client(node::stop_for_shutdown(config))
         }
         Command::Completion { shell } => {
             let mut script = Vec::new();

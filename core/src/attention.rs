@@ -21,6 +21,8 @@ pub enum Concern {
     Undervoltage,
     Throttled,
     DiskFull,
+    /// The host's firewall or kernel breaks container networking.
+    HostNetwork,
     /// The tasks end again and again, on so many machines.
     AppFails {
         machines: usize,
@@ -66,11 +68,12 @@ impl Subject {
 
 impl Concern {
     /// All kinds, for those who count them.
-    pub const KINDS: [&'static str; 9] = [
+    pub const KINDS: [&'static str; 10] = [
         "machine-away",
         "undervoltage",
         "throttled",
         "disk-full",
+        "host-network",
         "app-fails",
         "app-waits",
         "waits-for-you",
@@ -85,6 +88,7 @@ impl Concern {
             Concern::Undervoltage => "undervoltage",
             Concern::Throttled => "throttled",
             Concern::DiskFull => "disk-full",
+            Concern::HostNetwork => "host-network",
             Concern::AppFails { .. } => "app-fails",
             Concern::AppWaits { .. } => "app-waits",
             Concern::WaitsForYou => "waits-for-you",
@@ -106,6 +110,7 @@ impl Attention {
             Concern::Undervoltage => "its power supply is too weak".into(),
             Concern::Throttled => "is slowed down by heat or a weak power supply".into(),
             Concern::DiskFull => "its disk is almost full".into(),
+            Concern::HostNetwork => "its firewall or kernel breaks container networking".into(),
             Concern::AppFails { machines: 0 | 1 } => "its tasks fail".into(),
             Concern::AppFails { machines } => format!("its tasks fail on {machines} machines"),
             Concern::AppWaits { for_secret: false } => "waits for a machine with room".into(),
@@ -131,6 +136,7 @@ impl Attention {
             Concern::Undervoltage => "use a stronger power supply and a short cable".into(),
             Concern::Throttled => "cool it, or use a stronger power supply".into(),
             Concern::DiskFull => "bramble images prune; bramble volume ls".into(),
+            Concern::HostNetwork => "bramble doctor".into(),
             Concern::AppFails { .. } | Concern::AppWaits { .. } | Concern::JobWaits => {
                 format!("bramble why {name}")
             }
@@ -190,7 +196,8 @@ fn of_machine(vitals: &Vitals) -> Vec<Concern> {
         _ => None,
     };
     let disk = vitals.disk_left_mib.map(|_| Concern::DiskFull);
-    power.into_iter().chain(disk).collect()
+    let network = vitals.alerts.iter().any(|alert| alert.breaks_networking());
+    power.into_iter().chain(disk).chain(network.then_some(Concern::HostNetwork)).collect()
 }
 
 /// What is wrong with an app, if anything.

@@ -290,7 +290,7 @@ impl Parameters {
         match (name, value) {
             ("no-new-privileges", value) => self.no_new_privileges = flag(value)?,
             ("seccomp", "unconfined") => self.unconfined = true,
-            // bramble uses neither AppArmor nor SELinux, so these options are ignored.
+            // bramble confines containers with neither AppArmor nor SELinux, so these are ignored.
             ("apparmor" | "label", _) => {}
             _ => return None,
         }

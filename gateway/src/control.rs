@@ -186,6 +186,8 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
                     peer.tell(&FromGateway::Occupied(occupied)).await;
                     let number = *gateway.services.serves.borrow();
                     peer.tell(&FromGateway::Serves(number)).await;
+                    let alert = gateway.services.alert.borrow().clone();
+                    peer.tell(&FromGateway::Alert(alert)).await;
                     agent = Some(peer);
                 }
                 Said::HandOver(stream) => {
@@ -214,6 +216,12 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
                 let number = *gateway.services.serves.borrow_and_update();
                 if let Some(agent) = &agent {
                     agent.tell(&FromGateway::Serves(number)).await;
+                }
+            }
+            Ok(()) = gateway.services.alert.changed() => {
+                let alert = gateway.services.alert.borrow_and_update().clone();
+                if let Some(agent) = &agent {
+                    agent.tell(&FromGateway::Alert(alert)).await;
                 }
             }
             // Without anything to look for, an idle gateway does not wake the processor.

@@ -12,3 +12,4 @@ mod services;
 pub use control::main;
 #[cfg(fuzzing)]
 pub use dns::answer_any;
+pub use services::self_test;

@@ -4,8 +4,9 @@
 use crate::offers::OfferBook;
 use crate::store::Store;
 use bramble_core::attention::{Attention, Concern, attention};
+use bramble_net::{Trust, http_client};
 use bramble_protocol::native::AttentionView;
-use reqwest::{Client, ClientBuilder};
+use reqwest::{Client, StatusCode};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// Pause before a request that failed is repeated.
 const AGAIN: Duration = Duration::from_secs(30);
+/// Longest text of one request, in UTF-16 code units: Discord rejects a longer one.
+const TEXT_UNITS_MAX: usize = 2000;
 
 /// See the module. Only the leader runs it.
 #[derive(Clone)]
@@ -47,14 +50,17 @@ impl Webhook {
     /// Tell each problem once, until `stop`. After a change of the leader, those that are left are told again.
     pub async fn run(self, stop: CancellationToken) {
         let Some(url) = &self.url else { return };
-        let client = match ClientBuilder::new().timeout(REQUEST_MAX).build() {
+        let client = match http_client(Trust::System).timeout(REQUEST_MAX).build() {
             Ok(client) => client,
             Err(error) => return tracing::error!(%error, "there is no webhook"),
         };
         let mut known = Known::new();
         loop {
-            let due = self.due(&mut known);
-            let pause = match due.is_empty() || self.tell(&client, url, &due).await {
+            let mut due = self.due(&mut known);
+            // The remaining alerts follow in the next passes.
+            let (text, count) = text_of(due.iter().map(line));
+            due.truncate(count);
+            let pause = match due.is_empty() || self.post(&client, url, text, &due).await {
                 true => {
                     due.into_iter()
                         .for_each(|one| drop(known.entry(one).and_modify(|k| k.1 = true)));
@@ -87,11 +93,8 @@ impl Webhook {
         due.map(|(one, _)| one.clone()).collect()
     }
 
-    async fn tell(&self, client: &Client, url: &str, due: &[Attention]) -> bool {
-        let line = |one: &Attention| {
-            format!("{}: {} ({})", one.subject.name(), one.describe(), one.remedy())
-        };
-        let text = due.iter().map(line).collect::<Vec<_>>().join("\n");
+    /// Returns `false` if the request should be retried.
+    async fn post(&self, client: &Client, url: &str, text: String, due: &[Attention]) -> bool {
         let cluster = self.store.read(|state| state.cluster.as_ref().map(|one| one.id.clone()));
         let problems = due.iter().map(AttentionView::from).collect();
         let news = News { content: &text.clone(), text, cluster, problems };
@@ -100,10 +103,56 @@ impl Webhook {
         match request.send().await.and_then(reqwest::Response::error_for_status) {
             Ok(_) => true,
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                tracing::warn!(error, "the webhook was not told what needs a person");
-                false
+                let retry = error.status().is_none_or(is_retryable);
+                // For Slack and Discord, the URL is the credential.
+                let error: &dyn std::error::Error = &error.without_url();
+                tracing::warn!(error, retry, "failed to deliver alerts to the webhook");
+                !retry
             }
         }
+    }
+}
+
+fn is_retryable(status: StatusCode) -> bool {
+    status.is_server_error()
+        || [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
+}
+
+fn line(alert: &Attention) -> String {
+    format!("{}: {} ({})", alert.subject.name(), alert.describe(), alert.remedy())
+}
+
+/// Joins as many lines as fit into one request, and returns their number. A first line that is too
+/// long by itself is truncated.
+fn text_of(lines: impl Iterator<Item = String>) -> (String, usize) {
+    let (mut text, mut count) = (String::new(), 0);
+    for line in lines {
+        let joined = if count == 0 { line } else { format!("{text}\n{line}") };
+        let units: Vec<u16> = joined.encode_utf16().collect();
+        match count {
+            _ if units.len() <= TEXT_UNITS_MAX => (text, count) = (joined, count + 1),
+            0 => return (String::from_utf16_lossy(&units[..TEXT_UNITS_MAX]), 1),
+            _ => break,
+        }
+    }
+    (text, count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_texts_are_split_between_alerts() {
+        let (text, count) = text_of(std::iter::repeat_n("x".repeat(99), 50));
+        assert_eq!((text.len(), count), (1999, 20));
+        let (text, count) = text_of(["🍇".repeat(1500), "next".into()].into_iter());
+        assert_eq!((text.encode_utf16().count(), count), (TEXT_UNITS_MAX, 1));
+    }
+
+    #[test]
+    fn a_rejected_request_is_not_repeated() {
+        let retried = |status| is_retryable(StatusCode::from_u16(status).unwrap());
+        assert_eq!([400, 404, 429, 503].map(retried), [false, false, true, true]);
     }
 }

@@ -13,15 +13,16 @@ mod dismissal;
 mod durable;
 mod echo;
 mod endpoint;
+mod firewall;
 mod flows;
 mod forward;
 mod forwarding;
 mod founding;
 mod frame;
+mod http_client;
 mod identity;
 mod join;
 mod links;
-mod local_name;
 mod memory;
 mod nft;
 mod own_addresses;
@@ -29,6 +30,7 @@ mod port;
 mod ports_in_use;
 mod prepare_store;
 mod probe;
+mod resolver;
 mod seal;
 mod tls;
 mod token;
@@ -48,24 +50,26 @@ pub use discovery::{
 pub use dismissal::Dismissal;
 pub use durable::{DurableError, write_private};
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
+pub use firewall::{Firewall, Hook};
 pub use flows::{forget_datagrams, forget_flows};
 pub use forward::{AnsweringSocket, forward_tcp, forward_udp, listen_at};
 pub use forwarding::{restore_forwarding, turn_on_forwarding};
 pub use founding::{FoundingFile, FoundingFileError};
 pub use frame::{FrameError, read_frame, read_frame_within, write_frame};
+pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use identity::{Identity, IdentityError, NodeKey, node_id_of};
 pub use join::{
     Admit, AdmitFuture, Admitted, Applicant, Candidate, JoinError, Joined, Refusal, answer_join,
     join,
 };
 pub use links::{LinkError, Links};
-pub use local_name::local_address;
 pub use memory::trim_memory;
-pub use nft::{NftError, forwarding_dropped_by, has_table, nft, remove_table};
+pub use nft::{NftError, has_table, nft, remove_table};
 pub use port::Port;
-pub use ports_in_use::{ports_in_use, ports_in_use_of};
+pub use ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
 pub use prepare_store::prepare_store;
 pub use probe::{Probed, probe};
+pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
 pub use seal::{SealError, SealingKey};
 pub use token::{JoinToken, TokenError, short_ca};
 pub use web_authority::{

@@ -1,5 +1,6 @@
 //! The program nft, which changes the kernel's rules for packets.
 
+use bramble_core::model::{HostAlert, HostAlertKind};
 use nix::libc;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
@@ -11,8 +12,13 @@ use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// The program; first in PATH, then in the directories that a PATH without sbin lacks.
-const PROGRAMS: [&str; 3] = ["nft", "/usr/sbin/nft", "/sbin/nft"];
+/// Programs are looked up in PATH first, then in the directories that a PATH without sbin lacks.
+const DIRECTORIES: [&str; 3] = ["", "/usr/sbin/", "/sbin/"];
+/// Most characters of nft's error that an alert carries.
+const ALERT_CHARS_MAX: usize = 300;
+/// Messages of `linux/netfilter/nf_tables.h`.
+const GET_TABLE: u16 = (10 << 8) | 1;
+const GET_GENERATION: u16 = (10 << 8) | 16;
 
 #[derive(Debug, Error)]
 pub enum NftError {
@@ -22,12 +28,31 @@ pub enum NftError {
     Refused(String),
 }
 
+impl NftError {
+    /// The alert for a ruleset that failed with this error.
+    pub fn alert(&self) -> HostAlert {
+        let (kind, message, command) = match self {
+            NftError::Run(error) if error.kind() == io::ErrorKind::NotFound => {
+                (HostAlertKind::NftMissing, String::new(), "")
+            }
+            NftError::Run(error) => (HostAlertKind::RulesetRejected, error.to_string(), ""),
+            NftError::Refused(message) => {
+                (HostAlertKind::RulesetRejected, message.clone(), "bramble check-kernel")
+            }
+        };
+        // nft prints the error, then the rule that caused it.
+        let words: Vec<&str> = message.lines().take(2).flat_map(str::split_whitespace).collect();
+        let detail = words.join(" ").chars().take(ALERT_CHARS_MAX).collect();
+        HostAlert { kind, detail, command: command.into() }
+    }
+}
+
 /// Run these commands; all of them take effect, or none.
 ///
 /// # Errors
 /// Without the program, or when it refuses a command.
 pub async fn nft(script: &str) -> Result<(), NftError> {
-    let mut child = spawn(&["-f", "-"]).map_err(NftError::Run)?;
+    let mut child = spawn("nft", &["-f", "-"]).map_err(NftError::Run)?;
     let mut stdin = child.stdin.take().expect("stdin is piped below");
     let written = stdin.write_all(script.as_bytes()).await;
     drop(stdin);
@@ -51,11 +76,7 @@ pub async fn remove_table(table: &str) {
 /// # Errors
 /// When the kernel does not answer.
 pub fn has_table(table: &str) -> io::Result<bool> {
-    // `linux/netfilter/nfnetlink.h` and `nf_tables.h`.
-    const GET_TABLE: u16 = (10 << 8) | 1;
     const NAME: u16 = 1;
-    const REQUEST: u16 = 1;
-    const ERROR: u16 = 2;
     let (family, name) = table.split_once(' ').ok_or(io::ErrorKind::InvalidInput)?;
     let family = match family {
         "ip" => libc::NFPROTO_IPV4,
@@ -66,14 +87,32 @@ pub fn has_table(table: &str) -> io::Result<bool> {
     let length = u16::try_from(name.len() + 4).map_err(io::Error::other)?;
     let mut attribute = [&length.to_ne_bytes()[..], &NAME.to_ne_bytes(), &name].concat();
     attribute.resize(attribute.len().next_multiple_of(4), 0);
+    match request(GET_TABLE, family, &attribute) {
+        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+        response => response.map(|_| true),
+    }
+}
+
+/// A counter that the kernel increments with every change to any table.
+pub(crate) fn generation() -> io::Result<u32> {
+    // The counter is the first attribute of the response.
+    let response = request(GET_GENERATION, libc::NFPROTO_UNSPEC, &[])?;
+    let counter = response.get(24..28).and_then(|bytes| bytes.try_into().ok());
+    counter.map(u32::from_be_bytes).ok_or(io::ErrorKind::InvalidData.into())
+}
+
+/// Sends one nfnetlink message and returns the response, including its header.
+fn request(kind: u16, family: i32, attribute: &[u8]) -> io::Result<Vec<u8>> {
+    const REQUEST: u16 = 1;
+    const ERROR: u16 = 2;
     let length = u32::try_from(20 + attribute.len()).map_err(io::Error::other)?;
     let mut message = length.to_ne_bytes().to_vec();
-    message.extend_from_slice(&GET_TABLE.to_ne_bytes());
+    message.extend_from_slice(&kind.to_ne_bytes());
     message.extend_from_slice(&REQUEST.to_ne_bytes());
     // Sequence and port stay 0: the socket has one request.
     message.extend_from_slice(&[0; 8]);
     message.extend_from_slice(&[family as u8, 0, 0, 0]);
-    message.extend_from_slice(&attribute);
+    message.extend_from_slice(attribute);
     let flags = SockFlag::SOCK_CLOEXEC;
     let netlink =
         socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)?;
@@ -84,34 +123,22 @@ pub fn has_table(table: &str) -> io::Result<bool> {
     let kind = answer[..count].get(4..6).map(|kind| u16::from_ne_bytes([kind[0], kind[1]]));
     let code = answer[..count].get(16..20).and_then(|code| code.try_into().ok());
     match (kind, code.map(i32::from_ne_bytes)) {
-        (Some(ERROR), Some(code)) if code == -libc::ENOENT => Ok(false),
         (Some(ERROR), Some(code)) => Err(io::Error::from_raw_os_error(-code)),
-        (Some(_), _) => Ok(true),
+        (Some(_), _) => Ok(answer[..count].to_vec()),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
 
-/// The first table, not ours, whose policy drops forwarded IPv4 packets, as Docker's and many
-/// firewalls do. `None` also if nft cannot list the tables.
-pub async fn forwarding_dropped_by() -> Option<String> {
-    let child = spawn(&["-j", "list", "chains"]).ok()?;
-    let output = child.wait_with_output().await.ok()?;
-    let listing: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-    dropping_table(&listing)
+/// The standard output of a firewall tool; `None` if it is missing or fails.
+pub(crate) async fn output_of(program: &str, arguments: &[&str]) -> Option<Vec<u8>> {
+    let output = spawn(program, arguments).ok()?.wait_with_output().await.ok()?;
+    output.status.success().then_some(output.stdout)
 }
 
-fn dropping_table(listing: &serde_json::Value) -> Option<String> {
-    listing["nftables"].as_array()?.iter().map(|entry| &entry["chain"]).find_map(|chain| {
-        let forwards = chain["hook"] == "forward" && chain["policy"] == "drop";
-        let ipv4 = forwards && (chain["family"] == "ip" || chain["family"] == "inet");
-        ipv4.then(|| chain["table"].as_str().map(str::to_string)).flatten()
-    })
-}
-
-fn spawn(arguments: &[&str]) -> io::Result<tokio::process::Child> {
+fn spawn(program: &str, arguments: &[&str]) -> io::Result<tokio::process::Child> {
     let mut missing = io::Error::from(io::ErrorKind::NotFound);
-    for program in PROGRAMS {
-        let spawned = Command::new(program)
+    for directory in DIRECTORIES {
+        let spawned = Command::new(format!("{directory}{program}"))
             .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -124,27 +151,4 @@ fn spawn(arguments: &[&str]) -> io::Result<tokio::process::Child> {
         }
     }
     Err(missing)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_table_that_drops_forwarded_packets_is_named() {
-        let chain = |family: &str, hook: &str, policy: &str| {
-            serde_json::json!({"nftables": [
-                {"metainfo": {"version": "1.0.6"}},
-                {"chain": {"family": "ip", "table": "nat", "name": "plain"}},
-                {"chain": {"family": family, "table": "filter", "hook": hook, "policy": policy}},
-            ]})
-        };
-        let named = |family, hook, policy| dropping_table(&chain(family, hook, policy));
-        assert_eq!(named("ip", "forward", "drop").as_deref(), Some("filter"));
-        assert_eq!(named("inet", "forward", "drop").as_deref(), Some("filter"));
-        assert_eq!(named("ip", "forward", "accept"), None);
-        assert_eq!(named("ip", "input", "drop"), None);
-        assert_eq!(named("ip6", "forward", "drop"), None);
-        assert_eq!(dropping_table(&serde_json::Value::Null), None);
-    }
 }

@@ -75,6 +75,14 @@ pub fn ports_in_use_of(tcp: bool) -> io::Result<Vec<u16>> {
     of_tables(if tcp { &TCP } else { &UDP })
 }
 
+/// Checks that the kernel lists sockets over netlink, so that the slow fallback is not needed.
+///
+/// # Errors
+/// The kernel lacks `tcp_diag` or `udp_diag`.
+pub fn check_socket_diagnostics() -> io::Result<()> {
+    [&TCP[0], &UDP[0]].into_iter().try_for_each(|table| by_netlink(table).map(drop))
+}
+
 fn of_tables(tables: &[Table]) -> io::Result<Vec<u16>> {
     let mut ports = Vec::new();
     for table in tables {

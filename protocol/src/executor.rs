@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// Version of this contract; an executor keeps running while its agent is upgraded.
 pub const EXECUTOR_PROTOCOL: u32 = 1;
+/// Time between a container's stop signal and SIGKILL when the host shuts down.
+pub const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// File names in a task's run directory.
 pub const SPEC_FILE: &str = "spec";

@@ -3,7 +3,7 @@
 use crate::message::ServiceNews;
 use crate::secret::Secret;
 pub use crate::usage::AppTraffic;
-use bramble_core::model::AppId;
+use bramble_core::model::{AppId, HostAlert};
 use bramble_core::services::{OpenTo, ServiceTable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -93,6 +93,8 @@ pub enum FromGateway {
     /// After the sockets: what the gateway knows. It goes on with its open connections, and wants to hear
     /// everything that its successor hears.
     Knows(Box<Knowledge>),
+    /// Why the gateway cannot write its nftables rules; `None` when it can.
+    Alert(Option<HostAlert>),
 }
 
 /// The requests that a gateway has answered.

@@ -13,6 +13,7 @@ pub use why::*;
 use crate::message::OsSlots;
 use crate::usage::Measured;
 use bramble_core::attention::Attention;
+use bramble_core::model::HostAlert;
 use bramble_core::model::Rights;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -280,6 +281,9 @@ pub struct HardwareView {
     /// MiB left on the disk of the node's data, if that is little.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_left: Option<u64>,
+    /// Problems in the host's configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<HostAlert>,
 }
 
 /// A device of an agent.
@@ -377,6 +381,9 @@ pub enum LoadLine {
 pub struct OwnNode {
     pub id: String,
     pub name: String,
+    /// Absent before 0.2.0, like the uptime.
+    pub version: Option<String>,
+    pub uptime_seconds: Option<u64>,
 }
 
 /// One item of `GET /v1/bramble/os`: the system image of a node's machine.

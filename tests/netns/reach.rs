@@ -49,6 +49,9 @@ fn tasks_are_reached_at_their_host_from_a_machine_that_knows_no_names() {
             assert_eq!(got, host, "what the task knows itself by");
         }
     }
+    // `status` describes the node that was asked, not the leader.
+    let status = bramble_tests::succeed(cluster.lab.node(1).verb(&["status"]));
+    assert!(status.contains("\nnode     agent1 ("), "{status}");
     // A constraint can use both names of a machine.
     for name in ["agent1", cluster.lab.address(1)] {
         let there = json!({"id": "there", "cmd": "sleep 77", "cpus": 0.05, "mem": 16,
@@ -71,6 +74,23 @@ fn tasks_are_reached_at_their_host_from_a_machine_that_knows_no_names() {
                 .filter(|answer| answer.status == 404)
         });
     }
+}
+
+/// In VirtualBox, the default route of every node has the same NAT address.
+#[test]
+fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
+    if !can_set_up("nodes behind NAT") {
+        return;
+    }
+    let hosts = crate::cluster::hosts(1, 1).into_iter().map(|host| host.nat()).collect();
+    let cluster = Cluster::form_of(hosts, 1);
+    let app = json!({"id": "first", "cmd": "sleep 79", "cpus": 0.05, "mem": 16,
+        "constraints": [["hostname", "CLUSTER", "master1"]]});
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    let shared = cluster.lab.address(0);
+    assert_eq!(running(&cluster, "first", 1)[0]["host"], shared);
+    let leader = cluster.see(0, "/v2/leader").expect("a leader")["leader"].to_string();
+    assert!(leader.starts_with(&format!("\"{shared}:")), "{leader}");
 }
 
 #[test]

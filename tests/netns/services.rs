@@ -1,8 +1,8 @@
 //! Service ports, asked at every machine.
 
 use crate::cluster::Cluster;
-use bramble_tests::has_tools;
 use bramble_tests::lab::can_set_up;
+use bramble_tests::{has_tools, succeed};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -130,4 +130,33 @@ fn service_ports_come_back_when_the_rules_are_removed() {
     let flushed = cluster.lab.node(0).inside("nft").args(["flush", "ruleset"]).status();
     assert!(flushed.expect("nft runs").success());
     cluster.awaited("the app again", || (answers("tcp") && answers("udp")).then_some(()));
+}
+
+#[test]
+fn a_port_that_the_firewall_opens_is_served() {
+    let test = "default-deny firewall";
+    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 2);
+    // The proxy protocol takes this port through the gateway rather than the kernel.
+    let relayed = json!({"BRAMBLE_PROXY_PROTOCOL": "true"});
+    for app in [app("/open", 10_080, relayed), app("/closed", 10_081, json!({}))] {
+        cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    }
+    let at = cluster.lab.address(0).to_string();
+    let answers = |port: &str, kind: &str| !said(&cluster, 1, &[&at, port, kind]).is_empty();
+    cluster.awaited("both apps", || {
+        (answers("10080", "tcp") && answers("10081", "tcp")).then_some(())
+    });
+    let rules = "table inet filter { chain input { type filter hook input priority 0; policy drop; \
+        iif lo accept; ct state established,related accept; meta l4proto icmp accept; \
+        th dport { 5353, 7443, 10080 } accept; }; }";
+    let mut nft = cluster.lab.node(0).inside("nft");
+    nft.arg(rules);
+    succeed(nft);
+    cluster.awaited("the open port", || {
+        (answers("10080", "tcp") && answers("10080", "udp")).then_some(())
+    });
+    assert!(!answers("10081", "tcp"), "a service port bypasses the firewall");
 }

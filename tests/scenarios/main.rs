@@ -22,6 +22,7 @@ mod full_disk;
 mod golden;
 mod groups;
 mod hello;
+mod hosts;
 mod images;
 mod images_between;
 mod jobs;

@@ -25,11 +25,14 @@ fn somebody_is_told_what_needs_a_person() {
     if !can_run_containers(test) || !has_tools(test, &["python3"]) {
         return;
     }
-    let node = Node::builder().arg("--webhook").arg("http://127.0.0.1:9099/hook/KEY").start();
+    let node = Node::builder().arg("--webhook").arg("http://127.0.0.1:9099/hook/KEY");
+    // Plain HTTP must also work on a host without a trust store.
+    let node = node.env("SSL_CERT_DIR", "/nonexistent".as_ref());
+    let node = node.env("SSL_CERT_FILE", "/dev/null".as_ref()).start();
     let told = node.root().join("told");
     let mut receiver = Server::command(&node, "python3");
     receiver.args(["-c", RECEIVER]).arg(&told);
-    let _receiver =
+    let receiver =
         Server::start(&node, receiver, &node.root().join("receiver.log"), "http://127.0.0.1:9099/");
     let big = r#"{"id": "/big", "cmd": "true", "cpus": 9999, "mem": 16}"#;
     node.api("POST", "/v2/apps", Some(big)).expect(201);
@@ -52,6 +55,11 @@ fn somebody_is_told_what_needs_a_person() {
         text.contains("broken: the last run of this job failed").then_some(())
     });
     // The address may hold a key.
+    drop(receiver);
+    node.api("PUT", "/v1/bramble/jobs/unheard", Some(job)).expect(200);
+    node.api("POST", "/v1/bramble/jobs/unheard/runs", None).expect(201);
+    eventually("a failed delivery", || node.log().contains("to the webhook").then_some(()));
+    assert!(!node.log().contains("hook/KEY"), "{}", node.log());
     let settings =
         succeed(node.verb(&["up", "--print-config", "--webhook", "http://x/hidden-part"]));
     assert!(settings.contains("webhook") && !settings.contains("hidden-part"), "{settings}");

@@ -102,6 +102,31 @@ fn what_was_pulled_once_needs_no_registry() {
 }
 
 #[test]
+fn force_pull_downloads_a_manifest_only_when_the_tag_has_moved() {
+    if !can_run("forcePullImage") {
+        return;
+    }
+    let node = Node::start();
+    let registry = RunningRegistry::start(&node, "localhost:5000", &Protection::default());
+    let image = registry.image("speaker:1");
+    push(&node, &speaker("old"), &image, &[]);
+    let mut forced = app("forced", &image);
+    forced["container"]["docker"]["forcePullImage"] = true.into();
+    node.api("POST", "/v2/apps", Some(&forced.to_string())).expect(201);
+    says(&node, "forced", "old");
+    let restart = || {
+        node.api("POST", "/v2/apps/forced/restart", None).expect(200);
+        node.running("forced", 1);
+    };
+    (0..3).for_each(|_| restart());
+    eventually("three checks", || (registry.manifest_requests("HEAD") >= 3).then_some(()));
+    assert_eq!(registry.manifest_requests("GET"), 1);
+    push(&node, &speaker("new"), &image, &[]);
+    restart();
+    says(&node, "forced", "new");
+}
+
+#[test]
 fn an_image_that_a_registry_lacks_is_named_with_the_reason() {
     if !can_run("missing image") {
         return;

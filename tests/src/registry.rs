@@ -28,6 +28,7 @@ pub struct Server(Child);
 pub struct RunningRegistry {
     /// `host:port`, as image references name it.
     pub address: String,
+    log: PathBuf,
     _server: Server,
 }
 
@@ -48,8 +49,16 @@ impl RunningRegistry {
         let mut command = Server::command(node, "docker-registry");
         command.arg("serve").arg(&file);
         let url = format!("{scheme}://{address}/v2/");
-        let server = Server::start(node, command, &directory.join("log"), &url);
-        Self { address: address.into(), _server: server }
+        let log = directory.join("log");
+        let server = Server::start(node, command, &log, &url);
+        Self { address: address.into(), log, _server: server }
+    }
+
+    /// The number of manifest requests with this method that bramble has completed.
+    pub fn manifest_requests(&self, method: &str) -> usize {
+        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        let parts = ["response completed", &format!("method={method} "), "/manifests/", "bramble/"];
+        log.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
     }
 
     /// The name of an image at this registry.

@@ -188,6 +188,45 @@ fn replaceable_libraries_have_one_door() {
 }
 
 #[test]
+fn names_are_resolved_and_clients_are_built_in_one_place() {
+    let is_node = |path: &str| {
+        path.contains("/src/") && !path.contains("test") && !path.starts_with("image-tools/lab/")
+    };
+    let nss = ["lookup_host", "to_socket_addrs", "getaddrinfo", "User::from_", "Group::from_"];
+    offending("NSS crashes the static binary; use net/src/resolver.rs", uses(&nss, is_node));
+    // These pass socket addresses, never names.
+    let by_address = ["net/src/", "gateway/src/", "agent/src/checks/", "agent/src/network/"];
+    let by_name = |path: &str| is_node(path) && !by_address.iter().any(|top| path.starts_with(top));
+    offending("use bramble_net::connect", uses(&["TcpStream::connect("], by_name));
+    let constructors = ["Client::builder(", "ClientBuilder::new(", "reqwest::Client::new("];
+    let elsewhere = |path: &str| is_node(path) && path != "net/src/http_client.rs";
+    offending("use bramble_net::http_client", uses(&constructors, elsewhere));
+}
+
+/// The boot test runs `bramble check-kernel` on the node image. New code that writes nftables
+/// rules or opens a netlink socket must be exercised by that command, and then be listed here.
+#[test]
+fn kernel_features_are_covered_by_check_kernel() {
+    let covered = [
+        "agent/src/network/link.rs",
+        "agent/src/network/publish/nft.rs",
+        "gateway/src/services/entrance.rs",
+        "gateway/src/services/ruleset.rs",
+        "net/src/flows.rs",
+        "net/src/forwarding.rs",
+        "net/src/nft.rs",
+        "net/src/own_addresses.rs",
+        "net/src/ports_in_use.rs",
+    ];
+    let features = [" nft(", "SockProtocol::Netlink", "NETLINK_", "rtnetlink::", "netlink_sys::"];
+    let unlisted = |path: &str| {
+        let of_node = !path.contains("test") && !path.starts_with("image-tools/");
+        path.contains("/src/") && of_node && !covered.contains(&path)
+    };
+    offending("kernel features that check-kernel does not cover", uses(&features, unlisted));
+}
+
+#[test]
 fn files_have_one_purpose() {
     let mut found = Vec::new();
     for source in sources() {

@@ -61,6 +61,8 @@ struct Session {
     signals: SignalFd,
     peers: Peers,
     secrets: ExecutorSecrets,
+    /// Set while the process runs at a lower priority.
+    usual_nice: Option<i32>,
 }
 
 /// Bind the host's `/dev` to a directory of a container. libcontainer calls this when the container
@@ -82,18 +84,17 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     let spec = read_spec(task_dir)?;
     // Hundreds of jobs may be due at once, while somebody waits for an app.
     let name = task_dir.file_name().unwrap_or_default();
-    if name.as_encoded_bytes().starts_with(InstanceId::OF_JOBS.as_bytes()) {
-        session::go_behind();
-    }
+    let is_job = name.as_encoded_bytes().starts_with(InstanceId::OF_JOBS.as_bytes());
+    let usual_nice = is_job.then(session::lower_priority).flatten();
     let secrets = secrets::receive(&spec)?;
     let peers = Peers::bind(task_dir)?;
     session::quiet(task_dir)?;
     session::own_mounts()?;
-    Ok((Session { signals, peers, secrets }, spec))
+    Ok((Session { signals, peers, secrets, usual_nice }, spec))
 }
 
 fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
-    let Session { signals, mut peers, secrets } = session;
+    let Session { signals, mut peers, secrets, usual_nice } = session;
     let hierarchies = match Hierarchies::detect() {
         Ok(found) => found,
         Err(e) => return fail(task_dir, &mut peers, &e.into()),
@@ -110,6 +111,9 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
             return fail(task_dir, &mut peers, &e);
         }
     };
+    if let Some(nice) = usual_nice {
+        session::restore_priority(nice, created.init.pid);
+    }
     if !spec.swaps {
         cgroup.forbid_swap();
     }

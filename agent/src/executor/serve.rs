@@ -8,7 +8,9 @@ use super::logs::LogFile;
 use super::peers::Peers;
 use super::stop::{Stop, Target};
 use crate::runtime::cgroup::TaskCgroup;
-use bramble_protocol::executor::{ExecutorSpec, ExitRecord, FromExecutor, ToExecutor};
+use bramble_protocol::executor::{
+    ExecutorSpec, ExitRecord, FromExecutor, SHUTDOWN_GRACE, ToExecutor,
+};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
@@ -24,8 +26,6 @@ const CHUNK_BYTES: usize = 8 * 1024;
 const CHUNKS_PER_TURN: usize = 16;
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
-/// Grace when the machine shuts down.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 /// Reported for a container that was to start without a lease.
 const NO_LEASE: &str = "there was no lease to run under";
 /// The process that shuts a machine down.

@@ -11,6 +11,7 @@ use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use rustix::process::{getpriority_process, setpriority_process};
 use std::fs;
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -36,6 +37,8 @@ fn step(step: &'static str) -> impl Fn(nix::Error) -> ExecutorError {
 pub fn begin() -> Result<SignalFd, ExecutorError> {
     // Fails only for a group leader, which has no terminal here.
     let _leader = nix::unistd::setsid();
+    // Started through /proc/self/exe, the process would be listed as `exe`.
+    let _cosmetic = nix::sys::prctl::set_name(c"bramble-exec");
     const IGNORED: [Signal; 7] = [
         Signal::SIGINT,
         Signal::SIGHUP,
@@ -60,10 +63,22 @@ pub fn begin() -> Result<SignalFd, ExecutorError> {
     Ok(fd)
 }
 
-/// Leave the processors to others, where the kernel shares them among sessions first. The container
-/// gets a session of its own, and its share by its cgroup.
-pub fn go_behind() {
-    let _absent = std::fs::write("/proc/self/autogroup", "10");
+/// Lowers the priority of this process while it creates a container, and returns the previous nice
+/// value. The autogroup covers hosts that schedule by session, and the nice value covers a service
+/// with its own CPU cgroup.
+pub fn lower_priority() -> Option<i32> {
+    const BACKGROUND_NICE: i32 = 10;
+    let _absent = fs::write("/proc/self/autogroup", BACKGROUND_NICE.to_string());
+    let previous = getpriority_process(None).ok()?;
+    setpriority_process(None, previous.max(BACKGROUND_NICE)).ok().map(|()| previous)
+}
+
+/// Restores the nice value of this process and of the container's init, which inherited it. From
+/// here on, the container's cgroup determines its share of the CPU.
+pub fn restore_priority(nice: i32, init_pid: i32) {
+    for process in [None, rustix::process::Pid::from_raw(init_pid)] {
+        let _exited = setpriority_process(process, nice);
+    }
 }
 
 /// Drop supplementary groups: libcontainer keeps those of the calling process when a container

@@ -1,14 +1,14 @@
 //! One file over HTTP into a staging file.
 //!
-//! Owns the clients and the limits of a transfer. Certificates are checked with the machine's root
-//! certificates; a machine that has none can still fetch by http.
+//! Owns the limits of a transfer.
 
 use super::Progress;
 use super::source::{Url, shown};
+use crate::clock_sync::wait_for_clock;
+use bramble_net::{Trust, certificate_valid_from, http_client};
 use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Response, StatusCode};
+use reqwest::{Response, StatusCode};
 use std::path::Path;
-use std::sync::OnceLock;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncWriteExt, BufWriter};
@@ -17,7 +17,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit between two parts of a body, not for the whole.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIRECTS_MAX: usize = 10;
-const USER_AGENT: &str = concat!("bramble/", env!("CARGO_PKG_VERSION"));
 const WRITE_BUFFER_BYTES: usize = 512 * 1024;
 const MIB: u64 = 1024 * 1024;
 
@@ -41,59 +40,41 @@ pub enum HttpError {
     Write(#[source] std::io::Error),
 }
 
-/// Created when first needed: reading the machine's certificates takes memory and time.
-#[derive(Default)]
-pub(super) struct Clients {
-    checked: OnceLock<Client>,
-    plain: OnceLock<Client>,
-}
-
-impl Clients {
-    /// Download `url` to `path`.
-    pub(super) async fn download(
-        &self,
-        url: &Url,
-        path: &Path,
-        limit_bytes: u64,
-        progress: Progress<'_>,
-    ) -> Result<(), HttpError> {
-        let asked = self.of(url)?.get(url.clone()).send().await;
-        // Without the URL, which may contain a password; the caller adds the URI.
-        let mut answer = asked.map_err(|error| HttpError::Request(error.without_url()))?;
-        if !answer.status().is_success() {
-            return Err(HttpError::Status(answer.status()));
+/// Download `url` to `path`.
+pub(super) async fn download(
+    url: &Url,
+    path: &Path,
+    limit_bytes: u64,
+    progress: Progress<'_>,
+) -> Result<(), HttpError> {
+    let uri = shown(url.as_str());
+    let client = http_client(Trust::System)
+        .redirect(Policy::limited(REDIRECTS_MAX))
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(READ_TIMEOUT)
+        .build()
+        .map_err(HttpError::Client)?;
+    let mut response = loop {
+        match client.get(url.clone()).send().await {
+            Ok(response) => break response,
+            Err(error) => match certificate_valid_from(&error) {
+                Some(valid_from) => wait_for_clock(valid_from, &uri, progress).await,
+                // The URL may contain a password; the caller adds a redacted form.
+                None => return Err(HttpError::Request(error.without_url())),
+            },
         }
-        if answer.content_length().is_some_and(|length| length > limit_bytes) {
-            return Err(HttpError::TooLarge);
-        }
-        let file = tokio::fs::File::create(path).await.map_err(HttpError::Write)?;
-        let mut file = BufWriter::with_capacity(WRITE_BUFFER_BYTES, file);
-        let tell = |bytes: u64| {
-            let uri = shown(url.as_str());
-            progress(format!("fetching {uri}: {} MiB", bytes / MIB));
-        };
-        copy(&mut answer, &mut file, limit_bytes, tell).await?;
-        file.flush().await.map_err(HttpError::Write)
+    };
+    if !response.status().is_success() {
+        return Err(HttpError::Status(response.status()));
     }
-
-    fn of(&self, url: &Url) -> Result<&Client, HttpError> {
-        let checked = made(&self.checked, || builder().redirect(Policy::limited(REDIRECTS_MAX)));
-        match checked {
-            // Without root certificates on this machine, redirects to https are refused.
-            Err(_) if url.scheme() == "http" => made(&self.plain, || {
-                let policy = Policy::custom(|attempt| {
-                    if attempt.url().scheme() != "http" || attempt.previous().len() > REDIRECTS_MAX
-                    {
-                        attempt.error("redirected to where this machine cannot follow")
-                    } else {
-                        attempt.follow()
-                    }
-                });
-                builder().redirect(policy).tls_danger_accept_invalid_certs(true)
-            }),
-            other => other,
-        }
+    if response.content_length().is_some_and(|length| length > limit_bytes) {
+        return Err(HttpError::TooLarge);
     }
+    let file = tokio::fs::File::create(path).await.map_err(HttpError::Write)?;
+    let mut file = BufWriter::with_capacity(WRITE_BUFFER_BYTES, file);
+    let report = |bytes: u64| progress(format!("fetching {uri}: {} MiB", bytes / MIB));
+    copy(&mut response, &mut file, limit_bytes, report).await?;
+    file.flush().await.map_err(HttpError::Write)
 }
 
 async fn copy(
@@ -119,24 +100,4 @@ async fn copy(
             tell(bytes);
         }
     }
-}
-
-fn builder() -> ClientBuilder {
-    // The HTTP client uses the process's provider; one that was installed earlier works too.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    Client::builder()
-        .connect_timeout(CONNECT_TIMEOUT)
-        .read_timeout(READ_TIMEOUT)
-        .user_agent(USER_AGENT)
-}
-
-fn made(
-    place: &OnceLock<Client>,
-    make: impl FnOnce() -> ClientBuilder,
-) -> Result<&Client, HttpError> {
-    if let Some(client) = place.get() {
-        return Ok(client);
-    }
-    let client = make().build().map_err(HttpError::Client)?;
-    Ok(place.get_or_init(|| client))
 }

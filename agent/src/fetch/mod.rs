@@ -13,7 +13,7 @@ use bramble_core::model::Fetch;
 use bramble_oci::extract::{self, ExtractError, Packing, Source as Then};
 use bramble_protocol::setting::turn_on;
 use cache::Cache;
-use http::{Clients, HttpError};
+use http::HttpError;
 use source::{Source, SourceError};
 use staging::{Staged, Staging, StopOnDrop};
 use std::os::unix::fs::PermissionsExt;
@@ -85,7 +85,6 @@ pub struct OpenError {
 pub struct Fetcher {
     staging: Staging,
     cache: Cache,
-    clients: Clients,
     allow_files: bool,
 }
 
@@ -115,7 +114,6 @@ impl Fetcher {
         Ok(Self {
             staging: Staging::open(&staging).map_err(failed(&staging))?,
             cache: Cache::open(&cache).map_err(failed(&cache))?,
-            clients: Clients::default(),
             allow_files,
         })
     }
@@ -220,7 +218,7 @@ impl Fetcher {
     async fn transfer(&self, url: &source::Url, progress: Progress<'_>) -> Result<Staged, Failure> {
         let staged = self.staging.name();
         let limit_bytes = self.limit()?;
-        let transfer = self.clients.download(url, staged.path(), limit_bytes, progress);
+        let transfer = http::download(url, staged.path(), limit_bytes, progress);
         match tokio::time::timeout(FILE_TIME_MAX, transfer).await {
             Ok(Ok(())) => Ok(staged),
             Ok(Err(HttpError::TooLarge)) => Err(Failure::TooLarge { limit_bytes }),

@@ -12,7 +12,7 @@ mod vitals;
 pub use claims::{Claims, InUse};
 pub use scan::{Device, Node};
 
-use bramble_core::model::{OfferedDevice, Trouble, Vitals};
+use bramble_core::model::{HostAlert, OfferedDevice, Trouble, Vitals};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -102,13 +102,20 @@ pub struct Watcher {
     data: PathBuf,
     memory_limits: bool,
     seen: watch::Sender<Arc<Hardware>>,
+    alerts: watch::Sender<Vec<HostAlert>>,
 }
 
 impl Watcher {
     /// Read the hardware for the first time.
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let seen = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
-        Self { root: root.to_path_buf(), data: data.to_path_buf(), memory_limits, seen }
+        let alerts = watch::Sender::default();
+        Self { root: root.to_path_buf(), data: data.to_path_buf(), memory_limits, seen, alerts }
+    }
+
+    /// The host alerts to include in the next readings.
+    pub fn alerts(&self) -> watch::Sender<Vec<HostAlert>> {
+        self.alerts.clone()
     }
 
     pub fn watch(&self) -> watch::Receiver<Arc<Hardware>> {
@@ -145,6 +152,7 @@ impl Watcher {
                 break;
             }
         }
+        look.vitals.alerts = self.alerts.borrow().clone();
         let look = look.after(&self.seen.borrow().clone());
         self.seen.send_if_modified(|seen| {
             let changed = **seen != look;

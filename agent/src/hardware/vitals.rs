@@ -46,6 +46,7 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
         page_bytes: page_bytes(),
         memory_limits,
         disk_left_mib: disk_left(data),
+        alerts: Vec::new(),
     }
 }
 

@@ -13,8 +13,9 @@ mod source;
 pub use bramble_oci::{Login, Naming, RunConfig};
 pub use exchange::{Attending, Exchange, Inquiry};
 
+use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
-use bramble_net::{Links, local_address};
+use bramble_net::{Links, Trust, certificate_valid_from, http_client};
 use bramble_oci::{
     ArchiveError, Digest, DigestError, DirectoryOwner, Image, ImageReference, ImportError,
     PullError, ReferenceError, Registry, RegistryConfig, Store, StoreError, load_archive,
@@ -81,6 +82,16 @@ impl ImageError {
         }
         text
     }
+
+    /// If the pull failed because this node's clock is behind, the time that it must reach.
+    fn certificate_valid_from(&self) -> Option<u64> {
+        match self {
+            ImageError::Pull(error) => certificate_valid_from(error),
+            ImageError::Nowhere { registry, .. } => registry.certificate_valid_from(),
+            ImageError::Shared(error) => error.certificate_valid_from(),
+            _ => None,
+        }
+    }
 }
 
 /// An image whose layers are unpacked here.
@@ -122,7 +133,7 @@ impl Images {
         let registry = Registry::new(RegistryConfig {
             insecure_registries: config.insecure_registries,
             docker_config: config.docker_config,
-            find_name: Some(|host| Box::pin(async move { local_address(&host).await })),
+            http_client: |insecure| http_client(if insecure { Trust::Any } else { Trust::System }),
         });
         let exchange = Arc::new(Exchange::default());
         exchange.hold(held(&store));
@@ -148,12 +159,29 @@ impl Images {
     /// neither. With `force_pull` the registry is asked first. If that fails, an image from here,
     /// or else from another node, is used with a warning: an app whose image is loaded must also
     /// start without network. (Docker fails there.) If the future is dropped, only blobs from other
-    /// nodes are kept.
+    /// nodes are kept. While the clock is too far behind for the registry's certificate, it waits.
     ///
     /// # Errors
     /// [`ImageError::Pull`] says whether the image does not exist or could not be fetched, and
     /// [`ImageError::Nowhere`] also what other nodes answered.
     pub async fn ensure(
+        &self,
+        reference: &str,
+        digests: &[String],
+        force_pull: bool,
+        login: Option<&Login>,
+        progress: Progress<'_>,
+    ) -> Result<ImageOnDisk, ImageError> {
+        loop {
+            let result = self.try_ensure(reference, digests, force_pull, login, progress).await;
+            match result.as_ref().err().and_then(ImageError::certificate_valid_from) {
+                Some(valid_from) => wait_for_clock(valid_from, reference, progress).await,
+                None => return result,
+            }
+        }
+    }
+
+    async fn try_ensure(
         &self,
         reference: &str,
         digests: &[String],

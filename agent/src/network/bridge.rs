@@ -5,10 +5,10 @@
 use super::address::{AddressError, Addresses, Subnet, choose, elsewhere, shares};
 use super::link::{LinkError, Links, Veth, disable_ipv6, veth_name};
 use super::namespace::Namespace;
-use super::publish::{NftPublisher, PortMaps, ProxyPublisher, PublishError, Publisher, Publishing};
+use super::publish::{NftPublisher, PortMaps, PublishError, Publishing};
 use super::{NetworkConfig, Publication};
 use bramble_core::model::{SubnetShare, TaskId};
-use bramble_net::{forwarding_dropped_by, turn_on_forwarding};
+use bramble_net::turn_on_forwarding;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -83,12 +83,12 @@ impl Bridge {
         turn_on_forwarding(&config.run_dir).map_err(BridgeError::Forwarding)?;
         let veths = links.veths(index).await.map_err(BridgeError::Link)?;
         let used = veths.iter().filter_map(|veth| veth.address).collect();
+        let nft = NftPublisher::new(&config.bridge, subnet, others);
         Ok(Bridge {
             name: config.bridge.clone(),
             index,
             subnet,
-            publishing: publishing(&config.bridge, subnet, others, publication, watched.clone())
-                .await,
+            publishing: Publishing::new(nft, publication, watched.clone()),
             links,
             addresses: Mutex::new(Addresses::new(subnet, used)),
         })
@@ -256,25 +256,4 @@ fn remember(path: &Path, subnet: Subnet) -> io::Result<()> {
         fs::create_dir_all(directory)?;
     }
     fs::write(path, format!("{subnet}\n"))
-}
-
-async fn publishing(
-    bridge: &str,
-    subnet: Subnet,
-    others: Vec<(Ipv4Addr, Ipv4Addr)>,
-    publication: Publication,
-    watched: watch::Sender<PortMaps>,
-) -> Publishing {
-    let proxy: Box<dyn Publisher> = Box::new(ProxyPublisher::new());
-    if publication == Publication::Proxy {
-        return Publishing::new(proxy, None, watched);
-    }
-    if let Some(by) = forwarding_dropped_by().await {
-        // Such a chain does not filter packets of the host itself, and the proxy sends only those.
-        let hint = "containers reach nothing outside unless that table lets the bridge through";
-        tracing::warn!(table = by, bridge, hint, "another table drops forwarded packets");
-        return Publishing::new(proxy, None, watched);
-    }
-    let first = Box::new(NftPublisher::new(bridge, subnet, others));
-    Publishing::new(first, Some(proxy), watched)
 }

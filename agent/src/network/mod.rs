@@ -9,9 +9,9 @@ mod address;
 mod bridge;
 mod free;
 mod link;
-pub mod name_servers;
 mod namespace;
 mod publish;
+mod self_test;
 mod served;
 
 #[cfg(test)]
@@ -20,12 +20,12 @@ mod tests;
 pub use address::{AddressError, Subnet};
 pub use bridge::BridgeError;
 pub use link::LinkError;
-pub use name_servers::resolv_conf;
 pub use namespace::NamespaceError;
-pub use publish::{PortMaps, PublishError, Publisher, Transport};
+pub use publish::{PortMaps, PublishError, Transport};
+pub use self_test::self_test;
 pub use served::last_requests;
 
-use bramble_core::model::{PublishedPort, SubnetShare, TaskId};
+use bramble_core::model::{HostAlert, PublishedPort, SubnetShare, TaskId};
 use bridge::{Bridge, suits};
 use free::when_free;
 use namespace::Namespace;
@@ -265,15 +265,24 @@ impl Network {
         self.subnet().await.map(|subnet| subnet.gateway())
     }
 
-    /// Publish the ports of containers again if another program has removed the rules for them.
+    /// Adapts the published ports to changes in the host's firewall.
     ///
     /// # Errors
     /// When the kernel refuses.
-    pub async fn mend(&self) -> Result<(), NetworkError> {
+    pub async fn repair(&self) -> Result<(), NetworkError> {
         let bridge = self.bridge.lock().await.clone();
         match bridge {
-            Some(bridge) => bridge.publishing.mend().await.map_err(NetworkError::Publish),
+            Some(bridge) => bridge.publishing.repair().await.map_err(NetworkError::Publish),
             None => Ok(()),
+        }
+    }
+
+    /// The problems that keep containers from using the network; none before the bridge exists.
+    pub async fn alerts(&self) -> Vec<HostAlert> {
+        let bridge = self.bridge.lock().await.clone();
+        match bridge {
+            Some(bridge) => bridge.publishing.alerts().await,
+            None => Vec::new(),
         }
     }
 

@@ -57,6 +57,8 @@ pub enum CgroupError {
         limit_bytes / 1024
     )]
     MemoryInUse { used_bytes: u64, limit_bytes: u64 },
+    #[error("cannot enforce the access mode of a device: the kernel needs CONFIG_CGROUP_BPF")]
+    DeviceFilter(#[source] io::Error),
     #[error("no cgroup file system is mounted")]
     NoCgroups,
 }
@@ -153,6 +155,13 @@ impl Hierarchies {
             true => self.unified_controllers.iter().any(|c| c == controller),
             false => self.v1_mount(controller).is_some(),
         }
+    }
+
+    /// Whether the kernel offers the memory controller at the root of the unified hierarchy.
+    pub fn root_has_memory(&self) -> bool {
+        let list = self.unified.as_ref().map(|root| root.join("cgroup.controllers"));
+        let list = list.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
+        list.split_whitespace().any(|controller| controller == "memory")
     }
 
     /// Where a v1 controller is mounted.

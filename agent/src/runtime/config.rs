@@ -137,6 +137,7 @@ pub fn oci_config(
             "capabilities": capability_sets(&granted, confined && gains),
             "rlimits": parameters.ulimits.iter().map(rlimit).collect::<Vec<_>>(),
             "oomScoreAdj": parameters.oom_score_adj,
+            "apparmorProfile": host.apparmor_profile.filter(|_| !privileged),
         },
         "mounts": mounts,
         "linux": {

@@ -16,6 +16,7 @@ fn v1_host() -> Host {
         mount: PathBuf::from(format!("/sys/fs/cgroup/{name}")),
     };
     Host {
+        apparmor_profile: None,
         hierarchies: Hierarchies {
             v1: ["cpu", "memory", "pids", "devices"].map(mount).to_vec(),
             ..Hierarchies::default()
@@ -49,7 +50,6 @@ fn launch(image: bool) -> Launch {
         sandbox: "/data/sandboxes/web".into(),
         work_dir: "/data/work/web".into(),
         volumes: BTreeMap::new(),
-        resolv_conf: None,
         hostname: "box".into(),
         secrets: ExecutorSecrets::default(),
         devices: vec![],

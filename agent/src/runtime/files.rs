@@ -2,6 +2,7 @@
 //! the root of a command task. Owns their text; must never copy a host file that contains a secret.
 
 use super::launch::Launch;
+use super::resolv_conf::ResolvConf;
 use super::view;
 use bramble_core::docker::{HOST_GATEWAY, Parameters};
 use std::fmt::Write as _;
@@ -39,18 +40,15 @@ pub fn write_names(launch: &Launch, parameters: &Parameters, dir: &Path) -> io::
     // If a container may write to these files, they are on disk with its layer: the run directory
     // is in memory.
     let place = if view::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
-    let texts = [
-        hosts(launch, parameters, hostname),
-        format!("{hostname}\n"),
-        resolv_conf(launch, parameters),
-    ];
+    let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
     for (name, text) in NAMES.iter().zip(texts) {
         write_readable(&place.join(name), &text)?;
         if place != dir {
             symlink(place.join(name), dir.join(name))?;
         }
     }
-    Ok(())
+    let servers = parameters.dns.iter().map(ToString::to_string).collect();
+    ResolvConf::new(view::own_network(launch), servers, parameters.dns_search.clone()).create(dir)
 }
 
 fn write_readable(path: &Path, text: &str) -> io::Result<()> {
@@ -76,27 +74,6 @@ fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
         let here = address == HOST_GATEWAY && !view::own_network(launch);
         let address = if here { "127.0.0.1" } else { address };
         let _infallible = writeln!(text, "{address}\t{name}");
-    }
-    text
-}
-
-fn resolv_conf(launch: &Launch, parameters: &Parameters) -> String {
-    let mut text = String::new();
-    if !parameters.dns.is_empty() {
-        for server in &parameters.dns {
-            let _infallible = writeln!(text, "nameserver {server}");
-        }
-    } else {
-        text = match &launch.resolv_conf {
-            Some(given) => given.clone(),
-            None => fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
-        };
-        if !text.is_empty() && !text.ends_with('\n') {
-            text.push('\n');
-        }
-    }
-    if !parameters.dns_search.is_empty() {
-        let _infallible = writeln!(text, "search {}", parameters.dns_search.join(" "));
     }
     text
 }
@@ -128,7 +105,8 @@ pub fn make_command_root(dir: &Path, work_dir: &Path) -> io::Result<PathBuf> {
         }
     }
     for name in NAMES {
-        fs::copy(dir.join(name), etc.join(name))?;
+        // Linked, so that later updates reach the task.
+        fs::hard_link(dir.join(name), etc.join(name))?;
     }
     let tmp = work_dir.join("tmp");
     fs::create_dir_all(&tmp)?;

@@ -20,8 +20,6 @@ pub struct Launch {
     pub work_dir: PathBuf,
     /// Host directory of each persistent volume, by the container path that the app sets.
     pub volumes: BTreeMap<String, PathBuf>,
-    /// Text of `/etc/resolv.conf`; `None` = the host's.
-    pub resolv_conf: Option<String>,
     pub hostname: String,
     /// The task's secrets, which are written to no disk.
     pub secrets: ExecutorSecrets,
@@ -99,6 +97,8 @@ pub struct Host {
     pub visible: Vec<PathBuf>,
     /// Capabilities that this agent may pass on, one per bit.
     pub capability_bound: u64,
+    /// The AppArmor profile for unprivileged containers, if the host uses AppArmor.
+    pub apparmor_profile: Option<&'static str>,
 }
 
 impl Host {
@@ -118,6 +118,7 @@ impl Host {
             swap_accounting_v1,
             visible: super::view::visible_on_host(),
             capability_bound: capability_bound(),
+            apparmor_profile: super::apparmor::load_profile(),
         })
     }
 }

@@ -2,9 +2,11 @@
 //! `<run-dir>/tasks` and the cgroups below the agent's parent; must never touch a process, cgroup
 //! or directory that does not belong to a task.
 
+mod apparmor;
 pub mod cgroup;
 pub mod config;
 mod delegation;
+pub mod device_filter;
 mod devices;
 mod error;
 pub mod exec;
@@ -13,8 +15,10 @@ mod handle;
 pub mod launch;
 mod limits;
 pub mod process;
+mod resolv_conf;
 pub mod seccomp;
 mod start;
+mod systemd;
 mod usage;
 mod view;
 
@@ -22,6 +26,7 @@ pub use error::RuntimeError;
 pub use exec::{ExecRequest, ExecSession, ExecStreams};
 pub use handle::{Ended, Phase, TaskHandle};
 pub use launch::{Host, Launch, LaunchDevice, LaunchImage, PodPlace, SharedDirectory};
+pub use systemd::{executors_cgroup, stop_for_shutdown};
 pub use view::SANDBOX;
 
 use bramble_core::model::TaskSpec;
@@ -113,9 +118,9 @@ impl Runtime {
         // Compiled here, so that the start of a usual container does not have to.
         seccomp::compiled(&config.run_dir, &[])?;
         if !host.hierarchies.has("memory") {
-            let fix = match host.hierarchies.is_unified() {
-                true => "let cgroup.subtree_control of every level above hand down memory",
-                false => "add cgroup_enable=memory to the kernel's command line",
+            let fix = match host.hierarchies.root_has_memory() {
+                true => "enable memory in cgroup.subtree_control of every parent cgroup",
+                false => "add cgroup_enable=memory cgroup_memory=1 to the kernel command line",
             };
             tracing::warn!(fix, "no memory cgroup: tasks run without a hard memory limit");
         }
@@ -160,6 +165,11 @@ impl Runtime {
             }
             Err(e) => Err(e),
         };
+        if let Some(executor) = read_file::<ProcessKey>(&dir.join(PID_FILE))
+            && created.is_ok()
+        {
+            self.detach_from_service(executor.pid);
+        }
         if let Err(error) = &created {
             tracing::debug!(task_id, %error, "creation failed, cleaning");
             if let Err(error) = self.clean(&task_id).await {
@@ -190,7 +200,10 @@ impl Runtime {
             }
         });
         match answer.await {
-            Ok(Some(Greeting::Alive(handle))) => return Ok(Adopted::Live(handle)),
+            Ok(Some(Greeting::Alive(handle))) => {
+                key.inspect(|executor| self.detach_from_service(executor.pid));
+                return Ok(Adopted::Live(handle));
+            }
             Ok(Some(Greeting::Ended(record))) => return Ok(Adopted::Ended(record)),
             Ok(Some(Greeting::Failed(_)) | None) | Err(_) => {}
         }
@@ -272,6 +285,7 @@ impl Runtime {
     pub fn remove_parent(&self) {
         let Shared { host, config, .. } = &*self.shared;
         host.hierarchies.task(&config.cgroup_parent).remove_where_empty();
+        host.hierarchies.task(&executors_cgroup(&config.cgroup_parent)).remove_where_empty();
     }
 
     /// The directory with the files of a task's executor.
@@ -330,6 +344,7 @@ impl Shared {
         make_private(dir)?;
         // After the run directory: a restarted agent finds the cgroup by it.
         task.make()?;
+        task.restrict_devices(&configured)?;
         files::write_names(&launch, &configured.parameters, dir)
             .map_err(|source| file_error(dir, source))?;
         let rootfs = self.rootfs(&launch, dir)?;

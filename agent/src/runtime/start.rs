@@ -27,6 +27,7 @@ pub async fn executor(
     secrets: &ExecutorSecrets,
 ) -> Result<TaskHandle, RuntimeError> {
     let mut child = Command::new(executable)
+        .arg0("bramble")
         .arg("executor")
         .arg(dir)
         .env_clear()

@@ -35,6 +35,36 @@ impl TaskCgroup<'_> {
             true => flat_keyed(&stat, "inactive_file"),
             false => flat_keyed(&stat, "total_inactive_file"),
         };
-        Some(Used { busy_ms, memory_bytes: memory.unwrap_or_default().saturating_sub(files) })
+        let memory_bytes = match memory {
+            Some(bytes) => bytes.saturating_sub(files),
+            // Raspberry Pi OS boots without the memory controller.
+            None => self.processes().into_iter().filter_map(proportional_bytes).sum(),
+        };
+        Some(Used { busy_ms, memory_bytes })
+    }
+}
+
+/// The resident memory of a process, with shared pages divided among their users.
+fn proportional_bytes(pid: i32) -> Option<u64> {
+    let rollup = read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::runtime::cgroup::Hierarchies;
+    use std::fs;
+
+    #[test]
+    fn memory_is_measured_without_the_memory_controller() {
+        let root = tempfile::tempdir().unwrap();
+        let task = root.path().join("task");
+        fs::create_dir(&task).unwrap();
+        fs::write(task.join("cpu.stat"), "usage_usec 5000\n").unwrap();
+        fs::write(task.join("cgroup.procs"), format!("{}\n", std::process::id())).unwrap();
+        let hierarchies = Hierarchies { unified: Some(root.path().into()), ..Default::default() };
+        let used = hierarchies.task("task").used().unwrap();
+        assert!(used.busy_ms == 5 && used.memory_bytes > 100 << 10, "{used:?}");
     }
 }

@@ -181,7 +181,10 @@ async fn tell(
     looks.reset();
     offers.look_at_ports();
     let mut renew = Instant::now();
-    let mut moved = false;
+    let has_moved = || heard.reach.is_some_and(|look| look(&agent.reach) != agent.reach);
+    let mut nodes = heard.directory.changes();
+    // A node may have been seen since the address was chosen.
+    let mut moved = has_moved();
     loop {
         statuses.mark_unchanged();
         loop {
@@ -237,8 +240,10 @@ async fn tell(
             Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
             _ = looks.tick() => {
                 offers.look_at_ports();
-                moved = heard.reach.is_some_and(|look| look(&agent.reach) != agent.reach);
+                moved = has_moved();
             }
+            // The address of a new node shows which of this host's networks the cluster shares.
+            Ok(()) = nodes.changed() => moved = has_moved(),
             () = tokio::time::sleep_until(renew), if leased => {}
         }
     }

@@ -109,7 +109,6 @@ impl Ground {
             sandbox,
             volumes: std::collections::BTreeMap::new(),
             work_dir,
-            resolv_conf: Some("nameserver 192.0.2.1\n".into()),
             hostname: "box".into(),
             secrets: ExecutorSecrets::default(),
             devices: vec![],

@@ -45,7 +45,9 @@ fn an_image_runs_as_docker_would(ground: Ground) -> Outcome {
     image.cmd = vec!["sh".into(), "-c".into(), line.into()];
     ground.run(launch)?;
     let out = ground.log("u", "stdout");
-    let want = "box\nnameserver 192.0.2.1\nbox\nhello /root\nwritable\nsh\ncgroup\n";
+    let host = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    let host: String = host.lines().map(|line| format!("{line}\n")).collect();
+    let want = format!("box\n{host}box\nhello /root\nwritable\nsh\ncgroup\n");
     expect(out == want, format!("{out}{}", ground.log("u", "stderr")))?;
     expect(ground.dir.path().join("sandboxes/u/file").exists(), "the sandbox is mounted")?;
     expect(!ground.dir.path().join("layer/written").exists(), "the layer stays as it was")

@@ -21,7 +21,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 /// The token of a program that uses the API from another machine, instead of a login.
 const TOKEN_VARIABLE: &str = "BRAMBLE_TOKEN";
@@ -182,12 +182,12 @@ impl Client {
                 self.handshake(TokioIo::new(stream)).await
             }
             Target::Tcp(address) => {
-                let stream = TcpStream::connect(address).await.map_err(unreachable)?;
+                let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 self.handshake(TokioIo::new(stream)).await
             }
             Target::Https(login) => {
-                let stream = TcpStream::connect(&login.address).await.map_err(unreachable)?;
+                let stream = bramble_net::connect(&login.address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 let stream = https::begin(stream, &login.authority).await.map_err(|source| {
                     ClientError::OtherAuthority { address: login.address.clone(), source }
@@ -204,9 +204,9 @@ impl Client {
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
-                let stream = TcpStream::connect(address).await.map_err(unreachable)?;
+                let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 let authority = https::authority_with(stream, fingerprint).await.map_err(wrong)?;
-                let stream = TcpStream::connect(address).await.map_err(unreachable)?;
+                let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
                 let stream = https::begin(stream, &authority).await.map_err(wrong)?;
                 self.handshake(TokioIo::new(stream)).await

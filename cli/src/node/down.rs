@@ -27,6 +27,17 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
     Ok(0)
 }
 
+/// Stops the node and then its containers, before the host takes down the network and remote file
+/// systems. Unlike `down`, this leaves the tasks assigned, so they start again at boot.
+pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
+    if config.data_dir.exists() {
+        let _claim = end(&config, false).await?;
+        let count = bramble_agent::runtime::stop_for_shutdown(&config.run_dir).await;
+        print(&format!("stopped {count} containers for shutdown\n"))?;
+    }
+    Ok(0)
+}
+
 /// Stop the node, if it runs, and all its tasks. Gives the claim on its data, and how many tasks
 /// were stopped without the node.
 ///

@@ -5,15 +5,22 @@
 
 use super::agent::is_container_link;
 use anyhow::{Context, Result};
-use bramble_net::{Announced, Announcement, Browse, Directory, Discovery};
+use bramble_net::{
+    Announced, Announcement, Browse, Directory, Discovery, resolve_address, split_address,
+};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::watch;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 /// Addresses that are stored in the file.
 const ADDRESSES_MAX: usize = 16;
+/// Pauses between lookups of the `join` name: after a failure, and after a success.
+const RESOLVE_RETRY: Duration = Duration::from_secs(3);
+const RESOLVE_REFRESH: Duration = Duration::from_secs(60);
 
 /// Keeps the directory up to date until this is dropped.
 pub struct Finder {
@@ -39,7 +46,7 @@ impl Finder {
     /// for nodes of `cluster`, if that is known already.
     ///
     /// # Errors
-    /// The seed is neither an address nor a name that can be resolved.
+    /// The seed is not of the form `HOST:PORT`.
     pub async fn start(
         seed: Option<&str>,
         seen_file: &Path,
@@ -52,15 +59,20 @@ impl Finder {
             seen.lines().filter_map(|line| line.trim().parse().ok()).take(ADDRESSES_MAX).collect();
         // The address added last is tried first.
         seen.into_iter().rev().for_each(|address| directory.seed(address));
+        let mut tasks = Vec::new();
         if let Some(seed) = seed {
-            let found = tokio::net::lookup_host(seed)
-                .await
-                .with_context(|| format!("--join {seed:?}: write HOST:PORT of a running node"))?;
-            found.for_each(|address| directory.seed(address));
+            split_address(seed).context("--join")?;
+            let (attempted, first_attempt) = oneshot::channel();
+            tasks.push(tokio::spawn(follow_seed(seed.to_owned(), directory.clone(), attempted)));
+            // A node that may found a cluster must first ask the seed whether one exists. Members
+            // do not wait, so that their tasks start without a network.
+            if cluster.is_some() || seed.parse::<SocketAddr>().is_ok() {
+                let _aborted = first_attempt.await;
+            }
         }
         let cluster = Arc::new(cluster.map_or_else(OnceLock::new, OnceLock::from));
         let writing = write_down(directory.clone(), directory.changes(), seen_file.to_path_buf());
-        let mut tasks = vec![tokio::spawn(writing)];
+        tasks.push(tokio::spawn(writing));
         let discovery = match Discovery::start(quic, is_container_link).await {
             Ok(discovery) => Some(discovery),
             Err(error) => {
@@ -150,6 +162,25 @@ impl Finder {
 impl Drop for Finder {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// Keeps the addresses of the `join` name in the directory. The name may not resolve until the
+/// network is up or the other node is running, and its address may change.
+async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot::Sender<()>) {
+    let (mut attempted, mut known) = (Some(attempted), None);
+    loop {
+        let result = resolve_address(&seed).await.map_err(|error| error.to_string());
+        let result: Result<BTreeSet<SocketAddr>, String> = result.map(BTreeSet::from_iter);
+        let pause = if result.is_ok() { RESOLVE_REFRESH } else { RESOLVE_RETRY };
+        match &result {
+            _ if known.as_ref() == Some(&result) => {}
+            Ok(addresses) => addresses.iter().rev().for_each(|address| directory.seed(*address)),
+            Err(error) => tracing::warn!(join = seed, "{error}; retrying"),
+        }
+        known = Some(result);
+        attempted.take();
+        tokio::time::sleep(pause).await;
     }
 }
 

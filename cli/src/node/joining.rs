@@ -188,7 +188,7 @@ pub async fn admitted(
         finder.asked_all();
         // A node that may found need not join, and logs itself what it waits for.
         if !may_found {
-            if known.is_empty() && !finder.listens() {
+            if known.is_empty() && !finder.listens() && config.join.is_none() {
                 bail!("no master is known and mDNS does not work here: give --join HOST:PORT");
             }
             waiting.say(known.is_empty(), strangers && !met);

@@ -2,6 +2,7 @@
 
 mod agent;
 mod banner;
+mod check_kernel;
 mod down;
 mod finder;
 mod founder;
@@ -14,7 +15,8 @@ mod renewal;
 mod uninstall;
 mod waiting;
 
-pub use down::run as down;
+pub use check_kernel::run as check_kernel;
+pub use down::{run as down, stop_for_shutdown};
 pub use offline::{Restore, recover, restore};
 pub use renewal::{ResetArgs, run as reset_identity};
 pub use uninstall::{Uninstall, run as uninstall};
@@ -78,8 +80,6 @@ fn share_heap() {
 
 /// Run a node in `role` until it has to stop.
 pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) -> Result<u8> {
-    // HTTPS clients of all parts of the node take it. It fails only if it was done before.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let mut signals = EndSignals::listen()?;
     let _claim = place::claim(&config)?;
     renewal::check(&config.data_dir)?;

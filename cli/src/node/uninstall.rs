@@ -8,6 +8,7 @@ use super::down;
 use crate::config::{DATA_DIR, NodeConfig};
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
+use bramble_agent::runtime::executors_cgroup;
 use bramble_net::restore_forwarding;
 use serde_json::json;
 use std::io::{BufRead, ErrorKind, IsTerminal, Write, stderr, stdin};
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const UNIT: &str = "bramble.service";
+const SHUTDOWN_UNIT: &str = "bramble-shutdown.service";
 /// A unit in this directory is the administrator's own; elsewhere it belongs to a package.
 const OWN_UNITS: &str = "/etc/systemd/system";
 /// Exists only if systemd runs.
@@ -74,6 +76,7 @@ pub async fn run(config: NodeConfig, asked: Uninstall, as_json: bool) -> Result<
         report.removed.push("the kernel's setting ip_forward, which is 0 again".into());
     }
     cgroup.report(&mut report)?;
+    CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).report(&mut report)?;
     for (directory, _) in directories {
         remove(&directory, &mut report)?;
     }
@@ -225,7 +228,9 @@ fn disable_unit(report: &mut Report) -> Result<()> {
 fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     let unit = Path::new(OWN_UNITS).join(UNIT);
     let added = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
-    for path in [unit].into_iter().chain(added) {
+    // It fails only if the unit is not installed.
+    systemctl(&["stop", SHUTDOWN_UNIT])?;
+    for path in [unit, Path::new(OWN_UNITS).join(SHUTDOWN_UNIT)].into_iter().chain(added) {
         let removed = match path.is_dir() {
             true => std::fs::remove_dir_all(&path),
             false => std::fs::remove_file(&path),

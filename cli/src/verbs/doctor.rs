@@ -19,7 +19,7 @@ const EXIT_FOUND: u8 = 1;
 struct Finding {
     host: String,
     what: String,
-    advice: &'static str,
+    advice: String,
 }
 
 pub async fn run(client: &Client, common: &Common) -> Result<u8> {
@@ -48,8 +48,11 @@ fn told(found: &[Finding], agents: usize) -> String {
 
 /// All problems of one machine.
 fn examine(agent: &AgentView) -> Vec<Finding> {
-    let finding =
-        |(what, advice): (String, &'static str)| Finding { host: agent.name.clone(), what, advice };
+    let finding = |(what, advice): (String, &str)| Finding {
+        host: agent.name.clone(),
+        what,
+        advice: advice.into(),
+    };
     let found = match (&agent.hardware, agent.connected) {
         (Some(hardware), _) => of_hardware(hardware),
         (None, true) => Vec::new(),
@@ -60,7 +63,9 @@ fn examine(agent: &AgentView) -> Vec<Finding> {
             format!("another program or task has port {port}, at which an app should answer");
         (what, "give the app another service port, or let its clients use other machines")
     });
-    found.into_iter().chain(ports).map(finding).collect()
+    let alerts = agent.hardware.iter().flat_map(|hardware| &hardware.alerts);
+    let alerts = alerts.map(|alert| finding((alert.describe(), &alert.remedy())));
+    found.into_iter().chain(ports).map(finding).chain(alerts).collect()
 }
 
 fn of_hardware(hardware: &HardwareView) -> Vec<(String, &'static str)> {
@@ -138,7 +143,7 @@ mod tests {
                 "its kernel enforces no memory limits",
             ]
         );
-        let finding = Finding { host: "pi-1".into(), what: "hot".into(), advice: "cool it" };
+        let finding = Finding { host: "pi-1".into(), what: "hot".into(), advice: "cool it".into() };
         assert_eq!(told(&[finding], 2), "pi-1: hot\n  cool it\n");
         assert_eq!(told(&[], 2), "nothing is wrong with 2 machines\n");
     }

@@ -15,7 +15,6 @@ use http::Method;
 use nix::unistd::gethostname;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
-use tokio::net::TcpStream;
 
 /// Days for which a login is valid.
 const DAYS: u32 = 90;
@@ -43,7 +42,7 @@ pub struct LogoutArgs {
 
 pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
     let (_, address) = address(&args.node)?;
-    let stream = TcpStream::connect(&address)
+    let stream = bramble_net::connect(&address)
         .await
         .with_context(|| format!("no bramble answers at {address}"))?;
     let authority = authority_of(stream).await.with_context(|| {

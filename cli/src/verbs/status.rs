@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result};
-use bramble_protocol::native::{MasterView, Status};
+use bramble_protocol::native::{MasterView, OwnNode, Status};
 use serde_json::Value;
 
 /// Apps that are listed: first those that are not as they should be.
@@ -15,7 +15,17 @@ const APPS_SHOWN: usize = 15;
 const SILENT_S: u64 = 5;
 
 pub async fn run(client: &Client, common: &Common) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/status").await?;
+    let mut answer: Value = client.get("/v1/bramble/status").await?;
+    // The leader serves the status, so its fields about "this node" describe the leader.
+    let own = client.get("/v1/bramble/node").await.ok();
+    if let Some(OwnNode { name, version: Some(version), uptime_seconds: Some(uptime), .. }) =
+        own.and_then(|own| serde_json::from_value(own).ok())
+        && answer.is_object()
+    {
+        answer["node"] = name.into();
+        answer["version"] = version.into();
+        answer["uptimeSeconds"] = uptime.into();
+    }
     if common.json {
         print_json(&answer)?;
         return Ok(0);

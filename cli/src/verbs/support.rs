@@ -31,12 +31,13 @@ const ANSWERS: [(&str, &str); 12] = [
     ("config.json", "/config"),
 ];
 /// What this machine tells: name of the file, and command.
-const COMMANDS: [(&str, &[&str]); 5] = [
+const COMMANDS: [(&str, &[&str]); 6] = [
     ("machine/kernel.txt", &["uname", "-a"]),
     ("machine/memory.txt", &["cat", "/proc/meminfo"]),
     ("machine/mounts.txt", &["cat", "/proc/mounts"]),
     ("machine/addresses.txt", &["ip", "address"]),
     ("machine/log.txt", &["journalctl", "--no-pager", "-u", "bramble", "-n", "5000"]),
+    ("machine/image-log.txt", &["tail", "-n", "5000", "/run/log/bramble.log"]),
 ];
 /// Keys whose values may hold secrets: how long they are is told instead.
 const HIDDEN: [&str; 12] = [
@@ -106,7 +107,7 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
     for (name, words) in COMMANDS {
         // A machine without such a command tells less.
         if let Ok(output) = Command::new(words[0]).args(&words[1..]).output() {
-            add(name, &output.stdout)?;
+            add(name, without_url_paths(&String::from_utf8_lossy(&output.stdout)).as_bytes())?;
         }
     }
     archive.into_inner()?.finish().with_context(|| format!("writing {}", path.display()))?;
@@ -162,10 +163,30 @@ fn without_queries(text: &str) -> String {
     parts.collect()
 }
 
+/// Reduces each URL to its scheme and host. Earlier versions logged the webhook's URL, whose path
+/// is its credential.
+fn without_url_paths(text: &str) -> String {
+    let redact = |word: &str| {
+        let host = word.find("://").map(|at| at + 3);
+        match host.and_then(|host| Some(host + word[host..].find('/')?)) {
+            Some(path) => format!("{}/...{}", &word[..path], &word[word.trim_end().len()..]),
+            None => word.to_string(),
+        }
+    };
+    without_queries(&text.split_inclusive(char::is_whitespace).map(redact).collect::<String>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn logs_keep_only_the_host_of_a_url() {
+        let log = "failed for url (https://me:pw@hooks.lan/T0/KEY) retry=true\n/var/lib is full\n";
+        let redacted = "failed for url (https://...@hooks.lan/... retry=true\n/var/lib is full\n";
+        assert_eq!(without_url_paths(log), redacted);
+    }
 
     #[test]
     fn what_may_be_secret_is_left_out() {

@@ -1,5 +1,6 @@
 //! The condition of a machine, as its hardware reports it. Sent with offers, never stored.
 
+use super::HostAlert;
 use serde::{Deserialize, Serialize};
 
 /// Readings of a machine; `None` if it has no such sensor.
@@ -22,6 +23,8 @@ pub struct Vitals {
     /// MiB left on the disk of the node's data; `None` while there is enough.
     #[serde(default)]
     pub disk_left_mib: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<HostAlert>,
 }
 
 /// Whether a problem exists now, or existed earlier.

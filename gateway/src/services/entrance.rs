@@ -1,12 +1,13 @@
-//! How connections to service ports get into the gateway: by rules of the kernel or, without nft, by sockets at
-//! the ports themselves.
+//! How connections to service ports reach the gateway: through nftables rules, or through sockets
+//! bound to the ports themselves if nft is unusable or a firewall filters incoming traffic.
 
 use super::plan::{Plan, Server, Transport};
 use super::relay::{Network, Relay};
 use super::ruleset::{Relays, Ruleset};
+use bramble_core::model::HostAlert;
 use bramble_net::{
-    AnsweringSocket, NftError, forget_datagrams, forward_udp, forwarding_dropped_by, has_table,
-    listen_at, nft, remove_table, turn_on_forwarding,
+    AnsweringSocket, Firewall, Hook, NftError, forget_datagrams, forward_udp, has_table, listen_at,
+    nft, remove_table, turn_on_forwarding,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,8 +18,8 @@ use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
-/// How long it is known whether another program's rules drop forwarded packets.
-const FIREWALL_KNOWN: Duration = Duration::from_secs(60);
+/// Pause before nftables is tried again after it failed.
+const NFT_RETRY: Duration = Duration::from_secs(60);
 
 /// See the module.
 pub(super) struct Entrance {
@@ -36,7 +37,9 @@ pub(super) struct Entrance {
     asked: BTreeSet<u16>,
     /// When the kernel refused the rules, or nft was missing.
     without_kernel: Option<Instant>,
-    forwards: Option<(bool, Instant)>,
+    firewall: Firewall,
+    /// Why the last attempt to write the rules failed.
+    pub alert: Option<HostAlert>,
 }
 
 impl Entrance {
@@ -50,7 +53,8 @@ impl Entrance {
             closed: BTreeSet::new(),
             asked: BTreeSet::new(),
             without_kernel: None,
-            forwards: None,
+            firewall: Firewall::default(),
+            alert: None,
         }
     }
 
@@ -75,24 +79,36 @@ impl Entrance {
         inside: &[Network],
         relay: &Arc<Relay>,
     ) -> Option<BTreeSet<u16>> {
-        if self.without_kernel.is_none_or(|since| since.elapsed() > FIREWALL_KNOWN) {
-            match self.by_kernel(table, plan, inside, relay).await {
+        if !plan.ports.is_empty() && !self.firewall.is_known() {
+            self.firewall.refresh().await;
+        }
+        if self.firewall.denies(Hook::Input) {
+            // The firewall would see the relay's port instead of the one that the user opened.
+            if self.ruleset.take().is_some() || has_table(table).unwrap_or(false) {
+                remove_table(table).await;
+            }
+            self.alert = None;
+        } else if self.without_kernel.is_none_or(|since| since.elapsed() > NFT_RETRY) {
+            let result = self.by_kernel(table, plan, inside, relay).await;
+            self.alert = result.as_ref().err().map(NftError::alert);
+            match result {
                 Ok(()) => {
-                    if self.without_kernel.take().is_some() {
-                        let relays = &self.relays;
-                        self.open.retain(|port, _| relays.has(*port));
-                    }
+                    self.without_kernel = None;
+                    let relays = &self.relays;
+                    self.open.retain(|port, _| relays.has(*port));
                     return Some(BTreeSet::new());
                 }
-                // The rules of before hold, and the next look tries again: nft may be missing for a moment.
+                // The previous rules remain in effect, and the next pass retries.
                 Err(_) if self.ruleset.is_some() => return None,
-                Err(error) => {
-                    eprintln!("bramble gateway: service ports take the slower way: {error}");
-                    self.without_kernel = Some(Instant::now());
-                }
+                Err(_) => self.without_kernel = Some(Instant::now()),
             }
         }
         Some(self.by_sockets(plan, relay))
+    }
+
+    /// Returns whether the host's firewall may have changed, so that the ports must be set up again.
+    pub async fn refresh_firewall(&mut self) -> bool {
+        self.firewall.refresh().await
     }
 
     /// Whether the owner, or a firewall that started, has removed the rules.
@@ -126,7 +142,8 @@ impl Entrance {
             .filter(|network| network.ip.is_ipv4())
             .map(|network| format!("{}/{}", network.ip, network.bits))
             .collect();
-        let forwards = self.may_forward().await;
+        let forwards =
+            !self.firewall.denies(Hook::Forward) && turn_on_forwarding(&self.run_dir).is_ok();
         let rules = Ruleset::of(plan, &self.relays, &inside, forwards);
         let changed = match &self.ruleset {
             Some((known, before)) if known == table && *before == rules => return Ok(()),
@@ -148,19 +165,6 @@ impl Entrance {
         self.datagrams = datagrams;
         forget(gone, std::mem::take(&mut self.closed), new).await;
         Ok(())
-    }
-
-    /// Whether packets may go through this machine to another one.
-    async fn may_forward(&mut self) -> bool {
-        if let Some((forwards, since)) = self.forwards
-            && since.elapsed() < FIREWALL_KNOWN
-        {
-            return forwards;
-        }
-        let forwards =
-            forwarding_dropped_by().await.is_none() && turn_on_forwarding(&self.run_dir).is_ok();
-        self.forwards = Some((forwards, Instant::now()));
-        forwards
     }
 
     /// Open sockets at any free ports, to which the kernel leads what it does not lead to a task.

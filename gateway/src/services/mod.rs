@@ -9,6 +9,9 @@ mod relay;
 mod ruleset;
 mod wake;
 
+pub use ruleset::self_test;
+
+use bramble_core::model::HostAlert;
 use bramble_core::services::ServiceTable;
 use bramble_net::{forget_flows, ports_in_use_of, remove_table};
 use bramble_protocol::gateway::{Machine, Traffic};
@@ -29,7 +32,7 @@ use tokio::time::{Instant, sleep};
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Time between two looks at the rules of other programs.
-const FIREWALL_CHECK: Duration = Duration::from_secs(60);
+const FIREWALL_CHECK: Duration = Duration::from_secs(5);
 /// How long a gateway accepts connections after its successor has started: until that has changed the rules.
 const ACCEPTS_ON: Duration = Duration::from_secs(10);
 
@@ -49,6 +52,8 @@ pub(crate) struct Services {
     pub occupied: watch::Receiver<BTreeSet<u16>>,
     /// The number of the table by which connections are led.
     pub serves: watch::Receiver<u64>,
+    /// Why the nftables rules cannot be written.
+    pub alert: watch::Receiver<Option<HostAlert>>,
     relay: Arc<Relay>,
     leaves: watch::Sender<bool>,
     /// Ends with it.
@@ -60,6 +65,7 @@ impl Services {
         let (sources, source) = watch::channel(Sources::default());
         let (told, occupied) = watch::channel(BTreeSet::new());
         let (led, serves) = watch::channel(0);
+        let (raised, alert) = watch::channel(None);
         let (wanted, watched) = watch::channel(BTreeSet::new());
         let (found, silent) = watch::channel(BTreeSet::new());
         let relay = Arc::new(Relay::new(run_dir, silent.clone()));
@@ -68,10 +74,10 @@ impl Services {
         let entrance = Entrance::new(run_dir);
         keeping.spawn(reach::watch_machines(watched, found));
         let machines = Machines { wanted, silent };
-        keeping.spawn(async move {
-            keep(&known, entrance, (source, machines), (told, led), left).await
-        });
-        Self { sources, occupied, serves, relay, leaves, keeping }
+        let reports = Reports { occupied: told, serves: led, alert: raised };
+        keeping
+            .spawn(async move { keep(&known, entrance, (source, machines), reports, left).await });
+        Self { sources, occupied, serves, alert, relay, leaves, keeping }
     }
 
     /// Use these certificates for HTTPS.
@@ -135,11 +141,18 @@ impl Machines {
     }
 }
 
+/// The senders for the receivers of the same names in [`Services`].
+struct Reports {
+    occupied: watch::Sender<BTreeSet<u16>>,
+    serves: watch::Sender<u64>,
+    alert: watch::Sender<Option<HostAlert>>,
+}
+
 async fn keep(
     relay: &Arc<Relay>,
     mut entrance: Entrance,
     (mut sources, mut machines): (watch::Receiver<Sources>, Machines),
-    (occupied, serves): (watch::Sender<BTreeSet<u16>>, watch::Sender<u64>),
+    Reports { occupied, serves, alert }: Reports,
     mut leaves: watch::Receiver<bool>,
 ) {
     let (mut last, mut left) = (None, None);
@@ -153,10 +166,6 @@ async fn keep(
         if entrance.lost_rules() {
             entrance.forget_rules();
             last = None;
-        }
-        // Another program's firewall may have changed.
-        if checked.elapsed() > FIREWALL_CHECK {
-            (last, checked) = (None, Instant::now());
         }
         let silent = machines.silent.borrow_and_update().clone();
         let seen = if has_ports { look(&entrance, silent.clone()) } else { Seen::default() };
@@ -187,6 +196,16 @@ async fn keep(
         known_silent = silent;
         relay.rest();
         serves.send_if_modified(|known| std::mem::replace(known, now.number) != now.number);
+        let raised = &entrance.alert;
+        alert.send_if_modified(|known| std::mem::replace(known, raised.clone()) != *raised);
+        // This runs last, so that reading the rules does not delay a change.
+        if has_ports && checked.elapsed() > FIREWALL_CHECK {
+            checked = Instant::now();
+            if entrance.refresh_firewall().await {
+                last = None;
+                continue;
+            }
+        }
         // Without service ports, an idle gateway does not wake the processor.
         tokio::select! {
             changed = sources.changed() => if changed.is_err() { return },

@@ -5,7 +5,8 @@
 //! No socket is bound to a service port, so a program that wants the port later can have it.
 
 use super::plan::{Kind, Plan, Server, Target, Transport};
-use bramble_core::services::Balance;
+use bramble_core::services::{Balance, OpenTo, PortOptions};
+use bramble_net::{NftError, nft};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
@@ -139,6 +140,31 @@ impl Ruleset {
     }
 }
 
+/// Writes a table with every kind of rule for service ports, and leaves it in place. The caller
+/// must be in a network namespace of its own.
+///
+/// # Errors
+/// nft is missing, or the kernel rejects a rule.
+pub async fn self_test() -> Result<(), NftError> {
+    let server = |weight| Server { address: ([10, 0, 0, 2], 31_000).into(), task: 1, weight };
+    let (mut plan, mut relays) = (Plan::default(), Relays { tcp: 4000, udp: BTreeMap::new() });
+    let variants = [
+        PortOptions::default(),
+        PortOptions { open_to: OpenTo::Cluster, ..PortOptions::default() },
+        PortOptions { balance: Balance::LeastConnections, ..PortOptions::default() },
+    ];
+    for (port, options) in (80..).zip(variants) {
+        for transport in [Transport::Tcp, Transport::Udp] {
+            let servers = vec![server(1), server(3)];
+            let target = Target { app: None, options, servers, kind: Kind::Any };
+            plan.ports.insert((transport, port), target.into());
+        }
+        relays.udp.insert(port, 4000 + port);
+    }
+    nft(&Ruleset::of(&plan, &relays, &["10.0.0.0/24".into()], true).script("inet check", None))
+        .await
+}
+
 /// A task to which the kernel leads connections.
 struct Led {
     ip: Ipv4Addr,
@@ -192,7 +218,6 @@ fn chain_text(kind: &str, relay: u16, target: &Target, servers: &[Led]) -> Strin
 mod tests {
     use super::*;
     use bramble_core::model::AppId;
-    use bramble_core::services::{OpenTo, PortOptions};
     use std::sync::Arc;
 
     fn plan(ports: &[(u16, &[&str], PortOptions)]) -> Plan {

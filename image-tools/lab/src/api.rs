@@ -95,6 +95,8 @@ impl Api {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::builder()
             .no_proxy()
+            // Plain HTTP must not depend on the host's trust store.
+            .tls_certs_only([])
             .connect_timeout(CONNECT_MAX)
             .timeout(ANSWER_MAX)
             .build()?;

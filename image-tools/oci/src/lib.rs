@@ -32,7 +32,7 @@ pub use import::{BlobSource, Import, ImportError};
 pub use model::{DocumentError, HealthcheckConfig, RunConfig};
 pub use platform::Platform;
 pub use reference::{ImageReference, ReferenceError};
-pub use registry::{FindName, PullError, Registry, RegistryConfig};
+pub use registry::{HttpClientFactory, PullError, Registry, RegistryConfig};
 pub use store::{Blob, DirectoryOwner, Image, Layer, LayerPart, Parts, Store, StoreError};
 pub use tarstream::TarError;
 pub use unpack::UnpackError;

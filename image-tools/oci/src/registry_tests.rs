@@ -44,6 +44,8 @@ struct Fake {
 #[derive(Clone, Copy)]
 enum Failure {
     Unavailable,
+    /// Status 429 with this `Retry-After`.
+    Limited(&'static str),
     /// Announces the whole length and sends half.
     Half,
     /// Sends half and then nothing more, without closing the connection.
@@ -93,8 +95,12 @@ impl Fake {
             request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or_default().to_owned()
         };
         let (shown, range) = (header("authorization"), header("range"));
-        self.requests.lock().unwrap().push(format!("{path} {range}").trim().to_owned());
+        let line = format!("{} {path} {range}", request.method());
+        self.requests.lock().unwrap().push(line.trim().to_owned());
         if path == "/token" {
+            if self.failure("token").is_some() {
+                return reply(StatusCode::SERVICE_UNAVAILABLE, "");
+            }
             let query = request.uri().query().unwrap_or_default();
             assert!(query.contains("scope=repository%3Alibrary%2Fapp%3Apull"), "{query}");
             let login = self.access == Access::Bearer { login: true };
@@ -120,20 +126,24 @@ impl Fake {
         self.content(key, &range)
     }
 
+    fn failure(&self, key: &str) -> Option<Failure> {
+        let mut failures = self.failures.lock().unwrap();
+        failures.get_mut(key).filter(|left| !left.is_empty()).map(|left| left.remove(0))
+    }
+
     fn content(&self, key: &str, range: &str) -> Response<Body> {
-        if key.is_empty() {
-            return reply(StatusCode::OK, "{}");
-        }
-        let failure = {
-            let mut failures = self.failures.lock().unwrap();
-            failures.get_mut(key).filter(|left| !left.is_empty()).map(|left| left.remove(0))
-        };
+        let failure = self.failure(key);
         let Some(data) = self.content.get(key) else {
             let error = r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"unknown"}]}"#;
             return reply(StatusCode::NOT_FOUND, error);
         };
         match failure {
             Some(Failure::Unavailable) => reply(StatusCode::SERVICE_UNAVAILABLE, "busy"),
+            Some(Failure::Limited(after)) => {
+                let mut reply = reply(StatusCode::TOO_MANY_REQUESTS, "");
+                reply.headers_mut().insert("retry-after", after.parse().unwrap());
+                reply
+            }
             Some(Failure::Half) => {
                 let half = Bytes::from(data[..data.len() / 2].to_vec());
                 let rest = async {
@@ -158,7 +168,12 @@ impl Fake {
                     let from: usize = from.parse().unwrap();
                     reply(StatusCode::PARTIAL_CONTENT, data[from..].to_vec())
                 }
-                None => reply(StatusCode::OK, data.clone()),
+                None => {
+                    let mut reply = reply(StatusCode::OK, data.clone());
+                    let digest = Digest::of(data).to_string().parse().unwrap();
+                    reply.headers_mut().insert("docker-content-digest", digest);
+                    reply
+                }
             },
         }
     }
@@ -211,11 +226,12 @@ fn registry(dir: &std::path::Path, login: bool, address: SocketAddr) -> Registry
         std::fs::write(&path, auths.to_string()).unwrap();
         path
     });
-    Registry::new(RegistryConfig {
-        insecure_registries: Vec::new(),
-        docker_config,
-        find_name: None,
-    })
+    Registry::new(RegistryConfig { insecure_registries: Vec::new(), docker_config, http_client })
+}
+
+fn http_client(_insecure: bool) -> reqwest::ClientBuilder {
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
 }
 
 struct Room {
@@ -271,10 +287,11 @@ async fn pulls_with_every_access_and_packing() {
         let left = listing(room.store.root());
         assert!(!left.iter().any(|line| line.contains("pending")), "{left:?}");
         assert_eq!(std::fs::read_dir(room.store.root().join("tmp")).unwrap().count(), 0);
-        // A second pull fetches the manifest, but no layer.
-        let blobs = fake.count("/blobs/");
-        room.pull(&fake, login, "").await.unwrap();
-        assert_eq!(fake.count("/blobs/"), blobs + 1, "the configuration only");
+        // A second pull only compares the digest.
+        let downloads = fake.count("GET /v2/");
+        assert_eq!(room.pull(&fake, login, "").await.unwrap(), image);
+        assert_eq!(fake.count("GET /v2/"), downloads, "{:?}", fake.requests);
+        assert!(fake.count("HEAD /v2/") > 0);
         // By digest, too.
         let by_digest = room.pull(&fake, login, &format!("@{digest}")).await.unwrap();
         assert_eq!(by_digest.digest.to_string(), digest);
@@ -420,6 +437,31 @@ async fn broken_transfers_are_resumed_and_bounded() {
 }
 
 #[tokio::test]
+async fn rate_limits_and_token_servers_are_judged_by_status_and_header() {
+    if !is_root("rate_limits_and_token_servers_are_judged_by_status_and_header") {
+        return;
+    }
+    let (members, _, _) = sample(gzip);
+    let manifest = "library/app/manifests/latest";
+    let failures = [(manifest, &[Failure::Limited("1")][..]), ("token", &[Failure::Unavailable])];
+    let fake = Fake::start(Access::Bearer { login: false }, &members, &failures).await;
+    let began = Instant::now();
+    Room::new().pull(&fake, false, "").await.unwrap();
+    assert!(began.elapsed() >= Duration::from_secs(1), "retried before Retry-After");
+
+    let failures = [(manifest, &[Failure::Limited("3600")][..])];
+    let fake = Fake::start(Access::Anonymous, &members, &failures).await;
+    let (_, text) = Room::new().refused(&fake, false, "").await;
+    assert!(text.contains("rate-limiting") && text.contains("in 3600 s"), "{text}");
+    assert_eq!(fake.count(manifest), 1);
+
+    let failures = [("token", &[Failure::Unavailable; 9][..])];
+    let fake = Fake::start(Access::Bearer { login: false }, &members, &failures).await;
+    let (error, text) = Room::new().refused(&fake, false, "").await;
+    assert!(matches!(error, PullError::Token { status: 503, .. }), "{text}");
+}
+
+#[tokio::test]
 async fn a_dropped_pull_leaves_nothing() {
     if !is_root("a_dropped_pull_leaves_nothing") {
         return;
@@ -451,7 +493,7 @@ fn certificates_are_passed_over_only_where_it_is_meant() {
     let registry = Registry::new(RegistryConfig {
         insecure_registries: vec!["10.0.0.1:5000".into(), "pi.local".into()],
         docker_config: None,
-        find_name: None,
+        http_client,
     });
     let cases = [
         ("localhost", true),

@@ -1,10 +1,12 @@
 //! HTTPS to the server for ACME.
 
+use bramble_net::{Trust, http_client};
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use reqwest::{Certificate, ClientBuilder};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
@@ -27,15 +29,15 @@ pub(super) struct Client(reqwest::Client);
 impl Client {
     /// Trusts the machine's authorities, and the one in this file.
     pub fn new(authority: Option<&Path>) -> Result<Client, ClientError> {
-        let mut builder = ClientBuilder::new().timeout(REQUEST_MAX);
+        let mut extra = Vec::new();
         if let Some(path) = authority {
-            let error = |source| ClientError::Authority { path: path.into(), source };
-            let pem = std::fs::read(path).map_err(|source| error(source.into()))?;
-            let trusted =
-                Certificate::from_pem_bundle(&pem).map_err(|source| error(source.into()))?;
-            builder = builder.tls_certs_merge(trusted);
+            let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+            extra = read.map_err(|source| ClientError::Authority {
+                path: path.into(),
+                source: source.into(),
+            })?;
         }
-        Ok(Client(builder.build()?))
+        Ok(Client(http_client(Trust::SystemAnd(extra)).timeout(REQUEST_MAX).build()?))
     }
 }
 

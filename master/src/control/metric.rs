@@ -4,6 +4,7 @@ use super::Control;
 use bramble_core::model::{AppId, TaskState};
 use bramble_core::scaling::Metric;
 use bramble_core::services::address;
+use bramble_net::{Trust, http_client};
 use futures_util::future::join_all;
 use reqwest::{Client, Response, redirect::Policy};
 use std::net::IpAddr;
@@ -17,7 +18,8 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// Requests to tasks go to them alone.
 static CLIENT: LazyLock<Option<Client>> = LazyLock::new(|| {
-    let client = Client::builder().redirect(Policy::none()).no_proxy().timeout(ANSWER_MAX).build();
+    let client =
+        http_client(Trust::System).redirect(Policy::none()).no_proxy().timeout(ANSWER_MAX).build();
     client.inspect_err(|error| tracing::error!(%error, "no metrics of apps are read")).ok()
 });
 

@@ -16,7 +16,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 /// Largest number of bytes in a callback's URL.
@@ -126,8 +125,8 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
             let one = stop.child_token();
             match CallbackUrl::parse(&url) {
                 // Listening begins here and not in the task, so that no later event is missed.
-                Ok(to) => drop(tokio::spawn(run(url.clone(), to, hub.listen(), one.clone()))),
-                Err(error) => tracing::warn!(url, %error, "a callback cannot be served"),
+                Ok(to) => drop(tokio::spawn(run(to, hub.listen(), one.clone()))),
+                Err(_) => tracing::warn!("ignoring an event callback with an invalid URL"),
             }
             running.insert(url, one);
         }
@@ -139,7 +138,7 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
 }
 
 /// Serve one callback.
-async fn run(url: String, to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
+async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
     let mut pause = PAUSE_MIN;
     loop {
         let notice = tokio::select! {
@@ -151,14 +150,16 @@ async fn run(url: String, to: CallbackUrl, mut stream: Stream, stop: Cancellatio
         };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = insist(&url, &to, &notice, &mut pause) => {}
+            () = insist(&to, &notice, &mut pause) => {}
         }
     }
 }
 
 /// Deliver one event, with pauses between the attempts. Meanwhile later events wait in the queue;
 /// if it is full, new events are lost.
-async fn insist(url: &str, to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
+async fn insist(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
+    // The path may contain a secret.
+    let host = &to.address;
     // The format of the Marathon versions that had callbacks.
     let json = Bytes::from(notice.json(PlanFormat::Heavy));
     for attempt in 1..=ATTEMPTS_MAX {
@@ -167,24 +168,24 @@ async fn insist(url: &str, to: &CallbackUrl, notice: &Notice, pause: &mut Durati
             Ok(status) => {
                 if !status.is_success() {
                     // The receiver got the event; sending it again would not change the answer.
-                    tracing::info!(url, status = status.as_u16(), "a callback refused an event");
+                    tracing::info!(host, status = status.as_u16(), "a callback refused an event");
                 }
                 *pause = PAUSE_MIN;
                 return;
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
-                tracing::info!(url, attempt, %error, cause, "a callback was not reached");
+                tracing::info!(host, attempt, %error, cause, "a callback was not reached");
                 tokio::time::sleep(*pause).await;
                 *pause = (*pause * 2).min(PAUSE_MAX);
             }
         }
     }
-    tracing::warn!(url, event = notice.event_type(), "a callback misses an event");
+    tracing::warn!(host, event = notice.event_type(), "a callback misses an event");
 }
 
 async fn post(to: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError> {
-    let stream = TcpStream::connect(&to.address).await.map_err(DeliveryError::Connect)?;
+    let stream = bramble_net::connect(&to.address).await.map_err(DeliveryError::Connect)?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let request = Request::post(&to.path)
         .header(HOST, &to.authority)

@@ -220,7 +220,11 @@ fn a_configured_registry_is_spoken_to_by_http() {
         return;
     }
     let address = format!("{ADDRESS}:5000");
+    // Plain HTTP must also work on a host without a trust store.
+    let empty = tempfile::tempdir().expect("a directory can be made");
     let builder = Node::builder().arg("--insecure-registries").arg(&address);
+    let builder =
+        builder.env("SSL_CERT_DIR", empty.path()).env("SSL_CERT_FILE", "/dev/null".as_ref());
     let (node, registries) = node_with_address(builder, |node| {
         let start = |port| {
             let address = format!("{ADDRESS}:{port}");

@@ -9,13 +9,13 @@ mod proxy;
 pub use nft::NftPublisher;
 pub use proxy::ProxyPublisher;
 
-use bramble_net::NftError;
+use super::Publication;
+use bramble_core::model::HostAlert;
+use bramble_net::{Firewall, Hook, NftError};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
 use std::io;
 use std::net::SocketAddrV4;
-use std::pin::Pin;
 use std::sync::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -63,26 +63,7 @@ impl fmt::Display for Transport {
 /// Host port -> container.
 pub type PortMaps = BTreeMap<(Transport, u16), SocketAddrV4>;
 
-pub type PublishFuture<'a> = Pin<Box<dyn Future<Output = Result<(), PublishError>> + Send + 'a>>;
-
-/// Makes published ports reachable from outside, from the host, and from containers.
-pub trait Publisher: Send + Sync {
-    /// Name for the log.
-    fn name(&self) -> &'static str;
-
-    /// Publish exactly these ports.
-    fn replace(&self, maps: PortMaps) -> PublishFuture<'_>;
-
-    /// Whether somebody else has removed what it created.
-    fn is_lost(&self) -> bool {
-        false
-    }
-
-    /// Remove everything this publisher created.
-    fn close(&self) -> PublishFuture<'_>;
-}
-
-/// The wanted ports, and the publisher in use: nftables if its first call works, else the proxy.
+/// The desired ports, published by nftables where that works and by the proxy otherwise.
 pub struct Publishing {
     wanted: Mutex<Wanted>,
     /// Learns of every change.
@@ -97,23 +78,91 @@ struct Wanted {
 }
 
 struct Active {
-    publisher: Box<dyn Publisher>,
-    /// Used if the first publisher fails at its first call.
-    fallback: Option<Box<dyn Publisher>>,
+    nft: NftPublisher,
+    proxy: ProxyPublisher,
+    /// Serves IPv6 while the kernel handles IPv4: containers have no IPv6 address to forward to.
+    ipv6_proxy: ProxyPublisher,
+    publication: Publication,
+    firewall: Firewall,
+    /// Whether this process has written the complete table.
+    table_written: bool,
+    /// Why the last attempt to write the table failed.
+    table_alert: Option<HostAlert>,
     /// The generation of `Wanted` that is published.
     generation: u64,
 }
 
+impl Active {
+    /// Returns whether the firewall's rules were read again.
+    async fn refresh_firewall(&mut self) -> bool {
+        let refreshed = self.firewall.refresh().await;
+        if refreshed {
+            self.firewall.allow_beside_docker(self.nft.bridge()).await;
+        }
+        refreshed
+    }
+
+    async fn publish(&mut self, maps: PortMaps) -> Result<(), PublishError> {
+        if self.publication == Publication::Auto && self.write_table(&maps).await? {
+            self.proxy.replace(PortMaps::new()).await?;
+            if let Err(error) = self.ipv6_proxy.replace(maps).await {
+                let error: &dyn std::error::Error = &error;
+                tracing::info!(error, "a published port is not available over IPv6");
+            }
+            return Ok(());
+        }
+        self.ipv6_proxy.replace(PortMaps::new()).await?;
+        self.proxy.replace(maps).await
+    }
+
+    /// Writes the table, which containers always need for outbound connections. Returns whether it
+    /// also publishes the ports.
+    async fn write_table(&mut self, maps: &PortMaps) -> Result<bool, PublishError> {
+        if !self.firewall.is_known() {
+            self.refresh_firewall().await;
+        }
+        // The proxy's traffic is not forwarded, so the firewall's rules for open ports apply to it.
+        let forwards = !self.firewall.denies(Hook::Forward);
+        let none = PortMaps::new();
+        match self.nft.replace(if forwards { maps } else { &none }).await {
+            Ok(()) => {
+                (self.table_written, self.table_alert) = (true, None);
+                Ok(forwards)
+            }
+            Err(error) => {
+                if let PublishError::Table { source, .. } = &error {
+                    self.table_alert = Some(source.alert());
+                }
+                // The previous table is still in effect, and would take traffic from the proxy.
+                if self.table_written {
+                    return Err(error);
+                }
+                self.nft.masquerade_only().await;
+                Ok(false)
+            }
+        }
+    }
+}
+
 impl Publishing {
     pub fn new(
-        first: Box<dyn Publisher>,
-        fallback: Option<Box<dyn Publisher>>,
+        nft: NftPublisher,
+        publication: Publication,
         watched: watch::Sender<PortMaps>,
     ) -> Publishing {
         Publishing {
             watched,
             wanted: Mutex::new(Wanted { maps: PortMaps::new(), generation: 0 }),
-            active: tokio::sync::Mutex::new(Active { publisher: first, fallback, generation: 0 }),
+            active: tokio::sync::Mutex::new(Active {
+                nft,
+                proxy: ProxyPublisher::new(),
+                ipv6_proxy: ProxyPublisher::of_ipv6(),
+                publication,
+                firewall: Firewall::default(),
+                table_written: false,
+                table_alert: None,
+                generation: 0,
+            }),
         }
     }
 
@@ -159,39 +208,39 @@ impl Publishing {
             return Ok(());
         }
         let (generation, maps) = self.wanted();
-        let outcome = active.publisher.replace(maps.clone()).await;
-        match (outcome, active.fallback.take()) {
-            (Ok(()), _) => {}
-            (Err(error), None) => return Err(error),
-            (Err(error), Some(fallback)) => {
-                tracing::warn!(
-                    error = &error as &dyn std::error::Error,
-                    from = active.publisher.name(),
-                    to = fallback.name(),
-                    "published ports take the slower way"
-                );
-                active.publisher = fallback;
-                active.publisher.replace(maps).await?;
-            }
-        }
+        active.publish(maps).await?;
         active.generation = generation;
         Ok(())
     }
 
-    /// Publish everything again if another program has removed it, as firewalls do that start.
+    /// Publishes everything again if a firewall has removed the table or changed its FORWARD
+    /// policy, and retries a table that was rejected.
     ///
     /// # Errors
     /// As [`Publishing::apply`].
-    pub async fn mend(&self) -> Result<(), PublishError> {
-        let lost = {
-            let active = self.active.lock().await;
-            active.generation != 0 && active.publisher.is_lost()
+    pub async fn repair(&self) -> Result<(), PublishError> {
+        let stale = {
+            let mut active = self.active.lock().await;
+            let denied = active.firewall.denies(Hook::Forward);
+            active.generation != 0
+                && active.refresh_firewall().await
+                && (active.nft.is_lost()
+                    || active.table_alert.is_some()
+                    || denied != active.firewall.denies(Hook::Forward))
         };
-        if !lost {
+        if !stale {
             return Ok(());
         }
         self.change(|_| {});
         self.apply().await
+    }
+
+    /// The problems that keep containers from using the network.
+    pub async fn alerts(&self) -> Vec<HostAlert> {
+        let active = self.active.lock().await;
+        let mut alerts = active.firewall.alerts(active.nft.bridge());
+        alerts.extend(active.table_alert.clone());
+        alerts
     }
 
     /// Remove all published ports.
@@ -200,7 +249,12 @@ impl Publishing {
     /// When the publisher fails.
     pub async fn close(&self) -> Result<(), PublishError> {
         self.change(PortMaps::clear);
-        let active = self.active.lock().await;
-        active.publisher.close().await
+        let mut active = self.active.lock().await;
+        active.proxy.replace(PortMaps::new()).await?;
+        active.ipv6_proxy.replace(PortMaps::new()).await?;
+        active.firewall.refresh().await;
+        active.firewall.remove_docker_rules(active.nft.bridge()).await;
+        active.nft.close().await;
+        Ok(())
     }
 }

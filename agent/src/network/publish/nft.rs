@@ -2,9 +2,9 @@
 //!
 //! Other tables are not changed, so this one cannot help where another drops forwarded packets.
 
-use super::{PortMaps, ProxyPublisher, PublishError, PublishFuture, Publisher, Transport};
+use super::{PortMaps, PublishError, Transport};
 use crate::network::address::Subnet;
-use bramble_net::{NftError, has_table, nft};
+use bramble_net::{has_table, nft, remove_table};
 use std::fmt::Write;
 use std::fs;
 use std::net::Ipv4Addr;
@@ -17,15 +17,13 @@ pub struct NftPublisher {
     /// Address ranges of containers on other machines, each as first and last address.
     others: Vec<(Ipv4Addr, Ipv4Addr)>,
     table: String,
-    /// IPv6 goes through the proxy: containers have no IPv6 address for the kernel to forward to.
-    ipv6: ProxyPublisher,
 }
 
 impl NftPublisher {
     /// A publisher for the containers on `bridge`.
     pub fn new(bridge: &str, subnet: Subnet, others: Vec<(Ipv4Addr, Ipv4Addr)>) -> NftPublisher {
         let (bridge, table) = (bridge.to_string(), table_name(bridge));
-        NftPublisher { bridge, subnet, others, table, ipv6: ProxyPublisher::of_ipv6() }
+        NftPublisher { bridge, subnet, others, table }
     }
 
     /// Chains that reject connections to containers of other machines at once: no route leads
@@ -95,44 +93,54 @@ table ip {table} {{
 "
         )
     }
-}
 
-impl Publisher for NftPublisher {
-    fn name(&self) -> &'static str {
-        "nftables"
+    pub fn bridge(&self) -> &str {
+        &self.bridge
     }
 
-    fn replace(&self, maps: PortMaps) -> PublishFuture<'_> {
-        Box::pin(async move {
-            let written = nft(&self.script(&maps)).await;
-            written.map_err(|source| PublishError::Table { table: self.table.clone(), source })?;
-            // After the table, whose first chain keeps containers away from the host's loopback.
-            let path = format!("/proc/sys/net/ipv4/conf/{}/route_localnet", self.bridge);
-            fs::write(&path, "1").map_err(|source| PublishError::Sysctl { path, source })?;
-            if let Err(error) = self.ipv6.replace(maps).await {
-                // IPv4 works, which is what most clients use.
-                let error: &dyn std::error::Error = &error;
-                tracing::info!(error, "a published port does not answer over IPv6");
-            }
-            Ok(())
-        })
+    /// Writes the table with exactly these ports.
+    ///
+    /// # Errors
+    /// nft is missing, or the kernel rejects the table.
+    pub async fn replace(&self, maps: &PortMaps) -> Result<(), PublishError> {
+        let written = nft(&self.script(maps)).await;
+        written.map_err(|source| PublishError::Table { table: self.table.clone(), source })?;
+        // After the table, whose first chain keeps containers away from the host's loopback.
+        fs::write(self.route_localnet(), "1")
+            .map_err(|source| PublishError::Sysctl { path: self.route_localnet(), source })
     }
 
-    fn is_lost(&self) -> bool {
+    fn route_localnet(&self) -> String {
+        format!("/proc/sys/net/ipv4/conf/{}/route_localnet", self.bridge)
+    }
+
+    /// Keeps outbound connections working on a kernel that rejects the complete table.
+    pub async fn masquerade_only(&self) {
+        let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
+        // This table has no chain that guards the host's loopback.
+        let _unchanged = fs::write(self.route_localnet(), "0");
+        let script = format!(
+            "\
+table ip {table} {{}}
+delete table ip {table}
+table ip {table} {{
+  chain leaving {{
+    type nat hook postrouting priority 100; policy accept;
+    ip saddr {subnet} oifname != \"{bridge}\" masquerade
+  }}
+}}
+"
+        );
+        let _covered_by_the_alert = nft(&script).await;
+    }
+
+    /// Whether another program has removed the table.
+    pub fn is_lost(&self) -> bool {
         has_table(&format!("ip {}", self.table)).is_ok_and(|has| !has)
     }
 
-    fn close(&self) -> PublishFuture<'_> {
-        let script = format!("table ip {0} {{}}\ndelete table ip {0}\n", self.table);
-        Box::pin(async move {
-            self.ipv6.close().await?;
-            match nft(&script).await {
-                // Without the program no table was ever created.
-                Err(NftError::Run(e)) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
-                other => other
-                    .map_err(|source| PublishError::Table { table: self.table.clone(), source }),
-            }
-        })
+    pub async fn close(&self) {
+        remove_table(&format!("ip {}", self.table)).await;
     }
 }
 

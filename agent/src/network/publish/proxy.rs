@@ -1,17 +1,19 @@
 //! Publishes ports without nftables: this process accepts connections and copies their data. About
 //! five times slower than the kernel, and the ports work only while the agent runs.
 
-use super::{PortMaps, PublishError, PublishFuture, Publisher, Transport};
+use super::{PortMaps, PublishError, Transport};
 use crate::network::free::when_free;
 use bramble_net::{AnsweringSocket, forward_tcp, forward_udp, listen_at};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::Instant;
 
 /// Most connections of one published TCP port at the same time.
 const CONNECTIONS_MAX: usize = 1024;
@@ -19,6 +21,10 @@ const CONNECTIONS_MAX: usize = 1024;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Pause after accepting a connection has failed, for example because too many files are open.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+/// How long after publishing a port its connections wait for the container to start listening.
+const STARTUP_MAX: Duration = Duration::from_secs(60);
+const CONNECT_AGAIN: Duration = Duration::from_millis(25);
+
 /// Publishes ports by copying data in this process.
 #[derive(Debug, Default)]
 pub struct ProxyPublisher {
@@ -49,53 +55,45 @@ impl ProxyPublisher {
     pub fn of_ipv6() -> ProxyPublisher {
         ProxyPublisher { only_ipv6: true, ..ProxyPublisher::default() }
     }
-}
 
-impl Publisher for ProxyPublisher {
-    fn name(&self) -> &'static str {
-        "userspace proxy"
-    }
-
-    fn replace(&self, maps: PortMaps) -> PublishFuture<'_> {
-        Box::pin(async move {
-            let mut served = self.served.lock().await;
-            let mut ended = Vec::new();
-            served.retain(|key, port| {
-                let keep = maps.get(key) == Some(&port.to);
-                if !keep {
-                    // `replace` needs some task: a handle cannot be moved out of a type with a
-                    // destructor.
-                    let task = std::mem::replace(&mut port.task, tokio::spawn(async {}));
-                    task.abort();
-                    ended.push(task);
-                }
-                keep
-            });
-            // A port is free only when its task has really ended.
-            for task in ended {
-                // An aborted task returns an error that says so.
-                let _ = task.await;
+    /// Publishes exactly these ports.
+    ///
+    /// # Errors
+    /// A port cannot be bound.
+    pub async fn replace(&self, maps: PortMaps) -> Result<(), PublishError> {
+        let mut served = self.served.lock().await;
+        let mut ended = Vec::new();
+        served.retain(|key, port| {
+            let keep = maps.get(key) == Some(&port.to);
+            if !keep {
+                // `replace` needs some task: a handle cannot be moved out of a type with a
+                // destructor.
+                let task = std::mem::replace(&mut port.task, tokio::spawn(async {}));
+                task.abort();
+                ended.push(task);
             }
-            for (&(transport, port), &to) in &maps {
-                let known = served.contains_key(&(transport, port));
-                if known || (self.only_ipv6 && transport == Transport::Udp) {
-                    continue;
-                }
-                let task = serve(transport, port, to, self.only_ipv6).await.map_err(|source| {
-                    if in_use(&source) {
-                        PublishError::PortTaken { transport, port }
-                    } else {
-                        PublishError::Listen { transport, port, source }
-                    }
-                })?;
-                served.insert((transport, port), Served { to, task });
+            keep
+        });
+        // A port is free only when its task has really ended.
+        for task in ended {
+            // An aborted task returns an error that says so.
+            let _ = task.await;
+        }
+        for (&(transport, port), &to) in &maps {
+            let known = served.contains_key(&(transport, port));
+            if known || (self.only_ipv6 && transport == Transport::Udp) {
+                continue;
             }
-            Ok(())
-        })
-    }
-
-    fn close(&self) -> PublishFuture<'_> {
-        self.replace(PortMaps::new())
+            let task = serve(transport, port, to, self.only_ipv6).await.map_err(|source| {
+                if in_use(&source) {
+                    PublishError::PortTaken { transport, port }
+                } else {
+                    PublishError::Listen { transport, port, source }
+                }
+            })?;
+            served.insert((transport, port), Served { to, task });
+        }
+        Ok(())
     }
 }
 
@@ -141,6 +139,8 @@ fn in_use(error: &io::Error) -> bool {
 async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
+    let backend =
+        Arc::new(Backend { address: to, published: Instant::now(), listened: false.into() });
     loop {
         // While this waits, further clients stay in the kernel's backlog.
         let permit = room.clone().acquire_owned().await.expect("this semaphore is never closed");
@@ -152,8 +152,9 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
                 continue;
             }
         };
+        let backend = backend.clone();
         connections.spawn(async move {
-            if let Err(error) = carry(client, to).await {
+            if let Err(error) = carry(client, &backend).await {
                 tracing::debug!(%error, %to, "a proxied connection ended early");
             }
             drop(permit);
@@ -162,8 +163,33 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
     }
 }
 
-async fn carry(client: TcpStream, to: SocketAddrV4) -> io::Result<()> {
-    let server = tokio::time::timeout(CONNECT_MAX, TcpStream::connect(to)).await??;
+/// The container behind a published TCP port.
+struct Backend {
+    address: SocketAddrV4,
+    published: Instant,
+    /// Whether it has ever accepted a connection.
+    listened: AtomicBool,
+}
+
+impl Backend {
+    /// The client is already accepted, so it cannot tell a starting container from a broken one
+    /// and would not retry. The connection is therefore held until the container listens.
+    async fn connect(&self) -> io::Result<TcpStream> {
+        loop {
+            let starting =
+                !self.listened.load(Ordering::Relaxed) && self.published.elapsed() < STARTUP_MAX;
+            match tokio::time::timeout(CONNECT_MAX, TcpStream::connect(self.address)).await? {
+                Err(error) if starting && error.kind() == io::ErrorKind::ConnectionRefused => {
+                    tokio::time::sleep(CONNECT_AGAIN).await;
+                }
+                result => return result.inspect(|_| self.listened.store(true, Ordering::Relaxed)),
+            }
+        }
+    }
+}
+
+async fn carry(client: TcpStream, backend: &Backend) -> io::Result<()> {
+    let server = backend.connect().await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     forward_tcp(client, server).await

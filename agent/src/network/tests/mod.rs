@@ -4,11 +4,11 @@ mod lab;
 
 use super::address::Subnet;
 use super::link::{Links, veth_name};
-use super::publish::{PortMaps, ProxyPublisher, Publisher};
+use super::publish::{PortMaps, ProxyPublisher};
 use super::{
     BridgeError, NamespaceError, Network, NetworkConfig, NetworkError, Publication, Transport,
 };
-use bramble_core::model::{PublishedPort, SubnetShare, TaskId};
+use bramble_core::model::{HostAlertKind, PublishedPort, SubnetShare, TaskId};
 use futures_util::future::join_all;
 use lab::{HOST_IP, Machine, OUTSIDE_IP, http, interfaces, on_a_host, on_host, skip, udp};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
@@ -144,7 +144,7 @@ async fn life(publication: Publication) {
         // As the first line of a firewall's own rules does.
         let flushed = Command::new("nft").args(["flush", "ruleset"]).status();
         assert!(flushed.expect("nft runs").success());
-        network.mend().await.expect("publishes again");
+        network.repair().await.expect("publishes again");
         assert_eq!(name_of(host_http(HOST_IP, 18_080).await), "one");
     }
 
@@ -333,25 +333,85 @@ fn many_tasks_come_and_go_at_once() {
     });
 }
 
+fn shell(command: &str) {
+    let status = Command::new("sh").args(["-ec", command]).status().expect("sh runs");
+    assert!(status.success(), "{command}");
+}
+
+/// The firewall starts after the container, as it may at boot.
 #[test]
-fn a_refused_table_falls_back_to_the_proxy() {
+fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
     if !has_nft() {
         return;
     }
     on_a_host(|| async {
-        let script = "table inet strict { chain forward { \
-                      type filter hook forward priority 0; policy drop; }; }";
-        let status = Command::new("nft").arg(script).status().expect("runs");
-        assert!(status.success());
         let network = network(&directory(), Publication::Auto);
-        let mut one = Machine::start();
+        let (mut one, mut outside) = (Machine::start(), Machine::outside().await);
         one.serve("one", 80, 53).await;
-        let attached =
-            network.attach(&task("one"), one.pid(), &[port(18_080, 80, true)], None).await;
-        attached.expect("attaches");
-        let outside = Machine::outside().await;
+        outside.serve("outside", 80, 53).await;
+        let ports = [port(18_080, 80, true)];
+        network.attach(&task("one"), one.pid(), &ports, None).await.expect("attaches");
+        assert_eq!(network.alerts().await, []);
+        shell(
+            "nft 'table inet strict { chain out { type filter hook forward priority 0; policy drop; }; }'",
+        );
+        network.repair().await.expect("switches to the proxy");
         assert_eq!(name_of(outside.inside(|| http(HOST_IP, 18_080)).await), "one");
-        assert!(!tables().contains("bramble"), "{}", tables());
+        let alerts = network.alerts().await;
+        assert_eq!(alerts.len(), 1, "{alerts:?}");
+        assert_eq!(alerts[0].kind, HostAlertKind::ForwardBlocked);
+        shell(&alerts[0].command);
+        network.repair().await.expect("reads the rules");
+        assert_eq!(network.alerts().await, []);
+        let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
+        assert_eq!(reply, format!("outside {HOST_IP}"));
+    });
+}
+
+#[test]
+fn containers_reach_other_hosts_beside_docker() {
+    if Command::new("iptables").arg("--version").output().is_err() {
+        return skip("iptables is not installed");
+    }
+    on_a_host(|| async {
+        shell(
+            "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; \
+             iptables -A DOCKER-USER -j RETURN",
+        );
+        let network = network(&directory(), Publication::Auto);
+        let (one, mut outside) = (Machine::start(), Machine::outside().await);
+        outside.serve("outside", 80, 53).await;
+        network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
+        let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
+        assert_eq!(reply, format!("outside {HOST_IP}"));
+        assert_eq!(network.alerts().await, []);
+        network.detach(&task("one")).await.expect("detaches");
+        assert!(network.close().await.expect("closes"));
+        shell(&format!("! iptables -S | grep {BRIDGE}"));
+    });
+}
+
+#[test]
+fn the_proxy_holds_a_connection_until_a_new_container_listens() {
+    on_a_host(|| async {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let publisher = ProxyPublisher::new();
+        let maps = PortMaps::from([((Transport::Tcp, 18_080), SocketAddrV4::new(LOCALHOST, 80))]);
+        publisher.replace(maps).await.expect("publishes");
+        let mut client =
+            tokio::net::TcpStream::connect((LOCALHOST, 18_080)).await.expect("connects");
+        // The kernel counts the proxy's refused attempt as `AttemptFails`.
+        let refused = || {
+            let snmp = std::fs::read_to_string("/proc/thread-self/net/snmp").expect("reads");
+            let values = snmp.lines().rfind(|line| line.starts_with("Tcp:")).expect("TCP counters");
+            values.split(' ').nth(7) != Some("0")
+        };
+        while !refused() {
+            tokio::task::yield_now().await;
+        }
+        let container = tokio::net::TcpListener::bind((LOCALHOST, 80)).await.expect("listens");
+        tokio::spawn(async move { container.accept().await?.0.write_u8(7).await });
+        assert_eq!(client.read_u8().await.expect("the connection was held"), 7);
     });
 }
 

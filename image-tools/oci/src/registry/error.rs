@@ -1,14 +1,13 @@
-//! Errors of a pull, separated by their cause.
-//!
-//! Owns translating errors of the HTTP client. For each, gives whether another try can help.
+//! Errors of a pull, classified by cause and by whether a retry can help.
 
+use super::client::Rejection;
 use crate::credentials::CredentialsError;
 use crate::model::{DOCUMENT_BYTES_MAX, DocumentError};
 use crate::reference::ImageReference;
 use crate::store::{Stopped, StoreError};
-use oci_client::errors::{DigestError, OciDistributionError, OciErrorCode};
 use std::error::Error;
 use std::io;
+use std::time::Duration;
 
 /// Most characters of a registry's own message that are shown.
 const MESSAGE_LENGTH_MAX: usize = 300;
@@ -18,89 +17,78 @@ pub enum PullError {
     #[error("image {reference} does not exist at registry {registry} (status {status})")]
     NotFound { reference: String, registry: String, status: u16 },
     #[error(
-        "registry {registry} does not give out image {reference} (status {status}{message}): it \
+        "registry {registry} denied access to image {reference} (status {status}{message}): it \
          does not exist, or needs other credentials (pullConfig, a .docker/config.json among the \
          uris, or the node's --docker-config)"
     )]
     Denied { reference: String, registry: String, status: u16, message: String },
     #[error(
-        "image {reference}: registry {registry} limits the rate of requests (status 429{message})"
+        "image {reference}: registry {registry} is rate-limiting pulls (status 429{message}). \
+         Retry {}, log in for a higher limit, or use `bramble load`",
+        retry_after.map_or("later".into(), |after| format!("in {} s", after.as_secs()))
     )]
-    Limited { reference: String, registry: String, message: String },
+    Limited { reference: String, registry: String, message: String, retry_after: Option<Duration> },
     #[error(
-        "image {reference}: the server that gives tokens for registry {registry} fails{message}"
+        "image {reference}: the token server of registry {registry} failed (status \
+         {status}{message}). Retry later"
     )]
-    Token { reference: String, registry: String, message: String },
+    Token {
+        reference: String,
+        registry: String,
+        status: u16,
+        message: String,
+        retry_after: Option<Duration>,
+    },
     #[error("image {reference}: registry {registry} cannot be reached: {why}")]
     Unreachable { reference: String, registry: String, why: String },
     #[error(
-        "image {reference}: this machine does not know the CA of registry {registry}'s \
-         certificate: add it to the CA certificates of the system, or start the node with \
-         SSL_CERT_FILE naming a file that has it"
+        "image {reference}: the certificate of registry {registry} is signed by an unknown CA. \
+         Add the CA to the host's trust store or SSL_CERT_FILE, or on a node image to [tls] ca in \
+         bramble.toml"
     )]
-    UnknownCa {
+    UnknownCa { reference: String, registry: String },
+    #[error(
+        "image {reference}: the certificate of registry {registry} is not valid at this node's \
+         time. Check the node's clock, or renew the certificate"
+    )]
+    Validity {
         reference: String,
         registry: String,
         #[source]
-        source: OciDistributionError,
+        source: rustls::Error,
     },
-    #[error("image {reference}: the certificate of registry {registry} is refused")]
-    Certificate {
+    #[error("image {reference}: the TLS connection to registry {registry} was refused")]
+    Tls {
         reference: String,
         registry: String,
         #[source]
-        source: OciDistributionError,
+        source: rustls::Error,
     },
     #[error(
-        "image {reference}: registry {registry} does not speak https: if plain http is meant, \
-         name it in --insecure-registries of the node"
+        "image {reference}: registry {registry} does not support HTTPS. To use plain HTTP, add it \
+         to the node's --insecure-registries"
     )]
-    NotHttps {
-        reference: String,
-        registry: String,
-        #[source]
-        source: OciDistributionError,
-    },
+    NotHttps { reference: String, registry: String },
     /// Also the result for signed manifests, whose digest is not that of their bytes.
     #[error(
-        "image {reference}: the manifest at registry {registry} is not what its digest says; if \
-         it is of the old kind (schema 1, pushed by a Docker before 1.10), push the image again"
+        "image {reference}: the manifest at registry {registry} does not match its digest. If it \
+         uses schema 1 (Docker before 1.10), push the image again"
     )]
-    ManifestDigest {
+    ManifestDigest { reference: String, registry: String },
+    #[error("image {reference}: registry {registry} responded with status {status}{message}")]
+    Status {
         reference: String,
         registry: String,
-        #[source]
-        source: DigestError,
+        status: u16,
+        message: String,
+        retry_after: Option<Duration>,
     },
-    #[error("image {reference}: registry {registry} answers with status {status}{message}")]
-    Status { reference: String, registry: String, status: u16, message: String },
-    #[error("image {reference}: registry {registry} answers something else than expected")]
-    Protocol {
-        reference: String,
-        registry: String,
-        #[source]
-        source: OciDistributionError,
-    },
-    #[error("transfer of {what} broke off")]
-    Transfer {
-        what: String,
-        #[source]
-        source: io::Error,
-    },
-    #[error(
-        "image {reference}: preparing to talk to registry {registry} (https needs the CA \
-         certificates of the system)"
-    )]
-    Client {
-        reference: String,
-        registry: String,
-        #[source]
-        source: OciDistributionError,
-    },
-    #[error(
-        "configuration of image {reference} has {bytes} bytes; the most is {DOCUMENT_BYTES_MAX}"
-    )]
-    ConfigTooLong { reference: String, bytes: u64 },
+    #[error("download of {what} was interrupted: {why}")]
+    Transfer { what: String, why: String },
+    #[error("cannot create an HTTP client")]
+    Client(#[source] reqwest::Error),
+    #[error("{what} of image {reference} is larger than the limit of {DOCUMENT_BYTES_MAX} bytes")]
+    TooLarge { what: &'static str, reference: String },
     #[error("image {reference}")]
     Document {
         reference: String,
@@ -111,7 +99,7 @@ pub enum PullError {
     Credentials(#[from] CredentialsError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("pull was stopped, since the program ends")]
+    #[error("the pull was cancelled because bramble is stopping")]
     Stopped,
 }
 
@@ -122,120 +110,82 @@ impl From<Stopped> for PullError {
 }
 
 impl PullError {
-    /// Whether the registry could not be reached or failed, and did not refuse the request.
+    /// Whether the registry was unreachable or failed, as opposed to refusing the request.
     pub fn is_transient(&self) -> bool {
         match self {
             PullError::Unreachable { .. }
             | PullError::Transfer { .. }
             | PullError::Token { .. }
             | PullError::Limited { .. } => true,
-            PullError::Status { status, .. } => *status >= 500,
+            PullError::Status { status, .. } => *status >= 500 || *status == 408,
             _ => false,
         }
     }
 
-    pub(super) fn of(error: OciDistributionError, image: &ImageReference) -> PullError {
-        let (reference, registry) = (image.to_string(), image.registry().to_owned());
-        match error {
-            OciDistributionError::RequestError(_) | OciDistributionError::IoError(_) => {
-                PullError::of_connection(error, reference, registry)
-            }
-            OciDistributionError::DigestError(source) => {
-                PullError::ManifestDigest { reference, registry, source }
-            }
-            OciDistributionError::UnauthorizedError { .. } => {
-                PullError::of_status(401, String::new(), image)
-            }
-            // The client does not give the status, so a refusal is recognised by the message.
-            OciDistributionError::AuthenticationFailure(message) if refuses(&message) => {
-                PullError::of_status(401, message, image)
-            }
-            OciDistributionError::AuthenticationFailure(message) => {
-                PullError::Token { reference, registry, message: one_line(&message) }
-            }
-            OciDistributionError::ServerError { code, message, .. } => {
-                PullError::of_status(code, message, image)
-            }
-            OciDistributionError::RegistryError { ref envelope, .. } => {
-                let Some(first) = envelope.errors.first() else {
-                    return PullError::Protocol { reference, registry, source: error };
-                };
-                match status_of(&first.code) {
-                    Some(status) => PullError::of_status(status, first.message.clone(), image),
-                    None => PullError::Protocol { reference, registry, source: error },
-                }
-            }
-            source => PullError::Protocol { reference, registry, source },
+    /// The delay that the server requested with `Retry-After`.
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            PullError::Limited { retry_after, .. }
+            | PullError::Token { retry_after, .. }
+            | PullError::Status { retry_after, .. } => *retry_after,
+            _ => None,
         }
     }
 
-    /// Separates errors of certificates, which users can correct, from those of a network that may
-    /// soon work again.
-    fn of_connection(source: OciDistributionError, reference: String, registry: String) -> Self {
-        use rustls::{CertificateError, Error as Tls, InvalidMessage};
-        match find_in_chain::<Tls>(&source) {
-            Some(Tls::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                PullError::UnknownCa { reference, registry, source }
-            }
-            Some(Tls::InvalidCertificate(_)) => {
-                PullError::Certificate { reference, registry, source }
-            }
-            Some(Tls::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-                PullError::NotHttps { reference, registry, source }
-            }
-            _ => {
-                tracing::debug!(error = &source as &dyn Error, %registry, "a registry is not reached");
-                PullError::Unreachable { reference, registry, why: why_unreachable(&source) }
-            }
+    /// Separates TLS errors, which the user must correct, from network errors, which may pass.
+    pub(super) fn transport(error: reqwest::Error, image: &ImageReference) -> PullError {
+        use rustls::CertificateError::{ExpiredContext, NotValidYetContext, UnknownIssuer};
+        use rustls::Error::{InvalidCertificate, InvalidMessage};
+        let (reference, registry) = (image.to_string(), image.registry().to_owned());
+        match find_in_chain::<rustls::Error>(&error).cloned() {
+            None => PullError::Unreachable { reference, registry, why: root_cause(error) },
+            Some(InvalidCertificate(UnknownIssuer)) => PullError::UnknownCa { reference, registry },
+            Some(
+                source @ InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }),
+            ) => PullError::Validity { reference, registry, source },
+            Some(InvalidMessage(_)) => PullError::NotHttps { reference, registry },
+            Some(source) => PullError::Tls { reference, registry, source },
         }
     }
 
-    fn of_status(status: u16, message: String, image: &ImageReference) -> PullError {
+    pub(super) fn rejected(rejection: Rejection, image: &ImageReference) -> PullError {
         let (reference, registry) = (image.to_string(), image.registry().to_owned());
+        let Rejection { status, message, retry_after } = rejection;
         let message = one_line(&message);
         match status {
             404 => PullError::NotFound { reference, registry, status },
             401 | 403 => PullError::Denied { reference, registry, status, message },
-            429 => PullError::Limited { reference, registry, message },
-            status => PullError::Status { reference, registry, status, message },
+            429 => PullError::Limited { reference, registry, message, retry_after },
+            status => PullError::Status { reference, registry, status, message, retry_after },
         }
+    }
+
+    pub(super) fn token_rejected(rejection: Rejection, image: &ImageReference) -> PullError {
+        if matches!(rejection.status, 400..500) && rejection.status != 408 {
+            return PullError::rejected(rejection, image);
+        }
+        let (reference, registry) = (image.to_string(), image.registry().to_owned());
+        let Rejection { status, message, retry_after } = rejection;
+        PullError::Token { reference, registry, status, message: one_line(&message), retry_after }
     }
 }
 
-/// Whether a token server refuses the credentials, or has failed. A refusal has a message of the
-/// server's own, while failures have the usual messages of proxies.
-fn refuses(message: &str) -> bool {
-    const FAILURES: [&str; 6] =
-        ["internal", "gateway", "unavailable", "timeout", "timed out", "too many"];
-    let message = message.to_lowercase();
-    !FAILURES.iter().any(|words| message.contains(words))
-}
-
-/// The actual reason why a registry cannot be reached, without the messages of all libraries in
-/// between.
-fn why_unreachable(error: &OciDistributionError) -> String {
-    let io = find_in_chain::<io::Error>(error);
-    let http = find_in_chain::<reqwest::Error>(error);
-    match io.map(io::Error::kind) {
-        Some(io::ErrorKind::ConnectionRefused) => "it refuses connections".into(),
+/// The innermost cause of a network error. It omits the URL, which may be a signed one.
+pub(super) fn root_cause(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    match find_in_chain::<io::Error>(&error).map(io::Error::kind) {
+        Some(io::ErrorKind::ConnectionRefused) => {
+            "connection refused. Check the port and that the registry is running".into()
+        }
         Some(io::ErrorKind::NetworkUnreachable | io::ErrorKind::HostUnreachable) => {
-            "no network leads there".into()
+            "no route to host. Check the node's network and gateway".into()
         }
-        _ if http.is_some_and(reqwest::Error::is_timeout) => "it does not answer in time".into(),
-        // Every other failure before the connection exists contains an IO error.
-        None if http.is_some_and(reqwest::Error::is_connect) => {
-            "its name is not found (no name server answers, or none knows it)".into()
+        _ if error.is_timeout() => "timed out. Check the network and firewalls".into(),
+        _ => {
+            let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
+            chain.last().map(ToString::to_string).unwrap_or_default()
         }
-        _ => last_cause(error),
     }
-}
-
-fn last_cause(error: &dyn Error) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }
 
 /// Finds the first cause of a certain type.
@@ -254,26 +204,10 @@ fn find_in_chain<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Op
     None
 }
 
-/// The client gives the registry's code, but not the status with which it came.
-fn status_of(code: &OciErrorCode) -> Option<u16> {
-    match code {
-        OciErrorCode::ManifestUnknown
-        | OciErrorCode::NameUnknown
-        | OciErrorCode::NotFound
-        | OciErrorCode::BlobUnknown
-        | OciErrorCode::ManifestBlobUnknown => Some(404),
-        OciErrorCode::NameInvalid | OciErrorCode::TagInvalid => Some(400),
-        OciErrorCode::Unauthorized => Some(401),
-        OciErrorCode::Denied => Some(403),
-        OciErrorCode::Toomanyrequests => Some(429),
-        _ => None,
-    }
-}
-
-/// The message in one line: a registry may send a page of HTML.
+/// The message on one line and without control characters: a registry may send a page of HTML.
 fn one_line(message: &str) -> String {
-    let words: Vec<&str> = message.split_whitespace().collect();
-    match words.join(" ") {
+    let words = message.split(|c: char| c.is_whitespace() || c.is_control());
+    match words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ") {
         line if line.is_empty() => line,
         line => format!(": {}", line.chars().take(MESSAGE_LENGTH_MAX).collect::<String>()),
     }

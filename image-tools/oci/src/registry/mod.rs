@@ -4,6 +4,7 @@
 //! manifest, and fetching several layers at once. The store verifies every blob, whatever the HTTP
 //! client reports. The index names nothing that is not complete in the store.
 
+mod client;
 mod error;
 mod transfer;
 
@@ -13,38 +14,34 @@ use super::archive::now_unix_s;
 use super::credentials::{self, Login};
 use super::digest::Digest;
 use super::model::{
-    self, ConfigFile, DOCKER_LIST, DOCKER_MANIFEST, DOCUMENT_BYTES_MAX, Descriptor, Document,
-    DocumentError, INDEX_DEPTH_MAX, Manifest, OCI_INDEX, OCI_MANIFEST,
+    self, ConfigFile, DOCUMENT_BYTES_MAX, Descriptor, Document, DocumentError, INDEX_DEPTH_MAX,
+    Manifest,
 };
 use super::platform::Platform;
 use super::reference::ImageReference;
 use super::store::{
     Bench, Image, Layer, Object, Session, Staged, Store, StoreError, blocking, failed,
 };
+use client::Client;
 use futures_util::stream::{StreamExt, TryStreamExt};
-use oci_client::client::{Client, ClientConfig, ClientProtocol};
-use oci_client::secrets::RegistryAuth;
-use oci_client::{Reference, RegistryOperation};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use transfer::{fetch_blob, fetch_document};
+use transfer::{fetch_blob, fetch_document, head_digest};
 
 /// Most layers of one image that are fetched or unpacked at once.
 const LAYERS_AT_ONCE: usize = 3;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two pieces of a body, not for the whole body.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-const USER_AGENT: &str = concat!("bramble/", env!("CARGO_PKG_VERSION"));
-const ACCEPTED: [&str; 4] = [OCI_MANIFEST, DOCKER_MANIFEST, OCI_INDEX, DOCKER_LIST];
 
-/// Finds the address of a name that no DNS server knows (`pi-4.local`); `None`: not such a name.
-pub type FindName = fn(String) -> Pin<Box<dyn Future<Output = Option<IpAddr>> + Send>>;
+/// Returns an HTTP client builder with the node's resolver and trust store. With `insecure`, it
+/// accepts any certificate.
+pub type HttpClientFactory = fn(insecure: bool) -> reqwest::ClientBuilder;
 
 /// How to connect to registries.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct RegistryConfig {
     /// Registries whose certificates are not verified, or that use plain http, besides those on
     /// this machine: `host:port`, or `host` for all its ports. Of their replies only that is
@@ -52,7 +49,7 @@ pub struct RegistryConfig {
     pub insecure_registries: Vec<String>,
     /// A file as `docker login` writes it. `None` = anonymous everywhere.
     pub docker_config: Option<PathBuf>,
-    pub find_name: Option<FindName>,
+    pub http_client: HttpClientFactory,
 }
 
 /// Pulls images.
@@ -66,27 +63,15 @@ pub struct Registry {
 /// The work of an interrupted pull is kept for this long.
 const UNFINISHED_FOR: Duration = Duration::from_secs(10 * 60);
 
-/// The protocol for a registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Manner {
-    Https,
-    /// Https without verifying the certificate.
-    Unverified,
-    Http,
-}
-
 /// Called with lines for the user, one per step.
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 impl Registry {
     pub fn new(config: RegistryConfig) -> Registry {
-        // The HTTP client uses the process's TLS provider. If one was installed earlier, it is the
-        // same: the whole workspace is built with ring only.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         Registry { config, unfinished: Mutex::default() }
     }
 
-    /// Pulls an image, even if the store has one of that name.
+    /// Pulls an image. If the store has one of that name, only its digest is checked first.
     ///
     /// A `login` is preferred to the credentials of the node. `progress` gets one line per step. If
     /// the future is dropped, nothing of the pull stays.
@@ -130,32 +115,28 @@ impl Registry {
         reference: &ImageReference,
         login: Option<&Login>,
     ) -> Result<Pull, PullError> {
-        let (registry, repository) =
-            (reference.registry().to_owned(), reference.repository().to_owned());
-        let remote = match (reference.tag(), reference.digest()) {
-            (_, Some(digest)) => Reference::with_digest(registry, repository, digest.to_string()),
-            (tag, None) => {
-                Reference::with_tag(registry, repository, tag.unwrap_or("latest").to_owned())
-            }
-        };
         let (login, path) = (login.cloned(), self.config.docker_config.clone());
-        let host = remote.resolve_registry().to_owned();
         let name = reference.registry().to_owned();
-        let auth = blocking(move || {
-            credentials::find(login.as_ref(), path.as_deref(), &[&name, &host])
+        let host = if name == "docker.io" { "index.docker.io".to_owned() } else { name.clone() };
+        let hosts = [name, host.clone()];
+        let credentials = blocking(move || {
+            credentials::find(login.as_ref(), path.as_deref(), &[&hosts[0], &hosts[1]])
                 .map_err(PullError::from)
         })
         .await?;
-        let insecure = self.is_insecure(reference.registry());
-        let remote = if insecure { self.by_address(remote).await } else { remote };
-        let manner = match insecure {
-            false => Manner::Https,
-            true if is_here(reference.registry()) => Manner::Http,
-            true => manner_of(reference, &remote, &auth).await?,
-        };
-        let client = client(reference, manner)?;
+        let insecure = self.is_insecure(&host);
+        let http = (self.config.http_client)(insecure)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT)
+            .build()
+            .map_err(PullError::Client)?;
+        // As in Docker, an insecure registry is tried with HTTPS first.
+        let plain = insecure
+            && (is_here(&host) || http.get(format!("https://{host}/v2/")).send().await.is_err());
+        let origin = format!("{}://{host}", if plain { "http" } else { "https" });
+        let client = Client::new(http, origin, reference, credentials);
         let bench = Bench::begin::<PullError>(store).await?;
-        Ok(Pull { client, remote, auth, bench, name: reference.clone() })
+        Ok(Pull { client, bench, name: reference.clone() })
     }
 
     /// True of registries on this machine, whose traffic nobody else can read, and of those that
@@ -164,29 +145,6 @@ impl Registry {
         let host = host_of(registry);
         let mut known = self.config.insecure_registries.iter();
         is_here(registry) || known.any(|known| known == registry || known == host)
-    }
-
-    /// The same image with the registry's address in place of its name, if only machines of this
-    /// network know the name.
-    async fn by_address(&self, remote: Reference) -> Reference {
-        let registry = remote.registry().to_owned();
-        let host = host_of(&registry);
-        let Some(find) = self.config.find_name.filter(|_| host.ends_with(".local")) else {
-            return remote;
-        };
-        let Some(address) = find(host.to_owned()).await else { return remote };
-        let address = match address {
-            IpAddr::V4(address) => address.to_string(),
-            IpAddr::V6(address) => format!("[{address}]"),
-        };
-        let registry = format!("{address}{}", &registry[host.len()..]);
-        let repository = remote.repository().to_owned();
-        match (remote.digest(), remote.tag()) {
-            (Some(digest), _) => Reference::with_digest(registry, repository, digest.to_owned()),
-            (None, tag) => {
-                Reference::with_tag(registry, repository, tag.unwrap_or("latest").to_owned())
-            }
-        }
     }
 }
 
@@ -202,46 +160,9 @@ fn is_here(registry: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-fn client(reference: &ImageReference, manner: Manner) -> Result<Client, PullError> {
-    let config = ClientConfig {
-        protocol: match manner {
-            Manner::Http => ClientProtocol::Http,
-            Manner::Https | Manner::Unverified => ClientProtocol::Https,
-        },
-        // With plain http, too: the client then needs no certificates of the machine.
-        accept_invalid_certificates: manner != Manner::Https,
-        connect_timeout: Some(CONNECT_TIMEOUT),
-        read_timeout: Some(READ_TIMEOUT),
-        user_agent: USER_AGENT,
-        ..ClientConfig::default()
-    };
-    Client::try_from(config).map_err(|source| PullError::Client {
-        reference: reference.to_string(),
-        registry: reference.registry().into(),
-        source,
-    })
-}
-
-/// Whether an insecure registry uses https: tries a request, as Docker does.
-async fn manner_of(
-    reference: &ImageReference,
-    remote: &Reference,
-    auth: &RegistryAuth,
-) -> Result<Manner, PullError> {
-    let asked = client(reference, Manner::Unverified)?;
-    let answer = asked.auth(remote, auth, RegistryOperation::Pull).await;
-    let failed = answer.err().map(|error| PullError::of(error, reference));
-    Ok(match failed {
-        Some(PullError::NotHttps { .. } | PullError::Unreachable { .. }) => Manner::Http,
-        _ => Manner::Unverified,
-    })
-}
-
 /// A pull in progress.
 struct Pull {
     client: Client,
-    remote: Reference,
-    auth: RegistryAuth,
     bench: Bench,
     name: ImageReference,
 }
@@ -258,6 +179,10 @@ struct Resolved {
 impl Pull {
     async fn run(&self, progress: Progress<'_>) -> Result<Image, PullError> {
         let reference = self.name.to_string();
+        if let Some(image) = self.unchanged().await? {
+            progress(format!("{reference} is up to date"));
+            return Ok(image);
+        }
         let host = Platform::host();
         let resolved = self.resolve(&host).await?;
         let config_staged = self.blob(&resolved.manifest.config, "configuration").await?;
@@ -296,6 +221,23 @@ impl Pull {
         self.commit(image, resolved.documents, config_staged).await
     }
 
+    /// The tag or digest to request.
+    fn version(&self) -> String {
+        match self.name.digest() {
+            Some(digest) => digest.to_string(),
+            None => self.name.tag().unwrap_or("latest").to_owned(),
+        }
+    }
+
+    /// The cached image, if the registry still has the same digest under its name.
+    async fn unchanged(&self) -> Result<Option<Image>, PullError> {
+        let name = self.name.clone();
+        let cached = self.work(move |session| Ok(session.store().find(&name))).await?;
+        let Some(image) = cached else { return Ok(None) };
+        let Some(digest) = head_digest(self, &self.version()).await? else { return Ok(None) };
+        Ok((image.digest == digest || image.index_digest == Some(digest)).then_some(image))
+    }
+
     /// Runs work that needs the session on a thread that may block.
     async fn work<T: Send + 'static>(
         &self,
@@ -307,12 +249,12 @@ impl Pull {
     /// Follows indexes to the manifest for this machine.
     async fn resolve(&self, host: &Platform) -> Result<Resolved, PullError> {
         let in_document = |source| PullError::Document { reference: self.name.to_string(), source };
-        let mut remote = self.remote.clone();
+        let mut version = self.version();
         let mut promised: Option<Descriptor> = None;
         let mut documents = Vec::new();
         let mut index_digest = None;
         for _ in 0..=INDEX_DEPTH_MAX {
-            let bytes = fetch_document(self, &remote).await?;
+            let bytes = fetch_document(self, &version).await?;
             let digest = Digest::of(&bytes);
             let expected = promised.as_ref().map(|d| &d.digest).or(self.name.digest());
             if let Some(expected) = expected
@@ -331,7 +273,7 @@ impl Pull {
                 Document::Index(entries) => {
                     let chosen = model::choose(&entries, host).map_err(in_document)?.clone();
                     index_digest.get_or_insert(digest);
-                    remote = self.remote.clone_with_digest(chosen.digest.to_string());
+                    version = chosen.digest.to_string();
                     promised = Some(chosen);
                 }
             }
@@ -347,7 +289,7 @@ impl Pull {
     async fn read_config(&self, staged: &Staged) -> Result<ConfigFile, PullError> {
         let reference = self.name.to_string();
         if staged.size > DOCUMENT_BYTES_MAX {
-            return Err(PullError::ConfigTooLong { reference, bytes: staged.size });
+            return Err(PullError::TooLarge { what: "the configuration", reference });
         }
         let path = staged.path.clone();
         let bytes = blocking(move || {

@@ -3,19 +3,23 @@
 //! Owns retries: a bounded number of them; a blob continues where its transfer stopped. The network
 //! is read on the runtime, files are written on a thread that may block.
 
-use super::error::PullError;
-use super::{ACCEPTED, Pull};
-use crate::model::Descriptor;
+use super::Pull;
+use super::client::read_body;
+use super::error::{PullError, root_cause};
+use crate::digest::Digest;
+use crate::model::{
+    DOCKER_LIST, DOCKER_MANIFEST, DOCUMENT_BYTES_MAX, Descriptor, OCI_INDEX, OCI_MANIFEST,
+};
 use crate::store::{BlobWriter, Staged, StoreError};
 use bytes::Bytes;
-use futures_util::StreamExt;
-use oci_client::client::{BlobResponse, SizedStream};
-use oci_client::errors::DigestError;
-use oci_client::{Reference, RegistryOperation};
-use std::io;
+use reqwest::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, RANGE};
+use reqwest::{Method, Response, StatusCode};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
+const ACCEPTED: [&str; 4] = [OCI_MANIFEST, DOCKER_MANIFEST, OCI_INDEX, DOCKER_LIST];
+/// Longest `Retry-After` that a pull waits for. With a longer one it fails and reports the delay.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Pauses between the tries of a document. Short: nothing has been transferred yet, and the caller
 /// may be able to use an image that is already here.
 pub(super) const DOCUMENT_PAUSES_MS: &[u64] = &[250, 500, 1_000];
@@ -29,34 +33,82 @@ const PIECES_MAX: usize = 32;
 /// Counts the tries and waits between them.
 struct Tries {
     pauses: std::slice::Iter<'static, u64>,
+    retry_after_max: Duration,
 }
 
 impl Tries {
+    fn new(pauses_ms: &'static [u64]) -> Self {
+        Self { pauses: pauses_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
+    }
+
     /// Waits before the next try, or returns the error, if it is final or no tries are left.
     async fn after(&mut self, error: PullError) -> Result<(), PullError> {
-        if !error.is_transient() {
+        let requested = error.retry_after().unwrap_or_default();
+        if !error.is_transient() || requested > self.retry_after_max {
             return Err(error);
         }
-        let Some(pause) = self.pauses.next() else { return Err(error) };
-        tracing::debug!(error = %error, pause, "request to registry failed: again");
-        tokio::time::sleep(Duration::from_millis(pause / PAUSE_PARTS)).await;
+        let Some(pause_ms) = self.pauses.next() else { return Err(error) };
+        let pause = Duration::from_millis(pause_ms / PAUSE_PARTS).max(requested);
+        tracing::debug!(%error, ?pause, "retrying a registry request");
+        tokio::time::sleep(pause).await;
         Ok(())
     }
 }
 
-/// Fetches a manifest or an index.
-pub(super) async fn fetch_document(pull: &Pull, remote: &Reference) -> Result<Vec<u8>, PullError> {
-    let mut tries = Tries { pauses: DOCUMENT_PAUSES_MS.iter() };
+fn header(name: HeaderName, value: String) -> HeaderMap {
+    HeaderValue::try_from(value).map(|value| (name, value)).into_iter().collect()
+}
+
+async fn request_manifest(
+    pull: &Pull,
+    method: Method,
+    version: &str,
+) -> Result<Response, PullError> {
+    let accept = header(ACCEPT, ACCEPTED.join(", "));
+    pull.client.send(method, &format!("manifests/{version}"), accept).await
+}
+
+fn announced_digest(response: &Response) -> Option<Digest> {
+    response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
+}
+
+/// The digest of a manifest from a HEAD request, which registries do not count as a pull. `None`
+/// if the registry does not report it.
+pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Digest>, PullError> {
+    // The caller has a cached image to fall back to, so it does not wait for a rate limit.
+    let mut tries = Tries { retry_after_max: Duration::ZERO, ..Tries::new(DOCUMENT_PAUSES_MS) };
     loop {
-        // A request of its own, because the client ignores errors when it gets a token itself.
-        let token = pull.client.auth(remote, &pull.auth, RegistryOperation::Pull).await;
-        let fetched = match token {
-            Ok(_) => pull.client.pull_manifest_raw(remote, &pull.auth, &ACCEPTED).await,
-            Err(error) => Err(error),
-        };
-        match fetched {
-            Ok((bytes, _)) => return Ok(bytes.to_vec()),
-            Err(error) => tries.after(PullError::of(error, &pull.name)).await?,
+        match request_manifest(pull, Method::HEAD, version).await {
+            Ok(response) => return Ok(announced_digest(&response)),
+            // The GET that follows has a body that explains the refusal.
+            Err(error) if !error.is_transient() => return Ok(None),
+            Err(error) => tries.after(error).await?,
+        }
+    }
+}
+
+/// Fetches a manifest or an index by tag or digest.
+pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>, PullError> {
+    let fetch = async || {
+        let response = request_manifest(pull, Method::GET, version).await?;
+        let announced = announced_digest(&response);
+        let body = read_body(response, DOCUMENT_BYTES_MAX).await;
+        let body = body.map_err(|error| PullError::transport(error, &pull.name))?;
+        let reference = pull.name.to_string();
+        if body.len() as u64 > DOCUMENT_BYTES_MAX {
+            return Err(PullError::TooLarge { what: "the manifest", reference });
+        }
+        if announced.is_some_and(|digest| digest != Digest::of(&body)) {
+            let registry = pull.name.registry().into();
+            return Err(PullError::ManifestDigest { reference, registry });
+        }
+        Ok(body)
+    };
+    let mut tries = Tries::new(DOCUMENT_PAUSES_MS);
+    loop {
+        match fetch().await {
+            Ok(body) => return Ok(body),
+            Err(error) => tries.after(error).await?,
         }
     }
 }
@@ -67,23 +119,23 @@ pub(super) async fn fetch_blob(
     descriptor: &Descriptor,
     what: &str,
 ) -> Result<Staged, PullError> {
-    let mut tries = Tries { pauses: BLOB_PAUSES_MS.iter() };
+    let mut tries = Tries::new(BLOB_PAUSES_MS);
     let mut writer = new_writer(pull).await?;
     let staged = loop {
-        let stream = match open(pull, descriptor, writer.size()).await {
-            Ok(BlobResponse::Partial(stream)) if writer.size() > 0 => stream,
-            Ok(BlobResponse::Full(stream) | BlobResponse::Partial(stream)) => {
-                if writer.size() > 0 {
+        let response = match open(pull, descriptor, writer.size()).await {
+            Ok(response) => {
+                // A registry may ignore the range and send the whole blob.
+                if writer.size() > 0 && response.status() != StatusCode::PARTIAL_CONTENT {
                     writer = new_writer(pull).await?;
                 }
-                stream
+                response
             }
             Err(error) => {
                 tries.after(error).await?;
                 continue;
             }
         };
-        let (written, result) = copy(pull, writer, stream, descriptor.size, what).await?;
+        let (written, result) = copy(pull, writer, response, descriptor.size, what).await?;
         writer = written;
         match result {
             Ok(()) => break writer.finish(),
@@ -94,14 +146,12 @@ pub(super) async fn fetch_blob(
     Ok(staged)
 }
 
-async fn open(pull: &Pull, blob: &Descriptor, offset: u64) -> Result<BlobResponse, PullError> {
-    let digest = blob.digest.to_string();
-    let opened = if offset == 0 {
-        pull.client.pull_blob_stream(&pull.remote, digest.as_str()).await.map(BlobResponse::Full)
-    } else {
-        pull.client.pull_blob_stream_partial(&pull.remote, digest.as_str(), offset, None).await
+async fn open(pull: &Pull, blob: &Descriptor, offset: u64) -> Result<Response, PullError> {
+    let range = match offset {
+        0 => HeaderMap::new(),
+        offset => header(RANGE, format!("bytes={offset}-")),
     };
-    opened.map_err(|error| PullError::of(error, &pull.name))
+    pull.client.send(Method::GET, &format!("blobs/{}", blob.digest), range).await
 }
 
 async fn new_writer(pull: &Pull) -> Result<BlobWriter, PullError> {
@@ -113,7 +163,7 @@ async fn new_writer(pull: &Pull) -> Result<BlobWriter, PullError> {
 async fn copy(
     pull: &Pull,
     mut writer: BlobWriter,
-    mut stream: SizedStream,
+    mut response: Response,
     size: u64,
     what: &str,
 ) -> Result<(BlobWriter, Result<(), PullError>), PullError> {
@@ -126,16 +176,8 @@ async fn copy(
         Ok(writer)
     });
     let reading = async move {
-        while let Some(piece) = stream.next().await {
-            let piece = match piece {
-                Ok(piece) => piece,
-                // The client compares the digest at the end; `fetch_blob` does so, too, and names
-                // both digests.
-                Err(error) if is_digest_error(&error) => break,
-                Err(source) => {
-                    return Err(PullError::Transfer { what: what.to_owned(), source });
-                }
-            };
+        let interrupted = |error| PullError::Transfer { what: what.into(), why: root_cause(error) };
+        while let Some(piece) = response.chunk().await.map_err(interrupted)? {
             bytes += piece.len() as u64;
             if bytes > size {
                 // Stop at the promised size: an endless body would fill the disk.
@@ -152,8 +194,4 @@ async fn copy(
     // The reading future owns the sender: when it ends, the writing one ends, too.
     let (written, read) = tokio::join!(writing, reading);
     Ok((written?, read))
-}
-
-fn is_digest_error(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<DigestError>())
 }

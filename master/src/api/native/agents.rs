@@ -164,6 +164,7 @@ fn hardware(vitals: &Vitals) -> HardwareView {
         written_gib: vitals.written_gib,
         page_size: vitals.page_bytes,
         memory_limits: vitals.memory_limits,
+        alerts: vitals.alerts.clone(),
     }
 }
 

@@ -38,7 +38,9 @@ pub(in crate::api) fn status(call: &Call) -> Result<Reply, ApiError> {
 /// `GET node`.
 pub(in crate::api) fn own_node(call: &Call) -> Result<Reply, ApiError> {
     let (id, name) = (call.api().node_id.to_string(), call.shared.hostname.clone());
-    Ok(reply::json(StatusCode::OK, &OwnNode { id, name }))
+    let version = Some(env!("CARGO_PKG_VERSION").to_string());
+    let uptime_seconds = Some(call.shared.started.elapsed().as_secs());
+    Ok(reply::json(StatusCode::OK, &OwnNode { id, name, version, uptime_seconds }))
 }
 
 fn name_of(state: &State, id: &NodeId) -> String {

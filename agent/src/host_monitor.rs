@@ -1,0 +1,82 @@
+//! Watches for changes that other programs make to the host: repairs what bramble can, and raises
+//! alerts for the rest.
+
+use crate::gateway::Gateway;
+use crate::network::Network;
+use crate::runtime::Runtime;
+use bramble_core::model::{HostAlert, HostAlertKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::process::Command;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Wi-Fi is checked on every so many passes, because that starts a process.
+const WIFI_PASSES: u64 = 12;
+/// `iw` is looked up in PATH first, then in the directories that a PATH without sbin lacks.
+const IW_PROGRAMS: [&str; 3] = ["iw", "/usr/sbin/iw", "/sbin/iw"];
+
+pub(crate) struct HostMonitor {
+    pub network: Arc<Network>,
+    pub gateway: Gateway,
+    pub runtime: Runtime,
+    pub sysfs: PathBuf,
+    pub alerts: watch::Sender<Vec<HostAlert>>,
+}
+
+impl HostMonitor {
+    /// Runs until dropped.
+    pub async fn run(self) {
+        tokio::join!(self.runtime.follow_resolv_conf(), self.check_network());
+    }
+
+    async fn check_network(&self) {
+        let mut wifi = Vec::new();
+        for pass in 0_u64.. {
+            if pass % WIFI_PASSES == 0 {
+                wifi = wifi_alerts(&self.sysfs).await;
+            }
+            sleep(INTERVAL).await;
+            if let Err(error) = self.network.repair().await {
+                let error: &dyn std::error::Error = &error;
+                tracing::warn!(error, "failed to restore published ports");
+            }
+            let mut alerts = self.network.alerts().await;
+            alerts.extend(self.gateway.alert().into_iter().chain(wifi.iter().cloned()));
+            alerts.sort();
+            alerts.dedup();
+            let known = self.alerts.send_replace(alerts.clone());
+            for alert in alerts.iter().filter(|alert| !known.contains(alert)) {
+                tracing::warn!(fix = alert.remedy(), "{}", alert.describe());
+            }
+        }
+    }
+}
+
+/// An alert for each connected Wi-Fi interface that saves power. Empty on a host without `iw`.
+async fn wifi_alerts(sysfs: &Path) -> Vec<HostAlert> {
+    let mut alerts = Vec::new();
+    let interfaces = std::fs::read_dir(sysfs.join("class/net")).into_iter().flatten().flatten();
+    for entry in interfaces.filter(|entry| entry.path().join("phy80211").exists()) {
+        let state = std::fs::read_to_string(entry.path().join("operstate")).unwrap_or_default();
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if state.trim() == "up" && saves_power(&name).await {
+            let command = format!("iw dev {name} set power_save off");
+            alerts.push(HostAlert { kind: HostAlertKind::WifiPowerSave, detail: name, command });
+        }
+    }
+    alerts
+}
+
+async fn saves_power(interface: &str) -> bool {
+    for program in IW_PROGRAMS {
+        let mut iw = Command::new(program);
+        iw.args(["dev", interface, "get", "power_save"]).kill_on_drop(true);
+        if let Ok(output) = iw.output().await {
+            return output.stdout.trim_ascii().ends_with(b": on");
+        }
+    }
+    false
+}

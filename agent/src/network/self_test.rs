@@ -1,0 +1,35 @@
+//! Exercises every kernel feature of bridge networking, for `bramble check-kernel`.
+
+use super::link::Links;
+use super::publish::{NftPublisher, PortMaps, Transport};
+use super::{BridgeError, NetworkError, Subnet};
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::AsFd;
+
+const BRIDGE: &str = "check0";
+
+/// Creates a bridge, a veth pair and a table with every kind of rule, and leaves them in place.
+/// The caller must be in a network namespace of its own.
+///
+/// # Errors
+/// The first step that the kernel refuses.
+pub async fn self_test() -> Result<(), NetworkError> {
+    let container = Ipv4Addr::new(10, 228, 0, 2);
+    let subnet = Subnet::containing(container, 22);
+    let namespace = File::open("/proc/thread-self/ns/net")
+        .map_err(|error| NetworkError::Bridge(BridgeError::Forwarding(error)))?;
+    let create_links = async {
+        let links = Links::open()?;
+        let bridge = links.create_bridge(BRIDGE, subnet.gateway()).await?;
+        links.configure(bridge, subnet.gateway(), subnet.prefix()).await?;
+        let veth = links.create_veth("check1", bridge, namespace.as_fd(), container).await?;
+        links.finish_veth(veth, container).await
+    };
+    create_links.await.map_err(NetworkError::Link)?;
+    let other_nodes = vec![(Ipv4Addr::new(10, 228, 0, 0), Ipv4Addr::new(10, 228, 255, 255))];
+    let target = SocketAddrV4::new(container, 80);
+    let maps = PortMaps::from([((Transport::Tcp, 80), target), ((Transport::Udp, 80), target)]);
+    let table = NftPublisher::new(BRIDGE, subnet, other_nodes);
+    table.replace(&maps).await.map_err(NetworkError::Publish)
+}

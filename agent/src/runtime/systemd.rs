@@ -1,0 +1,51 @@
+//! Lets tasks outlive bramble's systemd service, and stops them when the host shuts down.
+
+use super::handle::{self, Greeting};
+use super::{Runtime, TASKS_DIR};
+use bramble_protocol::executor::SHUTDOWN_GRACE;
+use futures_util::future::join_all;
+use std::fs;
+use std::path::Path;
+
+/// The cgroup for executors and the gateway. It is a sibling of the tasks' parent, because the API
+/// treats every process below that parent as a task.
+pub fn executors_cgroup(cgroup_parent: &str) -> String {
+    format!("{}.executors", cgroup_parent.trim_end_matches('/'))
+}
+
+impl Runtime {
+    /// Moves a process that outlives the agent out of the service's cgroup, where systemd would
+    /// report it as left over at each restart. Does nothing unless systemd started this process.
+    pub fn detach_from_service(&self, pid: i32) {
+        let hierarchies = self.hierarchies();
+        let is_service = std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string());
+        let Some(root) = hierarchies.unified.as_ref() else { return };
+        if !is_service || !hierarchies.is_unified() {
+            return;
+        }
+        let cgroup = executors_cgroup(&self.shared.config.cgroup_parent);
+        let dir = root.join(cgroup.trim_start_matches('/'));
+        // The kernel takes milliseconds to migrate a process, which must not delay a task's start.
+        tokio::task::spawn_blocking(move || {
+            let moved = fs::create_dir_all(&dir)
+                .and_then(|()| fs::write(dir.join("cgroup.procs"), pid.to_string()));
+            if let Err(error) = moved {
+                tracing::debug!(pid, %error, "a process stays in the service's cgroup");
+            }
+        });
+    }
+}
+
+/// Stops every container with its stop signal and waits for them. The agent must not be running.
+/// Nothing is recorded, so the tasks start again after the next boot. Returns their number.
+pub async fn stop_for_shutdown(run_dir: &Path) -> usize {
+    let stop = async |entry: fs::DirEntry| {
+        let Ok(Greeting::Alive(task)) = handle::connect(&entry.path()).await else { return false };
+        if task.stop(SHUTDOWN_GRACE.as_millis() as u64).await.is_ok() {
+            task.wait().await;
+        }
+        true
+    };
+    let tasks = fs::read_dir(run_dir.join(TASKS_DIR)).into_iter().flatten().flatten();
+    join_all(tasks.map(stop)).await.into_iter().filter(|stopped| *stopped).count()
+}

@@ -1,0 +1,85 @@
+//! `bramble check-kernel`: exercises the kernel features that a node uses, inside temporary
+//! namespaces, so that a missing module is found before a task needs it.
+
+use crate::output::{print, print_json};
+use anyhow::{Context, Result};
+use bramble_agent::runtime::device_filter;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use serde_json::json;
+use std::fs;
+use std::net::Ipv4Addr;
+
+/// Covered with a tmpfs in the private mount namespace.
+const SCRATCH: &str = "/run";
+/// The file systems that containers mount, with their options.
+const FILE_SYSTEMS: [(&str, &str); 7] = [
+    ("tmpfs", ""),
+    ("proc", ""),
+    ("sysfs", ""),
+    ("devpts", "newinstance"),
+    ("mqueue", ""),
+    ("cgroup2", ""),
+    ("overlay", "lowerdir=/run/lower,upperdir=/run/upper,workdir=/run/work"),
+];
+
+/// Must run on the process's main thread, before any other thread exists.
+pub async fn run(as_json: bool) -> Result<u8> {
+    let namespaces = CloneFlags::CLONE_NEWNET
+        | CloneFlags::CLONE_NEWNS
+        | CloneFlags::CLONE_NEWIPC
+        | CloneFlags::CLONE_NEWUTS
+        | CloneFlags::CLONE_NEWCGROUP;
+    unshare(namespaces).context("cannot create namespaces; run this command as root")?;
+    let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
+    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).context("isolating mounts")?;
+    mount_new("tmpfs", SCRATCH, "")?;
+    for directory in ["lower", "upper", "work"] {
+        fs::create_dir(format!("{SCRATCH}/{directory}"))?;
+    }
+    let mut checks: Vec<(String, Result<()>)> = Vec::new();
+    let mut record = |feature: &str, result| checks.push((feature.into(), result));
+    for (kind, options) in FILE_SYSTEMS {
+        record(
+            &format!("{kind} file system"),
+            mount_new(kind, &format!("{SCRATCH}/{kind}"), options),
+        );
+    }
+    record("bridge, veth and NAT", done(bramble_agent::network::self_test().await));
+    record("nftables rules for service ports", done(bramble_gateway::self_test().await));
+    record("nftables netlink", done(bramble_net::has_table("inet check")));
+    record("conntrack netlink", done(bramble_net::forget_flows(Ipv4Addr::UNSPECIFIED)));
+    record("socket diagnostics netlink", done(bramble_net::check_socket_diagnostics()));
+    record("eBPF device filter", done(device_filter::load(&[])));
+    report(&checks, as_json)?;
+    Ok(u8::from(checks.iter().any(|(_, result)| result.is_err())))
+}
+
+fn done<T>(result: Result<T, impl Into<anyhow::Error>>) -> Result<()> {
+    result.map(drop).map_err(Into::into)
+}
+
+fn mount_new(kind: &str, target: &str, options: &str) -> Result<()> {
+    fs::create_dir_all(target)?;
+    mount(Some(kind), target, Some(kind), MsFlags::empty(), Some(options))
+        .with_context(|| format!("mounting {kind}"))
+}
+
+fn report(checks: &[(String, Result<()>)], as_json: bool) -> Result<()> {
+    let errors = checks.iter().map(|(feature, result)| {
+        (feature, result.as_ref().err().map(|error| format!("{error:#}")))
+    });
+    if as_json {
+        let item = |(feature, error)| json!({ "feature": feature, "error": error });
+        return print_json(&errors.map(item).collect());
+    }
+    let line = |(feature, error): (&String, Option<String>)| match error {
+        None => format!("ok      {feature}\n"),
+        Some(error) => format!("FAILED  {feature}: {error}\n"),
+    };
+    let mut text: String = errors.map(line).collect();
+    if checks.iter().any(|(_, result)| result.is_err()) {
+        text += "\nInstall nftables and the running kernel's modules. After a kernel upgrade, reboot.\n";
+    }
+    print(&text)
+}

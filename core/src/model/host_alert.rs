@@ -1,0 +1,84 @@
+//! Problems in the configuration of a node's host. Sent with offers, never stored.
+
+use serde::{Deserialize, Serialize};
+
+/// A problem that an agent has found on its host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HostAlert {
+    pub kind: HostAlertKind,
+    /// The affected chain or interface, or the error that nft printed.
+    pub detail: String,
+    /// A shell command that fixes the problem; empty if there is none.
+    pub command: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HostAlertKind {
+    NftMissing,
+    RulesetRejected,
+    /// A firewall drops the packets that containers send to other hosts.
+    ForwardBlocked,
+    /// A firewall drops the packets that containers send to the node itself.
+    InputBlocked,
+    WifiPowerSave,
+    /// A kind that only a later version knows.
+    #[serde(other)]
+    Unknown,
+}
+
+impl HostAlert {
+    /// Whether containers lose connectivity because of it.
+    pub fn breaks_networking(&self) -> bool {
+        !matches!(self.kind, HostAlertKind::WifiPowerSave | HostAlertKind::Unknown)
+    }
+
+    /// The problem and its effect.
+    pub fn describe(&self) -> String {
+        let detail = &self.detail;
+        match self.kind {
+            HostAlertKind::NftMissing => {
+                "nft is not installed, so bridged containers cannot reach other hosts".into()
+            }
+            HostAlertKind::RulesetRejected => format!(
+                "the kernel rejected an nftables ruleset, so container networking is degraded: \
+                 {detail}"
+            ),
+            HostAlertKind::ForwardBlocked => format!(
+                "the firewall ({detail}) drops forwarded packets, so bridged containers cannot \
+                 reach other hosts"
+            ),
+            HostAlertKind::InputBlocked => format!(
+                "the firewall ({detail}) drops packets from containers, so they cannot use DNS or \
+                 service ports"
+            ),
+            HostAlertKind::WifiPowerSave => format!(
+                "Wi-Fi power saving is enabled on {detail}, which delays discovery and heartbeats"
+            ),
+            HostAlertKind::Unknown => detail.clone(),
+        }
+    }
+
+    /// How to fix it.
+    pub fn remedy(&self) -> String {
+        let advice = match self.kind {
+            HostAlertKind::NftMissing => "install the nftables package",
+            HostAlertKind::RulesetRejected => {
+                "find the missing kernel module; after a kernel upgrade, reboot"
+            }
+            HostAlertKind::ForwardBlocked => "allow traffic from the container bridge",
+            HostAlertKind::InputBlocked => {
+                "open UDP ports 7443 and 5353 and the task ports to other nodes, and allow traffic \
+                 from the container bridge"
+            }
+            HostAlertKind::WifiPowerSave => {
+                "disable it in the network manager (wifi.powersave=2), or until the next boot"
+            }
+            HostAlertKind::Unknown => "upgrade the masters for details",
+        };
+        match self.command.as_str() {
+            "" => advice.into(),
+            command => format!("{advice}. Run on that node: {command}"),
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Resolves host names through the hosts file, DNS and mDNS, for every part of bramble.
+//!
+//! The C library's resolver must not be used: it loads the host's NSS modules, which crashes a
+//! static binary that was linked against another glibc. Both configuration files are read for each
+//! lookup, so changes take effect immediately.
+
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
+use hickory_resolver::TokioResolver;
+use hickory_resolver::config::{LookupIpStrategy, ResolveHosts, ResolverConfig, ResolverOpts};
+use hickory_resolver::net::NetError;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::system_conf::parse_resolv_conf;
+use mdns_sd::{HostnameResolutionEvent, ServiceDaemon};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::net::TcpStream;
+
+const HOSTS: &str = "/etc/hosts";
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+const MDNS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Limit for all DNS servers and search domains together. It is shorter than the connect timeout
+/// of HTTP clients, so that their errors name DNS as the cause.
+const DNS_TIMEOUT: Duration = Duration::from_secs(8);
+/// Limit for one query, which leaves time for a second server.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Error)]
+pub enum ResolveError {
+    #[error("{0:?} is not an address: write HOST:PORT")]
+    Syntax(String),
+    #[error("cannot resolve {0}: {RESOLV_CONF} lists no DNS server. Check the network and DHCP")]
+    NoServer(String),
+    #[error("cannot resolve {0}: no such host. Check the spelling and the DNS server")]
+    NotFound(String),
+    #[error("cannot resolve {0}: no response over mDNS or DNS. Check that the host is running")]
+    NotOnLink(String),
+    #[error("cannot resolve {0}: no DNS server responds. Check the network and {RESOLV_CONF}")]
+    Unanswered(String),
+    #[error("cannot resolve {host}: {reason}")]
+    Failed { host: String, reason: String },
+}
+
+/// Resolves a host name or IP address. Returns at least one address, IPv4 first.
+///
+/// # Errors
+/// No source knows the name.
+pub async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+    let read =
+        |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+    let mut addresses = static_addresses(host, &read(HOSTS));
+    if addresses.is_empty() {
+        let dns = async {
+            let config = parse_resolv_conf(read(RESOLV_CONF));
+            query_dns(host, config.map_err(|_| ResolveError::NoServer(host.into()))?).await
+        };
+        addresses = match normalized(host).ends_with(".local") {
+            // Some networks serve `.local` from unicast DNS.
+            true => match select_ok([query_mdns(host).boxed(), dns.boxed()]).await {
+                Ok((addresses, _)) => addresses,
+                Err(_) => return Err(ResolveError::NotOnLink(host.into())),
+            },
+            false => dns.await?,
+        };
+    }
+    addresses.sort_by_key(IpAddr::is_ipv6);
+    Ok(addresses)
+}
+
+/// Splits `HOST:PORT` or `[IPV6]:PORT`.
+///
+/// # Errors
+/// The host or the port is missing or malformed.
+pub fn split_address(address: &str) -> Result<(&str, u16), ResolveError> {
+    let parts = address.rsplit_once(':').and_then(|(host, port)| {
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let valid = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || c == '/');
+        Some((host, port.parse().ok()?)).filter(|_| valid)
+    });
+    parts.ok_or_else(|| ResolveError::Syntax(address.into()))
+}
+
+/// Resolves `HOST:PORT`.
+///
+/// # Errors
+/// As [`split_address`] and [`resolve`].
+pub async fn resolve_address(address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
+    // Only this form keeps the zone of a link-local address.
+    if let Ok(address) = address.parse() {
+        return Ok(vec![address]);
+    }
+    let (host, port) = split_address(address)?;
+    Ok(resolve(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+}
+
+/// Opens a TCP connection to `HOST:PORT`, trying each of its addresses in turn.
+///
+/// # Errors
+/// The name cannot be resolved, or no address accepts the connection.
+pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    let addresses = resolve_address(address).await.map_err(io::Error::other)?;
+    TcpStream::connect(&addresses[..]).await
+}
+
+fn normalized(host: &str) -> String {
+    host.trim_end_matches('.').to_ascii_lowercase()
+}
+
+/// The addresses that need no network: a literal, entries of the hosts file, and `localhost`.
+fn static_addresses(host: &str, hosts_file: &str) -> Vec<IpAddr> {
+    if let Ok(ip) = host.parse() {
+        return vec![ip];
+    }
+    let name = normalized(host);
+    let entry = |line: &str| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let ip: IpAddr = words.next()?.parse().ok()?;
+        words.any(|alias| normalized(alias) == name).then_some(ip)
+    };
+    let listed: Vec<IpAddr> = hosts_file.lines().filter_map(entry).collect();
+    if listed.is_empty() && (name == "localhost" || name.ends_with(".localhost")) {
+        return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    }
+    listed
+}
+
+async fn query_dns(
+    host: &str,
+    (config, mut options): (ResolverConfig, ResolverOpts),
+) -> Result<Vec<IpAddr>, ResolveError> {
+    let failed = |error: NetError| match error {
+        NetError::Timeout | NetError::NoConnections | NetError::Io(_) => {
+            ResolveError::Unanswered(host.into())
+        }
+        error if error.is_no_records_found() => ResolveError::NotFound(host.into()),
+        error => ResolveError::Failed { host: host.into(), reason: error.to_string() },
+    };
+    options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
+    options.use_hosts_file = ResolveHosts::Never;
+    options.timeout = options.timeout.min(QUERY_TIMEOUT);
+    let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+    let resolver = builder.with_options(options).build().map_err(failed)?;
+    let lookup = tokio::time::timeout(DNS_TIMEOUT, resolver.lookup_ip(host)).await;
+    let lookup = lookup.unwrap_or(Err(NetError::Timeout)).map_err(failed)?;
+    let addresses: Vec<IpAddr> = lookup.iter().collect();
+    if addresses.is_empty() { Err(ResolveError::NotFound(host.into())) } else { Ok(addresses) }
+}
+
+/// Stops the daemon's thread when the lookup ends or is cancelled.
+struct MdnsDaemon(ServiceDaemon);
+
+impl Drop for MdnsDaemon {
+    fn drop(&mut self) {
+        let _already_stopped = self.0.shutdown();
+    }
+}
+
+async fn query_mdns(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+    let failed = || ResolveError::NotOnLink(host.into());
+    let daemon = MdnsDaemon(ServiceDaemon::new().map_err(|_| failed())?);
+    let timeout_ms = u64::try_from(MDNS_TIMEOUT.as_millis()).ok();
+    let events = daemon.0.resolve_hostname(&format!("{}.", normalized(host)), timeout_ms);
+    let events = events.map_err(|_| failed())?;
+    // A link-local IPv6 address is useless without its interface.
+    let routable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    while let Ok(event) = events.recv_async().await {
+        match event {
+            HostnameResolutionEvent::AddressesFound(_, found) => {
+                let addresses: Vec<IpAddr> =
+                    found.iter().map(|address| address.to_ip_addr()).filter(routable).collect();
+                if !addresses.is_empty() {
+                    return Ok(addresses);
+                }
+            }
+            HostnameResolutionEvent::SearchTimeout(_)
+            | HostnameResolutionEvent::SearchStopped(_) => break,
+            _ => {}
+        }
+    }
+    Err(failed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hosts_file_is_matched_by_any_alias_in_any_case() {
+        let hosts = "# 10.0.0.9 nas\n10.0.0.1\tNAS.lan nas # old\r\nfd00::1 nas\nbroken nas\n";
+        let found = |host| -> Vec<String> {
+            static_addresses(host, hosts).iter().map(ToString::to_string).collect()
+        };
+        assert_eq!(found("nas"), ["10.0.0.1", "fd00::1"]);
+        assert_eq!(found("nas.lan."), ["10.0.0.1"]);
+        assert_eq!(found("old"), [""; 0]);
+        assert_eq!(found("localhost"), ["127.0.0.1", "::1"]);
+        assert_eq!(found("192.0.2.1"), ["192.0.2.1"]);
+    }
+
+    #[test]
+    fn addresses_need_a_host_and_a_port() {
+        assert_eq!(split_address("pi-1.local:7443").unwrap(), ("pi-1.local", 7443));
+        assert_eq!(split_address("[fd00::1]:80").unwrap(), ("fd00::1", 80));
+        for bad in ["pi", "pi:", ":80", "pi:http", "pi:70000", "a b:80", "http://pi:80"] {
+            assert!(matches!(split_address(bad), Err(ResolveError::Syntax(_))), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Hosts that differ from a developer's: no CA roots, no DNS at boot, a kernel that rejects rules.
+
+use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, succeed};
+use serde_json::json;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+/// Covers a file of the host with an empty one in the node's mount namespace, and returns it.
+fn cover(node: &Node, path: &str) -> PathBuf {
+    let file = node.root().join(path.replace('/', "_"));
+    std::fs::write(&file, "").expect("a file can be written");
+    let mut mount = node.inside("mount");
+    mount.arg("--bind").arg(&file).arg(path);
+    succeed(mount);
+    file
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[test]
+fn running_tasks_get_the_dns_servers_that_dhcp_delivers_later() {
+    if !can_run_containers("resolv.conf") {
+        return;
+    }
+    let mut node = Node::builder().own_boot().prepare();
+    let resolv_conf = cover(&node, "/etc/resolv.conf");
+    node.up();
+    node.load(&BusyboxImage::new("sleeper:1", &["sleep", "1000"]));
+    let docker = json!({"type": "DOCKER", "docker": {"image": "sleeper:1", "network": "HOST"}});
+    for app in [
+        json!({"id": "command", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16}),
+        json!({"id": "container", "container": docker, "cpus": 0.1, "mem": 16}),
+    ] {
+        node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+        node.running(app["id"].as_str().expect("an id"), 1);
+    }
+    std::fs::write(resolv_conf, "nameserver 192.0.2.53\n").expect("it is rewritten");
+    for app in ["command", "container"] {
+        eventually(&format!("the new server in {app}"), || {
+            let seen = node.bramble(&["exec", app, "--", "cat", "/etc/resolv.conf"]).stdout;
+            (seen == b"nameserver 192.0.2.53\n").then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_join_name_is_resolved_in_the_background() {
+    if !can_run_containers("join by name") {
+        return;
+    }
+    let mut node = Node::builder().own_boot().prepare();
+    cover(&node, "/etc/resolv.conf");
+    let hosts = cover(&node, "/etc/hosts");
+    node.up();
+    node.stop(nix::sys::signal::Signal::SIGTERM);
+    node.spawn_with(&["--join", "first.lan:7443"]);
+    eventually("a member that runs although the name is unknown", || {
+        assert!(node.is_up(), "{}", node.log());
+        let leads = node.try_api("GET", "/v2/leader", None)?.status == 200;
+        (leads && node.log().contains("lists no DNS server")).then_some(())
+    });
+    let status = || node.bramble(&["--url", "http://first.lan:8080", "status"]);
+    assert!(text(&status().stderr).contains("cannot resolve first.lan"), "{:?}", status());
+    std::fs::write(hosts, "127.0.0.1 first.lan\n").expect("it is rewritten");
+    assert!(!text(&status().stderr).contains("cannot resolve"), "{:?}", status());
+}
+
+#[test]
+fn a_rejected_ruleset_is_an_alert() {
+    if !can_run_containers("rejected ruleset") {
+        return;
+    }
+    // This nft behaves like one on a kernel that lacks a module.
+    let programs = tempfile::tempdir().expect("a directory can be made");
+    let nft = programs.path().join("nft");
+    let script = "#!/bin/sh\necho 'Error: Could not process rule: No such file' >&2\nexit 1\n";
+    std::fs::write(&nft, script).expect("a script can be written");
+    std::fs::set_permissions(&nft, PermissionsExt::from_mode(0o755)).expect("it is ours");
+    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").expect("PATH"));
+    let node = Node::builder().env("PATH", path.as_ref()).start();
+    node.load(&BusyboxImage::new("sleeper:1", &["sleep", "1000"]));
+    let app = json!({"id": "bridged", "cpus": 0.1, "mem": 16,
+        "container": {"type": "DOCKER", "docker": {"image": "sleeper:1", "network": "BRIDGE"}}});
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.running("bridged", 1);
+    let report = eventually("an alert", || {
+        let report = text(&node.bramble(&["doctor"]).stdout);
+        report.contains("rejected an nftables ruleset").then_some(report)
+    });
+    assert!(
+        report.contains("Could not process rule") && report.contains("check-kernel"),
+        "{report}"
+    );
+    assert!(succeed(node.verb(&["status"])).contains("breaks container networking"));
+
+    let checked = node.verb(&["check-kernel"]).env("PATH", path).output().expect("it runs");
+    assert_eq!(checked.status.code(), Some(1));
+    assert!(text(&checked.stdout).contains("FAILED  nftables rules"), "{checked:?}");
+}
+
+#[test]
+fn executors_are_recognizable_in_process_lists() {
+    if !can_run_containers("process name") {
+        return;
+    }
+    let node = Node::start();
+    let app = json!({"id": "idle", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16});
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.running("idle", 1);
+    let executors = bramble_tests::children_named("executor");
+    let ours = |pid: &i32| {
+        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        text(&line).contains(&*node.run_dir().to_string_lossy())
+    };
+    let pid = executors.into_iter().find(ours).expect("the task has an executor");
+    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).expect("it runs");
+    assert_eq!(name.trim(), "bramble-exec");
+}
