@@ -7,7 +7,7 @@ use bramble_disk::card;
 use bramble_disk::format::Format;
 use bramble_disk::manifest;
 use bramble_disk::progress::Progress;
-use bramble_disk::settings::Settings;
+use bramble_disk::settings::{Settings, read_ca_certificates};
 use bramble_disk::vagrant::{self, Provider};
 use bramble_lab::command::{self as lab, LabArgs};
 use clap::builder::NonEmptyStringValueParser;
@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 /// Images of bramble nodes: build, configure, flash.
 #[derive(Parser)]
-#[command(version)]
+#[command(version = option_env!("BRAMBLE_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION")))]
 struct Arguments {
     #[command(subcommand)]
     verb: Verb,
@@ -76,6 +76,9 @@ struct SettingsArgs {
     /// A file with a public key that may log in as root; may be given again
     #[arg(long, value_name = "FILE")]
     ssh_key: Vec<PathBuf>,
+    /// PEM file with a CA certificate to trust, for example a private registry's; may be repeated
+    #[arg(long, value_name = "FILE")]
+    ca_cert: Vec<PathBuf>,
     /// Let other machines use its API without being asked who they are
     #[arg(long)]
     open_api: bool,
@@ -177,7 +180,7 @@ struct BuildArgs {
     /// The bramble-init to put into it [default: the one cross/build.sh made]
     #[arg(long, value_name = "FILE")]
     init: Option<PathBuf>,
-    /// Kernel, modules and firmware as the Pi's makers publish them (needed for a Pi 5)
+    /// Kernel, modules and firmware as the Pi's makers publish them (for --board pi)
     #[arg(long, value_name = "DIR")]
     pi_files: Option<PathBuf>,
     /// Firmware for the radios of Pis that packages lack, as in the /lib/firmware of a Raspberry Pi OS
@@ -291,7 +294,7 @@ fn build(args: BuildArgs) -> Result<()> {
         let told = serde_json::json!({
             "image": built.image, "update": built.update, "version": built.version,
             "board": order.board.name(), "diskBytes": built.bytes,
-            "updateBytes": bytes(&built.update)?, "packages": packages, "notes": built.notes,
+            "slotBytes": built.slot_bytes, "updateBytes": bytes(&built.update)?, "packages": packages, "notes": built.notes,
         });
         println!("{told}");
     } else {
@@ -323,6 +326,8 @@ impl SettingsArgs {
                 );
             }
         }
+        let ca_certificates = self.ca_cert.iter().map(|path| read_ca_certificates(path));
+        let ca_certificates = ca_certificates.collect::<Result<_, _>>()?;
         let mut bramble = self.set;
         if self.open_api {
             bramble.push(("open-api".into(), "true".into()));
@@ -340,6 +345,7 @@ impl SettingsArgs {
             gateway: self.gateway,
             dns: self.dns,
             ssh_keys,
+            ca_certificates,
             bramble,
             unset: Vec::new(),
         })

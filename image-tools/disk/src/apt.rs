@@ -29,12 +29,18 @@ pub struct Apt {
 }
 
 impl Apt {
-    /// Prepare apt's directory below `cache`.
+    /// Prepare apt's directory below `cache`. With `suite`, packages come from that suite on the
+    /// host's Debian mirror instead of from the host's own suites.
     ///
     /// # Errors
     /// The machine has no apt sources, or the directory cannot be written.
-    pub fn open(cache: &Path, architecture: &'static str) -> Result<Apt, DiskError> {
-        let root = cache.join(format!("apt-{architecture}"));
+    pub fn open(
+        cache: &Path,
+        architecture: &'static str,
+        suite: Option<&str>,
+    ) -> Result<Apt, DiskError> {
+        let name: Vec<&str> = ["apt", architecture].into_iter().chain(suite).collect();
+        let root = cache.join(name.join("-"));
         let packages = cache.join("packages");
         let directories = ["sources", "keys", "state/lists/partial", "cache/archives/partial"];
         for directory in directories.map(|name| root.join(name)).iter().chain([&packages]) {
@@ -48,7 +54,7 @@ impl Apt {
             alone.map_err(|(_, error)| std::io::Error::from(error)).doing(at("locking", &lock))?;
         let apt = Apt { root, packages, architecture, refreshed: false, _alone: alone };
         apt.write("state/status", "")?;
-        apt.write("sources/own.list", &machine_sources()?)?;
+        apt.write("sources/own.list", &machine_sources(suite)?)?;
         apt.write("apt.conf", &apt.configuration())?;
         apt.link_keys()?;
         Ok(apt)
@@ -149,15 +155,20 @@ impl Apt {
         Ok(lines.map(|(_, name)| name.trim().to_string()).collect())
     }
 
-    /// The package of the newest kernel.
+    /// The packages of the newest kernel. Newer kernels are split into several.
     ///
     /// # Errors
     /// The distribution has no package of that name.
-    pub fn kernel(&mut self, meta: &str) -> Result<String, DiskError> {
+    pub fn kernel(&mut self, meta: &str) -> Result<Vec<String>, DiskError> {
         self.with_lists(|apt| {
             let mut needed = apt.depends(&[meta.to_string()])?.into_iter();
-            let versioned = needed.find(|name| name.starts_with("linux-image-"));
-            versioned.ok_or_else(|| DiskError::Refused(format!("{meta} names no kernel")))
+            let image = needed.find(|name| name.starts_with("linux-image-"));
+            let image =
+                image.ok_or_else(|| DiskError::Refused(format!("{meta} names no kernel")))?;
+            let version = image.trim_start_matches("linux-image").to_string();
+            let mut packages = vec![image];
+            packages.extend(apt.depends(&packages)?.into_iter().filter(|n| n.ends_with(&version)));
+            Ok(packages)
         })
     }
 
@@ -247,17 +258,32 @@ pub struct Package {
 
 /// The machine's own sources, those of its distribution, in one-line form. They are recognised by a
 /// component `main`, which the additional archives of vendors do not have.
-fn machine_sources() -> Result<String, DiskError> {
+fn machine_sources(suite: Option<&str>) -> Result<String, DiskError> {
     let format = "$(REPO_URI) $(RELEASE) $(COMPONENT) $(ORIGIN)";
     let mut command = tool("apt-get");
     command.args(["indextargets", "--format", format, "Created-By: Packages"]);
     let listed = run(&mut command)?;
-    let sources = sources_of(&String::from_utf8_lossy(&listed));
+    let listed = String::from_utf8_lossy(&listed);
+    if let Some(suite) = suite {
+        let text = format!("this board needs a kernel from Debian's {suite}; build it on Debian");
+        return source_of_suite(&listed, suite).ok_or(DiskError::Refused(text));
+    }
+    let sources = sources_of(&listed);
     if sources.is_empty() {
         let text = "apt knows no source with a component main; run apt-get update first";
         return Err(DiskError::Refused(text.into()));
     }
     Ok(sources)
+}
+
+/// The source for `suite` on the mirror that serves the host's Debian release.
+fn source_of_suite(listed: &str, suite: &str) -> Option<String> {
+    listed.lines().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+        [uri, release, "main", "Debian"] if !release.ends_with("-security") => {
+            Some(format!("deb {uri} {suite} main {FIRMWARE_COMPONENT}\n"))
+        }
+        _ => None,
+    })
 }
 
 fn sources_of(listed: &str) -> String {
@@ -293,5 +319,7 @@ mod tests {
              deb mirror://a/debian/ bookworm-updates main non-free-firmware\n"
         );
         assert_eq!(sources_of(""), "");
+        let other = source_of_suite(listed, "next");
+        assert_eq!(other.unwrap(), "deb mirror://a/debian/ next main non-free-firmware\n");
     }
 }

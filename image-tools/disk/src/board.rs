@@ -5,13 +5,19 @@ use clap::ValueEnum;
 /// A kind of machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Board {
-    /// Raspberry Pi 3, 4, 400, Zero 2 W (Pi 5 with --pi-files)
+    /// Raspberry Pi 3, 4, 400, Zero 2 W
     Pi,
     /// ARM machines and virtual machines with UEFI
     Arm64Uefi,
     /// PCs and virtual machines, by BIOS or UEFI
     X86,
+    /// Raspberry Pi 5, with a newer kernel that uses 16 KB pages
+    Pi5,
 }
+
+/// The Debian suite with the Pi 5's kernel. Ethernet and USB are behind the RP1 chip, whose
+/// drivers arrived in Linux 6.18.
+const PI_5_SUITE: &str = "trixie-backports";
 
 /// Loaded before the root is mounted: modules for its file systems.
 const FILE_SYSTEMS: &[&str] =
@@ -55,6 +61,29 @@ const STORAGE_PI: &[&str] = &[
     "sd_mod",
 ];
 
+/// The Pi 5's SD, NVMe and USB controllers with their dependencies. virtio lets QEMU boot the image.
+const STORAGE_PI_5: &[&str] = &[
+    "pinctrl_brcmstb_bcm2712",
+    "gpio_brcmstb",
+    "fixed",
+    "gpio_regulator",
+    "sdhci_brcmstb",
+    "mmc_block",
+    "irq_bcm2712_mip",
+    "nvme",
+    "rp1_pci",
+    "clk_rp1",
+    "pinctrl_rp1",
+    "dwc3",
+    "xhci_plat_hcd",
+    "usb_storage",
+    "uas",
+    "sd_mod",
+    "virtio_blk",
+];
+/// Every module with this prefix is in the image, so that any nftables rule can be loaded.
+pub const NFTABLES_PREFIX: &str = "nft_";
+
 /// Loaded on every machine once bramble answers: modules for containers and their networks. If one
 /// is needed earlier, the kernel loads it itself.
 const CONTAINERS: &[&str] = &[
@@ -71,6 +100,8 @@ const CONTAINERS: &[&str] = &[
     "nft_ct",
     "nft_fib_inet",
     "nft_reject_inet",
+    "nft_reject_ipv4",
+    "nf_conntrack_netlink",
     "nft_limit",
     "nft_log",
     "nft_numgen",
@@ -81,6 +112,8 @@ const CONTAINERS: &[&str] = &[
 /// In the image, and loaded when a device or a program needs them.
 const ON_DEMAND: &[&str] = &[
     // Containers
+    "tcp_diag",
+    "udp_diag",
     "macvlan",
     "tun",
     "fuse",
@@ -180,6 +213,20 @@ const ON_DEMAND_PI: &[&str] = &[
     "macb",
     "rp1",
 ];
+const ON_DEMAND_PI_5: &[&str] = &[
+    "macb",
+    "broadcom",
+    "brcmfmac",
+    "brcmfmac_wcc",
+    "brcmfmac_cyw",
+    "bcm2711_thermal",
+    "iproc_rng200",
+    "raspberrypi_hwmon",
+    "leds_gpio",
+    "gpio_keys",
+    "drivetemp",
+    "virtio_net",
+];
 /// Missing in some kernels: parts of brcmfmac, which are new in Linux 6.2, and modules that only
 /// the Pi's makers have.
 const OF_SOME_KERNELS: &[&str] = &["brcmfmac_wcc", "brcmfmac_cyw", "raspberrypi_hwmon", "rp1"];
@@ -213,8 +260,10 @@ const PROGRAMS: &[Program] = &[
     Program { package: "dropbear-bin", path: "usr/sbin/dropbear" },
     Program { package: "dropbear-bin", path: "usr/bin/dropbearkey" },
 ];
-const PROGRAMS_PI: &[Program] =
-    &[Program { package: "wpasupplicant", path: "usr/sbin/wpa_supplicant" }];
+const PROGRAMS_PI: &[Program] = &[
+    Program { package: "wpasupplicant", path: "usr/sbin/wpa_supplicant" },
+    Program { package: "iw", path: "usr/sbin/iw" },
+];
 
 impl Board {
     /// Signature of disks for this board, for systems that need one.
@@ -232,6 +281,7 @@ impl Board {
     pub fn name(self) -> &'static str {
         match self {
             Board::Pi => "pi",
+            Board::Pi5 => "pi5",
             Board::Arm64Uefi => "arm64-uefi",
             Board::X86 => "x86",
         }
@@ -263,11 +313,30 @@ impl Board {
 
     /// The package that depends on the newest kernel.
     pub fn kernel(self) -> &'static str {
-        if self == Board::X86 { "linux-image-amd64" } else { "linux-image-arm64" }
+        match self {
+            Board::X86 => "linux-image-amd64",
+            Board::Pi | Board::Arm64Uefi => "linux-image-arm64",
+            Board::Pi5 => "linux-image-arm64-16k",
+        }
+    }
+
+    /// The Debian suite of the kernel; `None`: the build host's.
+    pub fn kernel_suite(self) -> Option<&'static str> {
+        (self == Board::Pi5).then_some(PI_5_SUITE)
+    }
+
+    /// Whether the Raspberry Pi firmware boots the image, rather than GRUB.
+    pub fn is_pi(self) -> bool {
+        matches!(self, Board::Pi | Board::Pi5)
+    }
+
+    /// Wi-Fi firmware from the kernel's suite; it replaces the build host's older files.
+    pub fn suite_firmware(self) -> &'static [&'static str] {
+        if self == Board::Pi5 { &["firmware-brcm80211"] } else { &[] }
     }
 
     pub fn programs(self) -> impl Iterator<Item = &'static Program> {
-        let more = if self == Board::Pi { PROGRAMS_PI } else { &[] };
+        let more = if self.is_pi() { PROGRAMS_PI } else { &[] };
         PROGRAMS.iter().chain(more)
     }
 
@@ -275,6 +344,7 @@ impl Board {
     pub fn firmware(self) -> &'static [&'static str] {
         match self {
             Board::Pi => &["raspi-firmware", "firmware-brcm80211", "wireless-regdb"],
+            Board::Pi5 => &["firmware-brcm80211", "wireless-regdb"],
             Board::Arm64Uefi => &["grub-efi-arm64-bin"],
             Board::X86 => &["grub-pc-bin", "grub-efi-amd64-bin"],
         }
@@ -282,7 +352,7 @@ impl Board {
 
     /// Loaded at every start, before the disk is found.
     pub fn first_modules(self) -> impl Iterator<Item = &'static str> {
-        let more = if self == Board::Pi { RESTART_PI } else { &[] };
+        let more = if self.is_pi() { RESTART_PI } else { &[] };
         FILE_SYSTEMS.iter().chain(more).copied()
     }
 
@@ -290,6 +360,7 @@ impl Board {
     pub fn storage_modules(self) -> impl Iterator<Item = &'static str> {
         let lists = match self {
             Board::Pi => [STORAGE_PI, &[]],
+            Board::Pi5 => [STORAGE_PI_5, &[]],
             Board::Arm64Uefi => [STORAGE, &[]],
             Board::X86 => [STORAGE, STORAGE_X86],
         };
@@ -305,6 +376,7 @@ impl Board {
     pub fn modules(self) -> impl Iterator<Item = &'static str> {
         let own = match self {
             Board::Pi => [ON_DEMAND_PI, &[]],
+            Board::Pi5 => [ON_DEMAND_PI_5, &[]],
             Board::Arm64Uefi => [ON_DEMAND_PC, ON_DEMAND_ARM],
             Board::X86 => [ON_DEMAND_PC, ON_DEMAND_X86],
         };
@@ -324,6 +396,7 @@ impl Board {
     pub fn arguments(self) -> String {
         let own = match self {
             Board::Pi => "console=tty1 console=ttyS1,115200 cgroup_enable=memory",
+            Board::Pi5 => "console=tty1 console=ttyAMA10,115200 cgroup_enable=memory",
             Board::Arm64Uefi => "console=tty0 console=ttyAMA0",
             // With one processor, the kernel would replace all its locks by faster code, which
             // takes an emulated machine a second and brings other machines almost nothing.

@@ -2,7 +2,6 @@
 //!
 //! The same packages, programs and settings give the same bytes.
 
-use super::apt::{Apt, Package};
 use super::board::Board;
 use super::data;
 use super::elf::Elf;
@@ -12,8 +11,7 @@ use super::format::{Format, QEMU_IMG, check_output, place};
 use super::grub;
 use super::initramfs;
 use super::mbr::{self, Partition, SECTOR_BYTES};
-use super::modules::Modules;
-use super::pi::PiFiles;
+use super::parts::{Parts, gather};
 use super::progress::Progress;
 use super::root;
 use super::tool;
@@ -66,21 +64,11 @@ pub struct Built {
     pub update: PathBuf,
     /// Size of the disk. Bytes.
     pub bytes: u64,
+    /// Bytes of an update slot that the system occupies.
+    pub slot_bytes: u64,
     pub packages: Vec<(String, String)>,
     /// What does not work on some machines of this board.
     pub notes: Vec<String>,
-}
-
-/// All parts for a board, in the cache.
-struct Parts {
-    kernel: PathBuf,
-    modules_directory: PathBuf,
-    modules: Modules,
-    pi: Option<PiFiles>,
-    firmware: Vec<PathBuf>,
-    programs: Vec<PathBuf>,
-    busybox: PathBuf,
-    packages: Vec<(String, String)>,
 }
 
 /// Build an image.
@@ -108,7 +96,8 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     check_size(order)?;
     fs::create_dir_all(&order.cache).doing(at("making", &order.cache))?;
     let work = Work::new(&order.cache)?;
-    let parts = gather(order, progress)?;
+    let parts =
+        gather(order.board, &order.cache, order.pi_files.as_deref(), order.refresh, progress)?;
     progress.step("packing the root");
     let (slot, version, notes) = slot_of(order, &parts, &work)?;
     let raw = work.path("disk");
@@ -127,14 +116,22 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     }
     converted?;
     let packages = parts.packages;
-    Ok(Built { version, image: order.output.clone(), update, bytes, packages, notes })
+    Ok(Built {
+        version,
+        image: order.output.clone(),
+        update,
+        bytes,
+        slot_bytes: written.used,
+        packages,
+        notes,
+    })
 }
 
 /// The tools of this machine that the build needs.
 fn programs(order: &Order) -> Vec<&'static str> {
     let mut programs = vec!["mksquashfs", "mke2fs"];
     // A Pi needs no boot loader besides its firmware.
-    if order.board != Board::Pi {
+    if !order.board.is_pi() {
         programs.push("grub-mkimage");
     }
     if order.format != Format::Raw {
@@ -203,82 +200,6 @@ fn check_size(order: &Order) -> Result<(), DiskError> {
     }
 }
 
-fn gather(order: &Order, progress: &Progress) -> Result<Parts, DiskError> {
-    let board = order.board;
-    progress.step("looking for packages");
-    let mut apt = Apt::open(&order.cache, board.architecture())?;
-    if order.refresh {
-        apt.refresh()?;
-    }
-    progress.step("fetching programs");
-    let programs: Vec<_> = board.programs().map(|program| program.package).collect();
-    let programs = apt.unpack(&programs, true)?;
-    let busybox = apt.unpack(&["busybox-static"], false)?;
-    let firmware = apt.unpack(board.firmware(), false)?;
-    progress.step("fetching the kernel");
-    let mut packages: Vec<_> =
-        programs.iter().chain(&busybox).chain(&firmware).map(named).collect();
-    let (kernel, modules, pi) = match &order.pi_files {
-        Some(directory) => {
-            let files = PiFiles::of_directory(directory)?;
-            (files.kernel.clone(), files.modules.clone(), Some(files))
-        }
-        None => {
-            let name = apt.kernel(board.kernel())?;
-            let fetched = apt.unpack(&[&name], false)?;
-            packages.extend(fetched.iter().map(named));
-            kernel_of(board, &fetched, &trees(&firmware))?
-        }
-    };
-    progress.step("choosing modules");
-    let modules_directory = modules;
-    let modules = Modules::read(&modules_directory)?;
-    modules.check(&board.needed_modules(order.pi_files.is_some()))?;
-    packages.sort();
-    packages.dedup();
-    let busybox = trees(&busybox).first().map(|tree| tree.join("bin/busybox"));
-    let busybox = busybox.filter(|path| path.exists());
-    Ok(Parts {
-        kernel,
-        modules,
-        modules_directory,
-        pi,
-        firmware: trees(&firmware),
-        programs: trees(&programs),
-        busybox: busybox
-            .ok_or_else(|| DiskError::Refused("busybox-static has no bin/busybox".into()))?,
-        packages,
-    })
-}
-
-fn named(package: &Package) -> (String, String) {
-    (package.name.clone(), package.version.clone())
-}
-
-fn trees(packages: &[Package]) -> Vec<PathBuf> {
-    packages.iter().map(|package| package.tree.clone()).collect()
-}
-
-fn kernel_of(
-    board: Board,
-    packages: &[Package],
-    firmware: &[PathBuf],
-) -> Result<(PathBuf, PathBuf, Option<PiFiles>), DiskError> {
-    for package in packages {
-        let version = package.name.trim_start_matches("linux-image-");
-        let modules = ["lib/modules", "usr/lib/modules"].map(|place| package.tree.join(place));
-        let modules = modules.map(|place| place.join(version)).into_iter().find(|dir| dir.is_dir());
-        let Some(modules) = modules else { continue };
-        let kernel = package.tree.join(format!("boot/vmlinuz-{version}"));
-        if kernel.exists() {
-            let pi = (board == Board::Pi)
-                .then(|| PiFiles::of_packages(firmware, &package.tree, version, modules.clone()));
-            return Ok((kernel, modules, pi.transpose()?));
-        }
-    }
-    Err(DiskError::Refused(format!("{} has no kernel with modules", board.kernel())))
-}
-
 /// The files of a slot, the version derived from them, and what does not work with them.
 fn slot_of(
     order: &Order,
@@ -313,6 +234,7 @@ fn slot_of(
         firmware: &parts.firmware,
         more_firmware: order.firmware.as_deref(),
         busybox: &parts.busybox,
+        ca_certificates: &parts.ca_certificates,
         modules: &parts.modules,
         modules_directory: &parts.modules_directory,
     })?;

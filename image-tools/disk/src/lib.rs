@@ -25,6 +25,7 @@ mod initramfs;
 pub mod manifest;
 mod mbr;
 mod modules;
+mod parts;
 mod pi;
 pub mod progress;
 mod root;

@@ -11,10 +11,6 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Models on which a 64-bit image starts, with Imager's names. A Pi 5 needs an image with newer
-/// firmware.
-const MODELS: [&str; 2] = ["pi4-64bit", "pi3-64bit"];
-const MODELS_WITH_PI_5: [&str; 3] = ["pi5-64bit", "pi4-64bit", "pi3-64bit"];
 /// The models from which users choose, each with Imager's name. Imager 2 requires this list.
 const DEVICES: [(&str, &str); 4] = [
     ("Raspberry Pi 5", "pi5-64bit"),
@@ -38,11 +34,13 @@ pub struct About<'a> {
 /// # Errors
 /// An image cannot be read.
 pub fn make(images: &[PathBuf], about: &About<'_>) -> Result<Value, DiskError> {
-    let entries: Result<Vec<_>, _> = images.iter().map(|path| entry(path, about)).collect();
-    let known = models(about);
+    let entries: Vec<Value> =
+        images.iter().map(|path| entry(path, about)).collect::<Result<_, _>>()?;
+    let known: Vec<&Value> =
+        entries.iter().filter_map(|entry| entry["devices"].as_array()).flatten().collect();
     let devices: Vec<Value> = DEVICES
         .iter()
-        .filter(|(_, model)| known.contains(model))
+        .filter(|(_, model)| known.iter().any(|tag| tag == model))
         .map(|(name, model)| {
             json!({
                 "name": name,
@@ -54,25 +52,30 @@ pub fn make(images: &[PathBuf], about: &About<'_>) -> Result<Value, DiskError> {
             })
         })
         .collect();
-    Ok(json!({ "imager": { "devices": devices }, "os_list": entries? }))
+    Ok(json!({ "imager": { "devices": devices }, "os_list": entries }))
 }
 
-fn models(about: &About<'_>) -> &'static [&'static str] {
-    if about.pi_5 { &MODELS_WITH_PI_5 } else { &MODELS }
+/// Imager's tags for the models on which an image boots.
+fn models(board: Board, about: &About<'_>) -> &'static [&'static str] {
+    match board {
+        Board::Pi5 => &["pi5-64bit"],
+        _ if about.pi_5 => &["pi5-64bit", "pi4-64bit", "pi3-64bit"],
+        _ => &["pi4-64bit", "pi3-64bit"],
+    }
 }
 
 fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
     let image = Image::open(path)?;
     let first = image.first()?;
     let board = Board::of_disk(mbr::signature(&first));
-    if board != Some(Board::Pi) {
+    let Some(board) = board.filter(|board| board.is_pi()) else {
         let found =
             board.map_or("no image of ours".into(), |board| format!("made for {}", board.name()));
         return Err(DiskError::Refused(format!(
             "{} is {found}; Raspberry Pi Imager takes what `build --board pi` made",
             path.display()
         )));
-    }
+    };
     let plain = digest(&mut image.reader()?).doing(|| image.reading())?;
     whole(&first, plain.0, &path.display().to_string())?;
     let mut file = File::open(path).doing(at("opening", path))?;
@@ -80,8 +83,8 @@ fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let version = about.version;
     Ok(json!({
-        "name": format!("bramble {version}"),
-        "description": "One computer out of small machines. Settings: bramble.toml on the card.",
+        "name": format!("bramble {version}{}", if board == Board::Pi5 { " for Pi 5" } else { "" }),
+        "description": "Container orchestrator node. Configure it in bramble.toml on the SD card.",
         "icon": "",
         "url": format!("{}/{}", about.url.trim_end_matches('/'), encoded(&name)),
         "extract_size": plain.0,
@@ -89,7 +92,7 @@ fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
         "image_download_size": packed.0,
         "image_download_sha256": packed.1,
         "release_date": about.date,
-        "devices": models(about),
+        "devices": models(board, about),
         // Imager's own settings would have no effect.
         "init_format": "none",
     }))

@@ -124,6 +124,11 @@ impl Modules {
         }
     }
 
+    /// The names of all modules that begin with `prefix`.
+    pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.by_name.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
+    }
+
     /// Whether the kernel has this module, as a file or built in.
     pub fn has(&self, name: &str) -> bool {
         let name = plain(name);

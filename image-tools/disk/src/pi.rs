@@ -21,6 +21,8 @@ const MODELS: [(&str, [&str; 3]); 6] = [
     ("4 B", ["bcm2711-rpi-4-b.dtb", "start4.elf", "fixup4.dat"]),
     ("400", ["bcm2711-rpi-400.dtb", "start4.elf", "fixup4.dat"]),
 ];
+/// The Pi 5 with the C1 and with the D0 stepping of its SoC. Its firmware is in its own flash.
+const PI_5_TREES: [&str; 2] = ["bcm2712-rpi-5-b.dtb", "bcm2712-d-rpi-5-b.dtb"];
 /// The kernel for all 64-bit models, in a directory of the makers.
 const KERNEL: &str = "kernel8.img";
 
@@ -29,8 +31,9 @@ pub struct PiFiles {
     pub kernel: PathBuf,
     /// `lib/modules/VERSION`.
     pub modules: PathBuf,
-    /// The directory with the stages.
-    firmware: PathBuf,
+    board: Board,
+    /// The directory with the stages; a Pi 5 needs none.
+    firmware: Option<PathBuf>,
     /// The directory with the device trees.
     trees: PathBuf,
     overlays: Option<PathBuf>,
@@ -40,34 +43,33 @@ pub struct PiFiles {
 }
 
 impl PiFiles {
-    /// Use packages: firmware, and a kernel with its version.
+    /// Use the distribution's firmware packages, device trees, kernel and modules.
     ///
     /// # Errors
     /// A package lacks a part.
     pub fn of_packages(
+        board: Board,
         firmware: &[PathBuf],
-        kernel: &Path,
-        version: &str,
+        trees: PathBuf,
+        kernel: PathBuf,
         modules: PathBuf,
     ) -> Result<PiFiles, DiskError> {
         let mut places = firmware.iter().map(|tree| tree.join("usr/lib/raspi-firmware"));
-        let stages = places.find(|place| place.join(STAGES[0]).exists());
-        let absent = |what: &str| DiskError::Refused(format!("the packages have no {what}"));
-        let stages = stages.ok_or_else(|| absent("firmware of the Pi (raspi-firmware)"))?;
-        let trees = kernel.join(format!("usr/lib/linux-image-{version}/broadcom"));
-        if !trees.is_dir() {
-            return Err(absent("device trees of the Pi"));
+        let firmware = places.find(|place| place.join(STAGES[0]).exists());
+        let earlier = MODELS.into_iter().flat_map(|(model, names)| {
+            names.into_iter().chain([FIRST_STAGE]).map(move |name| (model, name))
+        });
+        let needed: Vec<(&str, &str)> = match board {
+            Board::Pi5 => PI_5_TREES.map(|name| ("5", name)).into(),
+            _ => earlier.collect(),
+        };
+        let exists =
+            |name: &str| firmware.iter().chain([&trees]).any(|place| place.join(name).exists());
+        if let Some((model, name)) = needed.into_iter().find(|(_, name)| !exists(name)) {
+            let text = format!("the packages have no {name}, which a Raspberry Pi {model} needs");
+            return Err(DiskError::Refused(text));
         }
-        let here = |name: &str| [&stages, &trees].iter().any(|place| place.join(name).exists());
-        for (model, names) in MODELS {
-            if let Some(name) = names.into_iter().chain([FIRST_STAGE]).find(|name| !here(name)) {
-                return Err(absent(&format!(
-                    "{name}, without which a Raspberry Pi {model} stands"
-                )));
-            }
-        }
-        let kernel = kernel.join(format!("boot/vmlinuz-{version}"));
-        Ok(PiFiles { kernel, modules, firmware: stages, trees, overlays: None, makers: false })
+        Ok(PiFiles { board, kernel, modules, firmware, trees, overlays: None, makers: false })
     }
 
     /// Use a directory: `boot/` (or the directory itself) with stages, device trees, `overlays/`
@@ -109,7 +111,8 @@ impl PiFiles {
             modules: modules.clone(),
             overlays: Some(boot.join("overlays")).filter(|overlays| overlays.is_dir()),
             trees: boot.clone(),
-            firmware: boot,
+            board: Board::Pi,
+            firmware: Some(boot),
             makers: true,
         })
     }
@@ -121,8 +124,7 @@ impl PiFiles {
     /// A directory cannot be read.
     pub fn add_to_slot(&self, slot: &mut Volume) -> Result<(), DiskError> {
         for name in STAGES {
-            let path = self.firmware.join(name);
-            if path.exists() {
+            if let Some(path) = self.stage(name) {
                 slot.add(name, Content::File(path));
             }
         }
@@ -143,7 +145,7 @@ impl PiFiles {
             }
         }
         slot.add("config.txt", Content::Bytes(self.configuration().into_bytes()));
-        let mut arguments = format!("{}\n", Board::Pi.arguments());
+        let mut arguments = format!("{}\n", self.board.arguments());
         if self.makers {
             // The makers' firmware replaces this by the model's own port: that of a Pi 5 is
             // different.
@@ -155,12 +157,15 @@ impl PiFiles {
 
     /// Add the files that must be on the first partition.
     pub fn add_to_first(&self, first: &mut Volume) {
-        let path = self.firmware.join(FIRST_STAGE);
-        if path.exists() {
+        if let Some(path) = self.stage(FIRST_STAGE) {
             first.add(FIRST_STAGE, Content::File(path));
         }
         // Without this file, a Pi 3 does not read the choice of a slot beside it.
         first.add("config.txt", Content::Bytes(Vec::new()));
+    }
+
+    fn stage(&self, name: &str) -> Option<PathBuf> {
+        Some(self.firmware.as_ref()?.join(name)).filter(|path| path.exists())
     }
 
     /// The content of `config.txt`.
@@ -170,6 +175,10 @@ impl PiFiles {
         // The distribution's device trees have no parameters.
         let (own, parameters) = match self.makers {
             true => ("", "dtparam=i2c_arm=on\ndtparam=spi=on\ndtparam=watchdog=on\n"),
+            false if self.board == Board::Pi5 => (
+                "os_check=0\n",
+                "# A board with the D0 stepping may need:\n#device_tree=bcm2712-d-rpi-5-b.dtb\n",
+            ),
             false => (
                 "upstream_kernel=1\n",
                 "# No SPI and I2C: that takes an image built with --pi-files.\n",

@@ -1,6 +1,6 @@
 //! The read-only root of a node: its files, and its squashfs.
 
-use super::board::Board;
+use super::board::{Board, NFTABLES_PREFIX};
 use super::elf::Elf;
 use super::error::{DiskError, Doing, at};
 use super::fat::Content;
@@ -120,6 +120,8 @@ pub struct Parts<'a> {
     /// A directory like `/lib/firmware`.
     pub more_firmware: Option<&'a Path>,
     pub busybox: &'a Path,
+    /// The unpacked `ca-certificates` package.
+    pub ca_certificates: &'a Path,
     pub modules: &'a Modules,
     /// `lib/modules/VERSION`.
     pub modules_directory: &'a Path,
@@ -146,9 +148,12 @@ pub fn tree(parts: &Parts<'_>) -> Result<(Tree, Vec<String>), DiskError> {
     tree.file("usr/sbin/bramble-init", 0o755, Content::File(parts.init.into()));
     programs(&mut tree, parts)?;
     busybox(&mut tree, parts.busybox)?;
+    trust_store(&mut tree, parts.ca_certificates)?;
     modules(&mut tree, parts)?;
-    if parts.board == Board::Pi {
+    if parts.board.is_pi() {
         notes = wireless::add(&mut tree, parts.firmware, parts.more_firmware)?;
+        // The only note is about the Zero 2 W.
+        notes.retain(|_| parts.board == Board::Pi);
     }
     settings(&mut tree, parts);
     Ok((tree, notes))
@@ -175,6 +180,21 @@ fn settings(tree: &mut Tree, parts: &Parts<'_>) {
     let names = parts.board.loaded_modules().iter().filter(|name| parts.modules.has(name));
     let names: String = names.map(|name| format!("{name}\n")).collect();
     tree.text(layout::ROOT_MODULES_FILE.trim_start_matches('/'), names);
+}
+
+/// Adds Mozilla's CA roots as one bundle. `/etc` holds only a link, because it is copied to memory.
+fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
+    let directory = package.join("usr/share/ca-certificates/mozilla");
+    let entries = fs::read_dir(&directory).doing(at("reading", &directory))?;
+    let paths: BTreeSet<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    let mut bundle = String::new();
+    for path in &paths {
+        bundle += fs::read_to_string(path).doing(at("reading", path))?.trim_end();
+        bundle.push('\n');
+    }
+    tree.text(layout::CA_ROOTS, bundle);
+    tree.link(layout::TRUST_STORE.trim_start_matches('/'), layout::CA_ROOTS);
+    Ok(())
 }
 
 /// Add the programs of a board, and every library that they need.
@@ -270,7 +290,9 @@ fn applets(bytes: &[u8]) -> Vec<String> {
 fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let version = parts.modules_directory.file_name().unwrap_or_default().to_string_lossy();
     let top = format!("usr/lib/modules/{version}");
-    let chosen = parts.modules.closure(parts.board.modules());
+    let mut names: Vec<&str> = parts.board.modules().collect();
+    names.extend(parts.modules.with_prefix(NFTABLES_PREFIX));
+    let chosen = parts.modules.closure(names);
     for module in &chosen {
         let bytes = module_bytes(&parts.modules_directory.join(&module.path))?;
         tree.file(&format!("{top}/{}", module.path), 0o644, Content::Bytes(bytes));

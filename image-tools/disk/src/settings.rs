@@ -1,9 +1,10 @@
 //! Changes settings of a node in the text of a `bramble.toml`, and keeps all comments.
 
-use super::error::DiskError;
+use super::error::{DiskError, Doing, at};
 use super::unset::{not_toml, unset};
-use bramble_image_format::config::Token;
-use bramble_image_format::{NodeConfig, layout};
+use bramble_image_format::config::{Token, ca_certificates};
+use bramble_image_format::{NodeConfig, layout, text};
+use std::path::Path;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
 /// The settings to change; `None` or empty ones stay as they are.
@@ -21,10 +22,22 @@ pub struct Settings {
     pub gateway: Option<String>,
     pub dns: Vec<String>,
     pub ssh_keys: Vec<String>,
+    /// PEM.
+    pub ca_certificates: Vec<String>,
     /// Settings of bramble itself, `(name, value)`.
     pub bramble: Vec<(String, String)>,
     /// Settings to remove first: `hostname`, `network`, `network.dns`.
     pub unset: Vec<String>,
+}
+
+/// Reads the certificates of a PEM file in any encoding that editors use.
+///
+/// # Errors
+/// The file is unreadable or holds no certificate.
+pub fn read_ca_certificates(path: &Path) -> Result<String, DiskError> {
+    let bytes = std::fs::read(path).doing(at("reading", path))?;
+    ca_certificates(&text::read(&bytes).unwrap_or_default())
+        .map_err(|advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display())))
 }
 
 impl Settings {
@@ -40,7 +53,8 @@ impl Settings {
             &self.address,
             &self.gateway,
         ];
-        let lists = [self.dns.is_empty(), self.ssh_keys.is_empty(), self.unset.is_empty()];
+        let lists =
+            [&self.dns, &self.ssh_keys, &self.ca_certificates, &self.unset].map(Vec::is_empty);
         let pairs = self.attributes.is_empty() && self.bramble.is_empty();
         texts.iter().all(|text| text.is_none()) && lists.iter().all(|empty| *empty) && pairs
     }
@@ -96,6 +110,7 @@ impl Settings {
         let network = [("address", &self.address), ("gateway", &self.gateway)];
         section(&mut file, "network", &network, &[("dns", &self.dns)])?;
         section(&mut file, "ssh", &[], &[("keys", &self.ssh_keys)])?;
+        section(&mut file, "tls", &[], &[("ca", &self.ca_certificates)])?;
         for (key, text) in &self.bramble {
             let plain = text.parse::<Value>().ok().filter(|value| !value.is_str());
             let plain = plain.filter(|value| value.is_bool() || value.is_integer());
@@ -249,6 +264,9 @@ mod tests {
             gateway: some("10.0.0.1"),
             dns: vec!["10.0.0.1".into()],
             ssh_keys: vec!["ssh-ed25519 AAAA me@pc".into()],
+            ca_certificates: vec![
+                "-----BEGIN CERTIFICATE-----\nMIIC\n-----END CERTIFICATE-----\n".into(),
+            ],
             bramble: vec![
                 ("open-api".into(), "true".into()),
                 ("agent-timeout".into(), "75s".into()),

@@ -7,6 +7,7 @@ mod check;
 mod read;
 mod template;
 
+pub use check::ca_certificates;
 pub use template::TEMPLATE;
 
 use crate::text;
@@ -16,8 +17,18 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// All keys of the file.
-pub const KEYS: [&str; 9] =
-    ["hostname", "cluster", "token", "role", "attributes", "wifi", "network", "ssh", "bramble"];
+pub const KEYS: [&str; 10] = [
+    "hostname",
+    "cluster",
+    "token",
+    "role",
+    "attributes",
+    "wifi",
+    "network",
+    "ssh",
+    "tls",
+    "bramble",
+];
 
 /// Port of bramble's API, unless the user sets another.
 const API_PORT: u16 = 8080;
@@ -25,6 +36,7 @@ const API_PORT: u16 = 8080;
 const WIFI: [&str; 3] = ["ssid", "password", "country"];
 const NETWORK: [&str; 4] = ["interface", "address", "gateway", "dns"];
 const SSH: [&str; 1] = ["keys"];
+const TLS: [&str; 1] = ["ca"];
 
 /// The keys in a section that [`KEYS`] names; `None`: the user chooses them.
 pub fn parts(key: &str) -> Option<&'static [&'static str]> {
@@ -32,6 +44,7 @@ pub fn parts(key: &str) -> Option<&'static [&'static str]> {
         "wifi" => Some(&WIFI),
         "network" => Some(&NETWORK),
         "ssh" => Some(&SSH),
+        "tls" => Some(&TLS),
         "attributes" | "bramble" => None,
         _ => Some(&[]),
     }
@@ -49,6 +62,8 @@ pub struct NodeConfig {
     pub wifi: Option<Wifi>,
     pub network: Network,
     pub ssh_keys: Vec<String>,
+    /// CAs to trust besides the public roots, as PEM.
+    pub ca_certificates: Vec<String>,
     /// For `/etc/bramble/bramble.toml`; bramble defines these keys.
     pub bramble: BTreeMap<String, Setting>,
 }
@@ -238,6 +253,14 @@ impl NodeConfig {
                     match key.as_str() {
                         "keys" => self.ssh_keys = reader.list(&value, check::ssh_key),
                         _ => reader.unknown(&value, &SSH),
+                    }
+                }
+            }
+            "tls" => {
+                for (key, value) in reader.table(value) {
+                    match key.as_str() {
+                        "ca" => self.ca_certificates = reader.list(&value, ca_certificates),
+                        _ => reader.unknown(&value, &TLS),
                     }
                 }
             }

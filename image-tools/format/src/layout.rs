@@ -71,6 +71,9 @@ pub const ROOT_INIT: &str = "/sbin/bramble-init";
 pub const BRAMBLE: &str = "/usr/bin/bramble";
 pub const BUSYBOX: &str = "/bin/busybox";
 pub const ROOT_MODULES_FILE: &str = "/etc/modules";
+/// The public CA roots in the root, and the bundle that programs read.
+pub const CA_ROOTS: &str = "/usr/share/ca-certificates/roots.crt";
+pub const TRUST_STORE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Kernel argument with the running slot: `bramble.slot=a`.
 pub const SLOT_ARGUMENT: &str = "bramble.slot";

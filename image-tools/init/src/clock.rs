@@ -1,5 +1,5 @@
 //! Sets the time of day. The cluster does not need it, but certificates of registries do, and users
-//! who read logs. Nothing waits for it.
+//! who read logs. The boot does not wait for it.
 
 use super::console::say;
 use super::identity::{own_dir, write_durably};
@@ -16,8 +16,10 @@ const POOL: &str = "pool.ntp.org";
 const NTP_PORT: u16 = 123;
 const DNS_PORT: u16 = 53;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// Pause between two requests: until the time is known, and afterwards.
-const RETRY_EVERY: Duration = Duration::from_secs(30);
+/// Pauses between two requests. The first ones are short, because DHCP usually completes within
+/// seconds and HTTPS pulls wait for the time.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_secs(3600);
 /// A smaller error of the clock is not corrected. Seconds.
 const STEP_MIN: f64 = 0.5;
@@ -38,13 +40,17 @@ pub fn go_on() {
 /// Request the time at intervals, on a thread of its own.
 pub fn follow() {
     let mut kept: Option<Instant> = None;
+    let mut retry = RETRY_MIN;
     let run = move || loop {
         let pause = match ask_all() {
             Some(offset) => {
                 correct(offset);
                 ASK_EVERY
             }
-            None => RETRY_EVERY,
+            None => {
+                retry = (retry + RETRY_MIN).min(RETRY_MAX);
+                retry
+            }
         };
         // Also without an answer: after a restart, an inexact time is better than none.
         if kept.is_none_or(|last| last.elapsed() >= ASK_EVERY) || pause == ASK_EVERY {

@@ -1,6 +1,7 @@
 //! The file tree of a running node: what is mounted over the read-only root, and `/etc`.
 
 use super::console::say;
+use bramble_image_format::layout::{CA_ROOTS, TRUST_STORE};
 use nix::mount::{MsFlags, mount};
 use std::fs;
 use std::io::{self, Write};
@@ -113,6 +114,16 @@ pub fn name_node(hostname: &str, machine_id: &str) {
         if !Path::new(path).exists() {
             put(path, text, 0o644);
         }
+    }
+}
+
+/// Adds the user's CA certificates to the image's trust store.
+pub fn trust(certificates: &[String]) {
+    if !certificates.is_empty() {
+        // The link leads into the read-only root.
+        let _ = fs::remove_file(TRUST_STORE);
+        let roots = fs::read_to_string(CA_ROOTS).unwrap_or_default();
+        put(TRUST_STORE, roots + &certificates.concat(), 0o644);
     }
 }
 

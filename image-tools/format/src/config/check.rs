@@ -151,3 +151,26 @@ pub fn ssh_key(text: &str) -> Result<String, Form> {
     let fits = kind && key && !text.trim().chars().any(char::is_control);
     fits.then(|| text.trim().to_string()).ok_or(FORM)
 }
+
+/// Returns the certificates of a PEM text and drops everything else, such as a private key.
+///
+/// # Errors
+/// The text holds no certificate, or a damaged one.
+pub fn ca_certificates(text: &str) -> Result<String, Form> {
+    const FORM: Form =
+        "give a certificate in PEM format, from -----BEGIN CERTIFICATE----- to its END line";
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    let base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
+    let mut pem = String::new();
+    for block in text.split(BEGIN).skip(1) {
+        let lines: Vec<&str> = block.split_once(END).ok_or(FORM)?.0.split_whitespace().collect();
+        let body = lines.concat();
+        // A DER sequence always encodes to a text that starts with M.
+        if !body.starts_with('M') || !body.len().is_multiple_of(4) || !body.chars().all(base64) {
+            return Err(FORM);
+        }
+        pem += &format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
+    }
+    if pem.is_empty() { Err(FORM) } else { Ok(pem) }
+}

@@ -35,6 +35,11 @@ pub const TEMPLATE: &str = r#"# Settings of this node. Remove the # in front of 
 #[ssh]
 #keys = ["ssh-ed25519 AAAA... me@pc"]
 
+# CA certificates to trust besides the public ones, for example that of a private registry. Paste
+# each PEM file between triple quotes.
+#[tls]
+#ca = ["""-----BEGIN CERTIFICATE----- MIIB -----END CERTIFICATE-----"""]
+
 # Any setting of `bramble up`; `bramble up --print-config` lists them.
 #[bramble]
 #open-api = true

@@ -71,7 +71,7 @@ fn every_slip_is_told_and_the_rest_counts() {
         (
             "colour = 1",
             "unknown key colour; known are hostname, cluster, token, role, attributes, wifi, \
-             network, ssh, bramble",
+             network, ssh, tls, bramble",
         ),
         (
             "hostname = \"pi_1\"",
@@ -237,5 +237,17 @@ fn files_are_read_as_editors_save_them() {
     for bytes in forms {
         let (config, complaints) = NodeConfig::read(&bytes);
         assert_eq!((config.hostname.as_deref(), complaints), (Some("a"), vec![]), "{bytes:?}");
+    }
+}
+
+#[test]
+fn only_the_certificates_of_a_pem_text_are_kept() {
+    let certificate = "-----BEGIN CERTIFICATE-----\nMIIB\nAAA=\n-----END CERTIFICATE-----\n";
+    let key = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----\n";
+    let pasted = format!("[tls]\nca = \"\"\"{key}{certificate}\"\"\"\n").replace('\n', "\r\n");
+    let (config, complaints) = NodeConfig::parse(&pasted);
+    assert_eq!((config.ca_certificates, complaints), (vec![certificate.to_string()], vec![]));
+    for bad in [key, "", &certificate[..40], &certificate.replace("AAA=", "A?")] {
+        assert!(ca_certificates(bad).is_err(), "{bad}");
     }
 }

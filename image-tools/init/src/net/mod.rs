@@ -113,6 +113,11 @@ impl Network {
         if let Err(error) = netlink::up(card) {
             say(&format!("{card}: {error}"));
         }
+        if is_wifi(card) {
+            // The driver accepts this only while the interface is up.
+            let iw = Spec::background(&format!("iw {card}"), wifi::disable_power_saving(card));
+            services.add(Spec { once: true, logged: true, ..iw });
+        }
         // In a node with a Wi-Fi network, the configured address is for that card, unless the
         // settings name another.
         let place = match &config.network.interface {

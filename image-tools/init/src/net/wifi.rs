@@ -17,6 +17,12 @@ pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, String> {
     Ok(words.map(String::from).to_vec())
 }
 
+/// The command that disables power saving. The Pi's driver enables it by default, and then misses
+/// mDNS queries and delays heartbeats by seconds.
+pub fn disable_power_saving(interface: &str) -> Vec<String> {
+    ["/sbin/iw", "dev", interface, "set", "power_save", "off"].map(String::from).to_vec()
+}
+
 fn config(wifi: &Wifi) -> String {
     let country = wifi.country.as_ref().map(|code| format!("country={code}\n"));
     // In hexadecimal digits, so that no character needs quoting.

@@ -62,6 +62,7 @@ impl Node {
         modules.coldplug();
         let mut settings = Settings::read();
         let hostname = name(&settings, &mut complaints);
+        tree::trust(&settings.config.ca_certificates);
         let watchdog = Watchdog::start(&mut modules);
         let mut network = Network::start();
         let mut services = Services::default();

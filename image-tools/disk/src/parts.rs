@@ -1,0 +1,119 @@
+//! Fetches the packages that an image is made of, and locates the kernel among them.
+
+use super::apt::{Apt, Package};
+use super::board::Board;
+use super::error::DiskError;
+use super::modules::Modules;
+use super::pi::PiFiles;
+use super::progress::Progress;
+use std::path::{Path, PathBuf};
+
+/// All parts for a board, in the cache.
+pub struct Parts {
+    pub kernel: PathBuf,
+    pub modules_directory: PathBuf,
+    pub modules: Modules,
+    pub pi: Option<PiFiles>,
+    pub firmware: Vec<PathBuf>,
+    pub programs: Vec<PathBuf>,
+    pub busybox: PathBuf,
+    pub ca_certificates: PathBuf,
+    /// Names and versions.
+    pub packages: Vec<(String, String)>,
+}
+
+/// Fetches what `cache` lacks. With `pi_files`, the kernel comes from that directory.
+///
+/// # Errors
+/// A package cannot be fetched, or lacks a file or module that the board needs.
+pub fn gather(
+    board: Board,
+    cache: &Path,
+    pi_files: Option<&Path>,
+    refresh: bool,
+    progress: &Progress,
+) -> Result<Parts, DiskError> {
+    let open = |suite| -> Result<Apt, DiskError> {
+        let mut apt = Apt::open(cache, board.architecture(), suite)?;
+        if refresh {
+            apt.refresh()?;
+        }
+        Ok(apt)
+    };
+    let mut packages = Vec::new();
+    let mut trees = |fetched: Vec<Package>| -> Vec<PathBuf> {
+        packages.extend(fetched.iter().map(|one| (one.name.clone(), one.version.clone())));
+        fetched.into_iter().map(|package| package.tree).collect()
+    };
+    progress.step("looking for packages");
+    let mut apt = open(None)?;
+    progress.step("fetching programs");
+    let programs: Vec<_> = board.programs().map(|program| program.package).collect();
+    let programs = trees(apt.unpack(&programs, true)?);
+    let busybox = find(&trees(apt.unpack(&["busybox-static"], false)?), "bin/busybox")?;
+    let ca_certificates = find(&trees(apt.unpack(&["ca-certificates"], false)?), "")?;
+    let mut firmware = trees(apt.unpack(board.firmware(), false)?);
+    progress.step("fetching the kernel");
+    if let Some(suite) = board.kernel_suite() {
+        // Each `Apt` locks the cache.
+        drop(apt);
+        apt = open(Some(suite))?;
+        firmware.extend(trees(apt.unpack(board.suite_firmware(), false)?));
+    }
+    let (kernel, modules_directory, pi) = match pi_files {
+        Some(directory) => {
+            let files = PiFiles::of_directory(directory)?;
+            (files.kernel.clone(), files.modules.clone(), Some(files))
+        }
+        None => {
+            let names = apt.kernel(board.kernel())?;
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            let version = names[0].trim_start_matches("linux-image-");
+            locate_kernel(board, &trees(apt.unpack(&names, false)?), version, &firmware)?
+        }
+    };
+    progress.step("choosing modules");
+    let modules = Modules::read(&modules_directory)?;
+    modules.check(&board.needed_modules(pi_files.is_some()))?;
+    packages.sort();
+    packages.dedup();
+    Ok(Parts {
+        kernel,
+        modules_directory,
+        modules,
+        pi,
+        firmware,
+        programs,
+        busybox,
+        ca_certificates,
+        packages,
+    })
+}
+
+/// A path in one of the unpacked packages, with or without `usr/` in front.
+fn find(trees: &[PathBuf], path: &str) -> Result<PathBuf, DiskError> {
+    let mut candidates =
+        trees.iter().flat_map(|tree| [tree.join(path), tree.join("usr").join(path)]);
+    let found = candidates.find(|candidate| candidate.exists());
+    found.ok_or_else(|| DiskError::Refused(format!("the packages have no {path}")))
+}
+
+/// The kernel, its modules directory and, for a Pi, its boot files.
+fn locate_kernel(
+    board: Board,
+    trees: &[PathBuf],
+    version: &str,
+    firmware: &[PathBuf],
+) -> Result<(PathBuf, PathBuf, Option<PiFiles>), DiskError> {
+    let below_modules = |name: &str| find(trees, &format!("lib/modules/{version}/{name}"));
+    let kernel = below_modules("vmlinuz").or(find(trees, &format!("boot/vmlinuz-{version}")))?;
+    let mut modules = below_modules("kernel")?;
+    modules.pop();
+    if !board.is_pi() {
+        return Ok((kernel, modules, None));
+    }
+    let device_trees = below_modules("dtb/broadcom")
+        .or(find(trees, &format!("lib/linux-image-{version}/broadcom")))?;
+    let pi = PiFiles::of_packages(board, firmware, device_trees, kernel.clone(), modules.clone())?;
+    Ok((kernel, modules, Some(pi)))
+}
