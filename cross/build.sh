@@ -44,6 +44,10 @@ for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/; do
     [[ $registry == *[[:space:]]* ]] || RUSTFLAGS+=" --remap-path-prefix=$registry="
 done
 export RUSTFLAGS
+# What `--version` prints. A source archive has no commit.
+commit=$(git -c safe.directory='*' describe --always --dirty --exclude='*' 2>/dev/null || echo unknown)
+BRAMBLE_BUILD_VERSION="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml) (commit $commit)"
+export BRAMBLE_BUILD_VERSION
 "${cargo[@]}" build --profile "$profile" --locked \
     ${JOBS:+-j "$JOBS"} --target "$triple" "${packages[@]}" \
     "${binaries[@]/#/--bin=}" ${sources[@]+"${sources[@]}"} >&2

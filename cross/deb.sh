@@ -3,6 +3,7 @@
 #
 #   cross/deb.sh [TARGET]      aarch64 | armv7 | x86_64; without: this machine
 #
+# BRAMBLE_HOST names a bramble that runs on this host, to write the man pages.
 # armv7 packages are Debian's armhf; the first Raspberry Pi and the Zero are older than that.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -19,7 +20,7 @@ triple=$(basename "$(dirname "$(dirname "$binary")")")
 # The pages are the same for all machines: a program that runs here writes them.
 manual=target/manual
 rm -rf "$manual" && mkdir -p "$manual"
-here=$binary
+here=${BRAMBLE_HOST:-$binary}
 "$here" --version >/dev/null 2>&1 || { tests/build.sh programs >&2 && here=target/debug/bramble; }
 "$here" manual "$manual"
 # The main one is written by hand.
@@ -42,6 +43,7 @@ trap 'rm -rf "$content"' EXIT
 dpkg-deb -R "$package" "$content"
 for file in usr/bin/bramble etc/bramble/bramble.toml usr/share/man/man1/bramble.1.gz \
     usr/share/man/man1/bramble-deploy.1.gz usr/share/bash-completion/completions/bramble \
+    usr/lib/systemd/system/bramble-shutdown.service etc/needrestart/conf.d/bramble.conf \
     usr/share/doc/bramble/copyright DEBIAN/postinst DEBIAN/prerm DEBIAN/postrm; do
     [[ -s $content/$file ]] || fail "it has no $file"
 done

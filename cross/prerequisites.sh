@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Install what this machine lacks for a purpose:
-# run | check | test | lint | fresh | fuzz | vm | lab | image | bench | cross-TARGET | emulate-TARGET.
+# run | check | test | lint | fresh | fuzz | vm | lab | image | deb | acceptance | bench | cross-TARGET |
+# emulate-TARGET.
 # Debian, Ubuntu and Raspberry Pi OS; elsewhere it says exactly what is missing.
 set -euo pipefail
 
@@ -45,7 +46,7 @@ echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || {
     missing_for_others+=("  libc6-dev: the C library to link with")
 }
 need pkg-config pkg-config "finds libseccomp"
-need nft nftables "publishes container ports (without it a slower proxy does)"
+need nft nftables "publishes container ports and connects containers to other hosts"
 need ip iproute2 "shows networks while testing"
 need curl curl "the hello line"
 pkg-config --exists libseccomp 2>/dev/null || {
@@ -77,6 +78,7 @@ test | bench)
     need python3 python3 "reports"
     need tc iproute2 "slows links down while testing"
     need nsenter util-linux "enters the networks of hosts while testing"
+    need iptables iptables "sets up a firewall like Docker's while testing"
     ;;&
 check | test | image | vm)
     need fsck.vfat dosfstools "checks the file systems of images"
@@ -125,6 +127,23 @@ lint)
     need shellcheck shellcheck "lints shell scripts"
     need_pip "installs what lints Python"
     need tsc node-typescript "checks the types of the page's script"
+    ;;
+acceptance)
+    need python3 python3 "runs the journeys"
+    need qemu-system-x86_64 qemu-system-x86 "boots the nodes"
+    need ssh openssh-client "logs in to the nodes"
+    need dnsmasq dnsmasq-base "DHCP and DNS of the test network"
+    need docker-registry docker-registry "the private registry"
+    need skopeo skopeo "pushes the test image"
+    need htpasswd apache2-utils "the registry's users"
+    need openssl openssl "the registry's certificate"
+    need busybox busybox-static "the test image"
+    need losetup mount "flashes images to loop devices"
+    ;;
+deb)
+    need readelf binutils "checks the binary in a package"
+    # An unoptimised build is enough: it runs for seconds.
+    command -v cargo-deb >/dev/null || cargo install --locked --debug ${JOBS:+-j "$JOBS"} cargo-deb
     ;;
 fuzz)
     need c++ g++ "compiles the fuzzer"

@@ -1,0 +1,108 @@
+#!/usr/bin/env bash
+# Build a release into target/dist: binaries, Debian packages, node images, update files, Vagrant
+# boxes, the Raspberry Pi Imager manifest, install.sh and SHA256SUMS.
+#
+# TARGETS   any of x86_64, aarch64 and armv7 (default: all); images are built for these only
+# BASE_URL  where the directory will be published; used by install.sh and the Imager manifest
+set -euo pipefail
+cd "$(dirname "$0")/.."
+export PATH="$HOME/.cargo/bin:$PATH:/usr/sbin:/sbin"
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+read -ra targets <<< "${TARGETS:-x86_64 aarch64 armv7}"
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+# The previous release stays in place until this one is complete.
+out=$target/dist.new
+work=$target/dist.work
+declare -A boards=([x86_64]="x86" [aarch64]="arm64-uefi pi pi5" [armv7]="")
+# Size limits in bytes.
+declare -A image_max=([x86]=26000000 [arm64-uefi]=34000000 [pi]=36000000 [pi5]=36000000)
+binary_max=28000000
+# The size of an update slot is fixed when a card is flashed. A quarter is reserved for later releases.
+slot_size=$((128 << 20))
+slot_max=$((slot_size * 3 / 4))
+
+fail() {
+    echo "make dist: $*" >&2
+    exit 1
+}
+
+# check_size NAME BYTES LIMIT
+check_size() {
+    awk -v name="$1" -v bytes="$2" -v limit="$3" \
+        'BEGIN { printf "%-48s %6.1f MB of %5.1f MB\n", name, bytes / 1e6, limit / 1e6 }' >> "$work/sizes"
+    (($2 <= $3)) || fail "$1 has $2 bytes; the limit is $3"
+}
+
+build_binaries() {
+    local cpu=$1 path name
+    echo "make dist: building for $cpu" >&2
+    cross/prerequisites.sh "cross-$cpu"
+    cross/build.sh "$cpu" > "$work/binaries"
+    while read -r path; do
+        name=$(basename "$path")-$version-$cpu
+        cp "$path" "$out/$name"
+        check_size "$name" "$(stat -c %s "$path")" "$binary_max"
+    done < "$work/binaries"
+    path=$(BRAMBLE_HOST=$(host_binary bramble) cross/deb.sh "$cpu")
+    cp "$path" "$out/"
+}
+
+# The released binary if it runs on this host, or else a debug build.
+host_binary() {
+    local released
+    released=$out/$1-$version-$(uname -m)
+    [[ -x $released ]] || { tests/build.sh programs >&2 && released=$target/debug/$1; }
+    echo "$released"
+}
+
+build_image() {
+    local cpu=$1 board=$2 name=bramble-$version-$2 used provider filters=()
+    echo "make dist: building the $board image" >&2
+    used=$("$tool" build --board "$board" --bramble "$out/bramble-$version-$cpu" \
+        --init "$out/bramble-init-$version-$cpu" --cache "$target/images/cache" --json \
+        -o "$work/$name.img" | sed -n 's/.*"slotBytes":\([0-9]*\).*/\1/p')
+    check_size "$board system in its 128 MiB slot" "$used" "$slot_max"
+    mv "$work/$name.update" "$out/"
+    if [[ $board == x86 ]]; then
+        filters=(--x86)
+        for provider in libvirt virtualbox; do
+            "$tool" box "$work/$name.img" --provider "$provider" -o "$out/bramble-$version-$provider.box" >/dev/null
+        done
+        tar -czf "$out/bramble-$version-lab.tar.gz" --sort=name --mtime=@0 --owner=0 --group=0 -C tests \
+            lab/{Vagrantfile,VagrantConfig.yaml,lab.rb,none.rb}
+    fi
+    # The dictionary must span the initramfs and the root, which contain the same files.
+    xz -T1 "${filters[@]}" --lzma2=preset=6,dict=64MiB -c "$work/$name.img" > "$out/$name.img.xz"
+    rm "$work/$name.img"
+    check_size "$name.img.xz" "$(stat -c %s "$out/$name.img.xz")" "${image_max[$board]}"
+}
+
+for cpu in "${targets[@]}"; do
+    [[ -v boards[$cpu] ]] || fail "TARGETS has '$cpu'; use x86_64, aarch64 or armv7"
+done
+[[ ${BASE_URL:-https://default} =~ ^https?://[A-Za-z0-9._~:/%@+-]+$ ]] ||
+    fail "BASE_URL is '$BASE_URL'; write a URL such as https://example.org/bramble/$version"
+cross/prerequisites.sh image
+cross/prerequisites.sh deb
+rm -rf "$out" "$work"
+mkdir -p "$out" "$work"
+trap 'rm -rf "$out" "$work"' EXIT
+
+for cpu in "${targets[@]}"; do build_binaries "$cpu"; done
+tool=$(host_binary bramble-image)
+for cpu in "${targets[@]}"; do
+    for board in ${boards[$cpu]}; do build_image "$cpu" "$board"; done
+done
+if [[ -e $out/bramble-$version-pi.img.xz ]]; then
+    "$tool" manifest "$out"/bramble-"$version"-pi{,5}.img.xz --url "${BASE_URL:-file://$target/dist}" \
+        > "$out/rpi-imager.json"
+fi
+cp cross/bramble{.service,-shutdown.service,.toml} "$out/"
+sed -e "s|@VERSION@|$version|" -e "s|@BASE_URL@|${BASE_URL:-}|" cross/install.sh > "$out/install.sh"
+chmod +x "$out/install.sh"
+(cd "$out" && sha256sum -- * > "$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)
+
+rm -rf "$target/dist"
+mv "$out" "$target/dist"
+cat "$work/sizes"
+echo "bramble $version is in $target/dist"
