@@ -16,12 +16,15 @@ SEED ?=
 SIMULATION := cargo test --locked -j $(JOBS) --workspace --test simulation
 # How often `make test-vm` takes a node's power.
 CUTS ?= 20
-# `update`: it also updates the images of three nodes, one after the other; empty: it does not.
-ROLLING ?= update
 # aarch64 | armv7 | x86_64, of `make cross` and `make deb` (there: without, this machine).
 TARGET ?=
+# For `make dist`: the CPUs to build for, and the URL at which the release will be published.
+TARGETS ?= x86_64 aarch64 armv7
+BASE_URL ?=
+# For `make acceptance`: any of image, package, package-docker, lab and arm (default: all).
+JOURNEY ?=
 
-.PHONY: run build release check test test-boot test-vm test-arm cross deb bench fuzz soak verify fix lint deny advisories
+.PHONY: run build release install dist acceptance check test test-boot test-vm test-arm cross deb bench fuzz soak verify fix lint deny advisories
 
 run: build
 	@$(ROOT) $$(cat target/bramble-path) up $(ARGS)
@@ -32,6 +35,16 @@ release: PROFILE = release
 build release:
 	@cross/prerequisites.sh run
 	@mkdir -p target && PROFILE=$(PROFILE) cross/build.sh | tail -n 1 > target/bramble-path
+
+# Installs the release build of this host; `make run` builds an unoptimised one.
+install: release
+	$(ROOT) install -m 755 $$(cat target/bramble-path) /usr/local/bin/bramble
+
+dist:
+	@JOBS=$(JOBS) TARGETS="$(TARGETS)" BASE_URL="$(BASE_URL)" cross/dist.sh
+
+acceptance:
+	@JOBS=$(JOBS) tests/acceptance/run.sh $(JOURNEY)
 
 # What to run after each change: formatting, lints, unit and property tests. Needs no root; tests that do
 # say so and are left out. Lints come from the compiler that builds the tests.
@@ -46,44 +59,40 @@ check:
 test:
 	@JOBS=$(JOBS) tests/run.sh
 
-# What every change goes through: all boards' packages, one image through a power cut, and two machines
-# that are one cluster. For changes of images and of what runs in them there is test-vm.
+# CI's boot tests: the short acceptance journey, a power cut, a two-node lab, and the packages of
+# all boards.
 test-boot: vm-ready
-	$(MAKE) --no-print-directory -j $(JOBS) -o vm-image vm-plain vm-pair vm-boards || tests/vm/logged.sh
+	$(MAKE) --no-print-directory -j $(JOBS) -o vm-image vm-plain vm-boot vm-pair vm-boards || \
+		tests/vm/logged.sh
 
-# Two at a time, of one thread each, first what others wait for; then clusters of several machines all
-# at once, which wait for each other more than they compute, from the image that is there by then
-# (-o). The longest is first; when one is done, power is cut beside the others.
+# Checks of the x86 image that the acceptance journeys do not cover. The second stage reuses the
+# image of the first (-o).
 test-vm:
 	@cross/prerequisites.sh vm
-	@cross/prerequisites.sh lab
-	@cross/prerequisites.sh cross-aarch64
-	@cross/prerequisites.sh emulate-aarch64
 	JOBS=$(JOBS) tests/build.sh
-	JOBS=1 $(MAKE) --no-print-directory -j $(JOBS) vm-x86 vm-cross vm-guest vm-arm vm-settings || \
-		tests/vm/logged.sh
-	$(MAKE) --no-print-directory -j 3 -o vm-x86 -o vm-image vm-vagrant vm-three vm-lab vm-plain vm-powercuts || \
-		tests/vm/logged.sh
+	JOBS=1 $(MAKE) --no-print-directory -j $(JOBS) vm-x86 vm-guest vm-settings || tests/vm/logged.sh
+	$(MAKE) --no-print-directory -j $(JOBS) -o vm-x86 vm-powercuts vm-lab || tests/vm/logged.sh
 
 # What is not make knows nothing of its jobs.
 ALONE := env -u MAKEFLAGS -u MFLAGS -u MAKELEVEL
 # Programs of images, by little optimisation: a release of each takes longer than CI has.
 X86 := $${CARGO_TARGET_DIR:-target}/vm/cross-check
-ARM := $${CARGO_TARGET_DIR:-target}/aarch64-unknown-linux-gnu/cross-check
-IMAGES := BRAMBLE_X86=$(X86)/bramble BRAMBLE_INIT_X86=$(X86)/bramble-init \
-	BRAMBLE_ARM64=$(ARM)/bramble BRAMBLE_INIT_ARM64=$(ARM)/bramble-init
+IMAGES := BRAMBLE_X86=$(X86)/bramble BRAMBLE_INIT_X86=$(X86)/bramble-init
 # Each by its name and with what it needs.
 LOGGED = $(ALONE) $(IMAGES) tests/vm/logged.sh $@
-.PHONY: vm-static vm-ready vm-image vm-x86 vm-cross vm-guest vm-arm vm-three vm-vagrant vm-settings vm-lab \
-	vm-pair vm-plain vm-boards vm-powercuts
+.PHONY: vm-static vm-ready vm-image vm-x86 vm-guest vm-settings vm-lab vm-pair vm-plain vm-boot \
+	vm-boards vm-powercuts
 vm-static:
 	@$(LOGGED) env JOBS=2 tests/vm/static.sh $(X86)
 vm-ready:
 	@cross/prerequisites.sh vm
+	@cross/prerequisites.sh acceptance
 	JOBS=$(JOBS) tests/build.sh
 	$(MAKE) --no-print-directory vm-image
 vm-image: vm-static
-	@$(LOGGED) tests/vm/images.sh x86 build
+	@$(LOGGED) tests/vm/images.sh build
+vm-boot: vm-image
+	@$(LOGGED) tests/acceptance/run.sh boot
 vm-plain: vm-image
 	@$(LOGGED) tests/vm/plain.sh
 vm-pair: vm-image
@@ -91,27 +100,19 @@ vm-pair: vm-image
 vm-boards:
 	@$(LOGGED) tests/vm/boards.sh
 vm-x86: vm-static
-	@$(LOGGED) tests/vm/images.sh x86
-vm-cross:
-	@$(LOGGED) env JOBS=2 tests/vm/cross.sh aarch64
+	@$(LOGGED) tests/vm/images.sh
 vm-guest: vm-static
 	@$(LOGGED) tests/vm/run.sh
-vm-arm: vm-cross vm-static
-	@$(LOGGED) tests/vm/images.sh arm64-uefi pi
-vm-three: WITH = $(ROLLING)
 vm-powercuts: WITH = $(CUTS)
-vm-three vm-vagrant vm-settings vm-lab vm-powercuts: vm-%: vm-x86
+vm-settings vm-lab vm-powercuts: vm-%: vm-x86
 	@$(LOGGED) tests/vm/$*.sh $(WITH)
 
-# With programs as they are released, for PCs and for ARM.
+# Unit tests and a node under qemu-user. The ARM images are booted by `make acceptance`.
 test-arm:
-	@cross/prerequisites.sh vm
 	@for cpu in aarch64 armv7; do \
 		cross/prerequisites.sh cross-$$cpu && cross/prerequisites.sh emulate-$$cpu || exit; done
 	tests/vm/cross.sh aarch64
 	tests/vm/cross.sh armv7
-	tests/vm/images.sh
-	tests/vm/pi.sh
 
 # Static programs for other machines; CROSS_WITH (cross/toolchain.sh) says by which compiler.
 cross:
@@ -123,7 +124,7 @@ cross:
 
 deb:
 	@cross/prerequisites.sh $(if $(TARGET),cross-$(TARGET),run)
-	@command -v cargo-deb >/dev/null || cargo install --locked -j $(JOBS) cargo-deb
+	@JOBS=$(JOBS) cross/prerequisites.sh deb
 	@JOBS=$(JOBS) cross/deb.sh $(TARGET)
 
 bench: release
@@ -131,6 +132,9 @@ bench: release
 	$(ROOT) python3 tests/bench/run.py $$(cat target/bramble-path) $(ARGS)
 	@[[ "$(ARGS)" == *--only* && "$(ARGS)" != *jobs* ]] || \
 		cargo run --quiet --locked --release -j $(JOBS) -p bramble-core --example due
+	@if [[ "$(ARGS)" == *--only* ]]; then :; \
+	elif [[ -e $${CARGO_TARGET_DIR:-target}/dist/SHA256SUMS ]]; then tests/acceptance/run.sh timing; \
+	else echo "The node image was not measured: run 'make dist TARGETS=x86_64' first."; fi
 
 fuzz:
 	@cross/prerequisites.sh fuzz

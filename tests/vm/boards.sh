@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Whether the distribution's packages of today have all that ARM boards need, by name: builds their
-# images, with stand-ins for bramble's own programs. They start nothing; tests/vm/images.sh boots real
+# images, with stand-ins for bramble's own programs. They start nothing; `make acceptance` boots real
 # ones.
 #
 #   tests/vm/boards.sh

@@ -11,12 +11,10 @@ work=$target/images
     echo "tests/vm/powercuts: updates the node with this machine's binary; this is $(uname -m)" >&2
     exit 1
 }
-[[ -e $work/x86.img ]] || tests/vm/images.sh x86
+[[ -e $work/x86.img ]] || tests/vm/images.sh
 # shellcheck source=tests/vm/programs.sh
 source tests/vm/programs.sh
 mkdir -p "$work/powercuts"
-make_next_update x86
-# Its own: a file is taken for one update at a time, and others may use that one now.
-cp "$next_update" "$work/powercuts/next.update"
+make_next_update "$work/powercuts/next.update"
 exec python3 tests/vm/powercuts.py \
     "$work/x86.img" "$work/powercuts/next.update" "$bramble_x86" "$work/powercuts" "$@"

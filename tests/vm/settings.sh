@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 # shellcheck source=tests/vm/programs.sh
 source tests/vm/programs.sh
 work=$target/images/settings
-[[ -e $init_x86 ]] || tests/vm/images.sh x86
+[[ -e $init_x86 ]] || tests/vm/images.sh
 rm -rf "$work"
 mkdir -p "$work"
 ssh-keygen -q -t ed25519 -N '' -C settings -f "$work/key"

@@ -1,0 +1,67 @@
+"""The ARM journey: the released arm64 images, as far as QEMU can take each of them."""
+
+import concurrent.futures
+
+import release
+import workload
+from lan import Lan
+from machine import STATUS, Pi, connected, partition, updated
+from nodes import Node, flash
+from steps import step
+
+UEFI_FIRMWARE = "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd"
+PI_SECONDS_MAX = 1000
+
+
+def run(work):
+    lan = Lan(work)
+    lan.start_registry("arm64")
+    cards = {board: flash(lan, release.bramble_image(), release.artifact(f"{board}.img.xz"), board,
+                          "--open-api", "--ca-cert", lan.ca) for board in ("arm64-uefi", "pi5", "pi")}
+    # The Pi 3's emulated USB network is slow, so it runs beside the others.
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pi = pool.submit(update_pi_3, cards["pi"])
+        smoke_test(lan, cards["arm64-uefi"], ["-cpu", "cortex-a53", "-bios", UEFI_FIRMWARE], 4096)
+        smoke_test(lan, cards["pi5"], ["-cpu", "cortex-a76", *pi_5_kernel(cards["pi5"])], 16384)
+        pi.result()
+    restart_pi_3_without_card(cards["pi"])
+
+
+def smoke_test(lan, disk, options, page_size):
+    node = Node(lan, disk, ["qemu-system-aarch64", "-machine", "virt,accel=tcg", "-m", "512", *options])
+    node.power_on()
+    client = workload.Client(release.bramble(), "--url", f"http://{node.address}:8080")
+    workload.smoke_test(node, client)
+    assert client.json("agents")[0]["hardware"]["pageSize"] == page_size
+    if disk.stem == "pi5":
+        node.ssh("iw --version")
+    node.cut_power()
+
+
+def pi_5_kernel(disk):
+    """QEMU has no Pi 5, so its generic machine boots the image's kernel and initramfs directly."""
+    with open(disk, "rb") as image:
+        slot = partition(image, 2)
+        assert slot.get("bcm2712-rpi-5-b.dtb") and b"kernel=vmlinuz" in slot.get("config.txt")
+        for name in ("vmlinuz", "initramfs"):
+            disk.with_suffix(f".{name}").write_bytes(slot.get(name))
+        arguments = slot.get("cmdline.txt").decode().strip()
+    return ["-kernel", disk.with_suffix(".vmlinuz"), "-initrd", disk.with_suffix(".initramfs"),
+            "-append", f"{arguments} console=ttyAMA0"]
+
+
+def update_pi_3(card):
+    with Pi(card) as pi:
+        status, seconds = pi.wait(STATUS, connected, PI_SECONDS_MAX)
+        assert status["node"] == "pi", status
+    step(f"the Pi 3 responds {seconds:.0f} s after power-on")
+    updated(lambda network: Pi(card, network), release.bramble(), release.next_update("pi"), PI_SECONDS_MAX)
+    step("the Pi 3 is updated")
+
+
+def restart_pi_3_without_card(card):
+    """A Pi whose init exits must reboot by itself, as it does after a bad update."""
+    with Pi(card, inserted=False) as pi:
+        pi.process.wait(PI_SECONDS_MAX)
+        assert "no disk with a bramble's partitions" in pi.tail() and pi.process.returncode == 0, pi.tail()
+    step("the Pi 3 reboots when its card is missing")

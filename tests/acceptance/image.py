@@ -1,0 +1,169 @@
+"""The node image journey: three flashed nodes, from the first boot through a power cut and an update."""
+
+import re
+import subprocess
+import time
+
+import containers
+import release
+import stick
+import timing
+import workload
+from lan import Lan
+from machine import OS
+from nodes import Node, flash, x86
+from steps import fetch, step, until
+from steps import run as execute
+
+# The clocks at power-on: before the kernel was built, correct, and beyond 32 bits of seconds.
+CLOCKS = {"n1": "2009-01-01T00:00:00", "n2": "utc", "n3": "2040-06-01T12:00:00"}
+# n3 has no agent, and must be updated all the same.
+ROLES = {"n1": "auto", "n2": "auto", "n3": "master"}
+MEMORY_USED_MIB_MAX = 64
+UPDATE_SECONDS_MAX = 600
+
+
+def run(work):
+    lan = Lan(work)
+    timing.measure(lan)
+    lan.start_registry()
+    update_previous_release(lan)
+
+    lan.ntp_enabled = False
+    nodes, usb = boot_cluster(lan)
+    client = log_in(nodes["n1"])
+    wait_for_cluster(client)
+    client.store_registry_login()
+    pull_with_a_wrong_clock(lan, client)
+    addresses = [nodes["n1"].address, nodes["n2"].address]
+    client.deploy(workload.web(instances=2, constraints=[["hostname", "UNIQUE"]]))
+    workload.check_serving(addresses)
+    workload.check_container_network(client, addresses)
+    client.deploy(workload.database())
+    workload.write_note(client)
+    workload.check_job(client)
+    assert timing.count_forced_pulls(lan, client, "n1") == 0
+    for node in nodes.values():
+        check_system(node)
+    workload.check_doctor(client)
+
+    for node in nodes.values():
+        node.cut_power()
+    for node in nodes.values():
+        node.power_on()
+    wait_for_cluster(client)
+    step("the cluster is back after a power cut")
+    workload.check_serving(addresses)
+    workload.check_note(client)
+
+    update_cluster(client, nodes, addresses)
+    workload.check_note(client)
+    workload.check_container_network(client, addresses)
+    follow_usb_device(client, usb)
+    for node in nodes.values():
+        node.cut_power()
+
+
+def update_previous_release(lan):
+    """A card that was flashed with the previous release takes the released update file."""
+    disk = flash(lan, release.bramble_image(), release.previous("x86.img"), "old", "--open-api")
+    node = Node(lan, disk, x86(256)).power_on()
+    node.wait_for_open_api()
+    client = workload.Client(release.bramble(), "--url", node.vm.url)
+    client.deploy({"id": "/kept", "cmd": "exec sleep 10000", "cpus": 0.1, "mem": 16})
+    client("os", "update", release.artifact("x86.update"), seconds=UPDATE_SECONDS_MAX)
+    assert node.vm.get(OS)[0]["slots"]["version"].startswith(release.VERSION), node.vm.get(OS)
+    until("the app", lambda: client.inside("kept", "echo running"))
+    node.cut_power()
+    step("a node of the previous release is updated")
+
+
+def boot_cluster(lan):
+    execute(release.bramble(), "cluster", "new", "home", "--out", lan.work)
+    nodes, usb = {}, {}
+    for name, clock in CLOCKS.items():
+        disk = flash(lan, release.bramble_image(), release.artifact("x86.img.xz"), name, "--cluster", "home",
+                     "--keys", lan.work, "--role", ROLES[name], "--ca-cert", lan.ca)
+        (lan.work / name).mkdir()
+        usb[name] = stick.Port(lan.work / name)
+        nodes[name] = Node(lan, disk, [*x86(256), "-rtc", f"base={clock}", *usb[name].options()])
+    # The first card founds the cluster, but power returns in any order.
+    for node in reversed(nodes.values()):
+        node.power_on()
+    step("three cards are flashed and booting")
+    return nodes, usb
+
+
+def log_in(node):
+    """Creates the first user with the code on the node's screen, and logs in by its mDNS name."""
+    code = until("the one-time code", lambda: re.search(r"type (\w{4}-\w{4}) there", node.vm.tail()))[1]
+    assert fetch(f"{node.vm.url}/v2/apps") is None, "the API is open"
+    form = f"code={code}&user={workload.USER}&password={workload.PASSWORD}"
+    status = execute("curl", "-sS", "-w", "%{http_code}", "-d", form, f"{node.vm.url}/ui/first-user")
+    assert status == "303", status
+    fingerprint = until("the CA", lambda: node.try_ssh("bramble ca --fingerprint").stdout.strip())
+    client = workload.Client(release.bramble())
+    for name in reversed(CLOCKS):
+        login = ("login", f"https://{name}.local:8080", "--user", workload.USER, "--fingerprint", fingerprint)
+        until(f"a login at {name}.local", lambda words=login: client.attempt(*words, stdin=workload.PASSWORD),
+              lambda done: done.returncode == 0)
+    step("the first user is created and has logged in at every node's mDNS name")
+    return client
+
+
+def wait_for_cluster(client):
+    def count():
+        masters, agents = client.json("masters") or [], client.json("agents") or []
+        return sum(m["standing"] == "voter" for m in masters), sum(a["connected"] for a in agents)
+    until("three voters and two agents", count, lambda counts: counts == (3, 2))
+
+
+def pull_with_a_wrong_clock(lan, client):
+    early = workload.app("/early", constraints=[["hostname", "CLUSTER", "n1"]])
+    client.deploy(early, wait=False)
+    until("the reason for the delay", lambda: client("why", "early"),
+          lambda text: "waiting for the system clock" in text)
+    lan.ntp_enabled = True
+    until("the task", lambda: client.inside("early", "echo running"))
+    assert "TASK_FAILED" not in client("--json", "why", "early")
+    client("rm", "early", "--force")
+    step("the first pull waited for NTP and said so")
+
+
+def check_system(node):
+    node.ssh("bramble check-kernel")
+    kib = {line.split(":")[0]: int(line.split()[1]) for line in node.ssh("cat /proc/meminfo").splitlines()}
+    used = (kib["MemTotal"] - kib["MemAvailable"]) / 1024
+    step(f"{node.name} has every kernel feature and uses {used:.0f} MiB")
+    assert used <= MEMORY_USED_MIB_MAX, f"more than {MEMORY_USED_MIB_MAX} MiB"
+
+
+def update_cluster(client, nodes, addresses):
+    """Updates the nodes one by one, while at least one of them must serve the app."""
+    boots = {name: node.boot_id() for name, node in nodes.items()}
+    deadline, polls = time.monotonic() + UPDATE_SECONDS_MAX, 0
+    with subprocess.Popen([*client.command, "os", "update", release.next_update("x86")]) as update:
+        try:
+            while update.poll() is None:
+                assert time.monotonic() < deadline, "the update hangs"
+                urls = (f"http://{address}:{workload.SERVICE_PORT}/" for address in addresses * 2)
+                assert any(fetch(url, seconds=5) == containers.PAGE for url in urls), "the app is down"
+                polls += 1
+                time.sleep(1)
+        finally:
+            update.kill()
+    assert update.returncode == 0
+    assert [view["slots"]["version"] for view in client.json("os", "status")] == ["next"] * 3
+    assert all(node.boot_id() not in (boots[name], None) for name, node in nodes.items())
+    step(f"all nodes are updated, and the app responded to all {polls} polls")
+
+
+def follow_usb_device(client, usb):
+    client.deploy({"id": "/meter", "cpus": 0.1, "mem": 16,
+                   "cmd": "while sleep 1; do hostname >/dev/meter; done",
+                   "labels": {"BRAMBLE_DEVICES": f"{stick.ID}=/dev/meter"}}, wait=False)
+    for name in ("n2", "n1"):
+        usb[name].plug()
+        until(f"output from {name}", usb[name].written, lambda text, name=name: name in text)
+        usb[name].pull()
+    step("an app follows its USB device to another node")

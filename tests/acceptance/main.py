@@ -1,0 +1,44 @@
+"""Runs one journey inside the namespaces that run.sh has created."""
+
+import functools
+import os
+import shutil
+import sys
+
+import arm
+import boot
+import image
+import lab
+import package
+import timing
+from release import RESULTS
+
+JOURNEYS = {
+    "image": image.run,
+    "package": functools.partial(package.run, docker=False),
+    "package-docker": functools.partial(package.run, docker=True),
+    "lab": lab.run,
+    "arm": arm.run,
+    "boot": boot.run,
+    "timing": timing.run,
+}
+
+
+def main(name):
+    assert os.getpid() == 1, "start journeys with tests/acceptance/run.sh"
+    work = RESULTS / name
+    shutil.rmtree(work, ignore_errors=True)
+    work.mkdir(parents=True)
+    # Logins and Vagrant's state stay out of the user's home, and no request goes to a proxy.
+    os.environ["HOME"] = str(work)
+    for variable in list(os.environ):
+        if variable.lower().endswith("_proxy") or variable.startswith(("BRAMBLE_", "XDG_", "SSL_CERT_")):
+            del os.environ[variable]
+    JOURNEYS[name](work)
+    # Consoles are kept, but disks are large.
+    for disk in work.glob("*.disk"):
+        disk.unlink()
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

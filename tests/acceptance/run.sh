@@ -1,0 +1,70 @@
+#!/usr/bin/env bash
+# Run user journeys against the output of `make dist`, under QEMU. Requires root.
+#
+#   tests/acceptance/run.sh [JOURNEY...]     image package package-docker lab arm; default: all
+#
+# Two more are not part of the default: `boot`, CI's short journey for a debug image, and `timing`.
+# Each journey has its own network, mount and PID namespaces, so nothing outlives it.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+export PATH="$PATH:/usr/sbin:/sbin" PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$PWD/tests/vm
+TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export TARGET_DIR
+results=$TARGET_DIR/acceptance
+# Preparation is cached and does not count.
+journey_seconds_max=1200
+journeys=("$@")
+[[ $# -gt 0 ]] || journeys=(image package package-docker lab arm)
+
+fail() {
+    echo "make acceptance: $*" >&2
+    exit 1
+}
+
+# Builds and downloads need the host's network, so they happen before the journey starts.
+prepare() {
+    cross/prerequisites.sh acceptance
+    case $1 in
+    image | timing) PREVIOUS=$(tests/acceptance/previous.sh) ;;
+    package | package-docker)
+        PREVIOUS=$(tests/acceptance/previous.sh)
+        tests/acceptance/debian.sh "$results/debian"
+        ;;
+    lab) cross/prerequisites.sh lab ;;
+    arm)
+        cross/prerequisites.sh emulate-aarch64
+        cross/foreign.sh arm64 "$results/arm64" busybox-static
+        ;;
+    esac
+    case $1 in
+    image) python3 tests/acceptance/release.py x86 ;;
+    arm) python3 tests/acceptance/release.py pi ;;
+    esac
+    export PREVIOUS
+}
+
+for journey in "${journeys[@]}"; do
+    [[ " image package package-docker lab arm boot timing " == *" $journey "* ]] ||
+        fail "there is no journey '$journey'; choose image, package, package-docker, lab or arm"
+    [[ $journey == boot || -e $TARGET_DIR/dist/SHA256SUMS ]] || fail "there is no release; run 'make dist' first"
+done
+[[ $(uname -m) == x86_64 ]] || fail "the journeys run on x86_64 hosts only"
+as_root=()
+[[ $(id -u) -eq 0 ]] ||
+    as_root=(sudo '--preserve-env=PATH,PYTHONPATH,PYTHONDONTWRITEBYTECODE,TARGET_DIR,PREVIOUS')
+mkdir -p "$results"
+failed=()
+for journey in "${journeys[@]}"; do
+    prepare "$journey"
+    began=$SECONDS outcome=passed
+    "${as_root[@]}" timeout --foreground --signal KILL "$journey_seconds_max" \
+        unshare --net --mount --pid --fork --kill-child --mount-proc \
+        python3 -u tests/acceptance/main.py "$journey" 2>&1 | tee "$results/$journey.log" ||
+        { outcome=FAILED && failed+=("$journey"); }
+    echo "result: $journey $outcome after $((SECONDS - began)) s" | tee -a "$results/$journey.log"
+done
+echo
+for journey in "${journeys[@]}"; do
+    grep -E '^(result|measured):' "$results/$journey.log"
+done | tee "$results/report.txt"
+[[ ${#failed[@]} -eq 0 ]] || fail "failed: ${failed[*]}; logs and consoles are in $results"

@@ -1,0 +1,121 @@
+"""What a user deploys on every kind of node, and the checks that it works."""
+
+import json
+
+import containers
+import lan
+from steps import attempt, fetch, output_of, step, until
+
+SERVICE_PORT, HOST_NAME = 10080, "shop.test"
+USER, PASSWORD = "ann", "ann-password"
+NOTE = "written before the restart"
+
+
+def app(name, **fields):
+    """A bridged app from the private registry."""
+    docker = {"image": lan.IMAGE, "pullConfig": {"secret": "login"}, **fields.pop("docker", {})}
+    return {
+        "id": name, "cpus": 0.1, "mem": 16, "secrets": {"login": {"source": "registry"}},
+        "networks": [{"mode": "container/bridge"}],
+        "container": {"type": "MESOS", "docker": docker, **fields.pop("container", {})}, **fields,
+    }
+
+
+def web(**fields):
+    ports = [{"containerPort": 80, "hostPort": 0, "servicePort": SERVICE_PORT}]
+    check = {"protocol": "HTTP", "path": "/", "intervalSeconds": 5, "gracePeriodSeconds": 300,
+             "timeoutSeconds": 4, "maxConsecutiveFailures": 0}
+    labels = {"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": HOST_NAME}
+    return app("/web", container={"portMappings": ports}, healthChecks=[check], labels=labels, **fields)
+
+
+def database(**fields):
+    volume = {"containerPath": "/data", "mode": "RW", "persistent": {"size": 10}}
+    return app("/db", container={"volumes": [volume]}, **fields)
+
+
+class Client:
+    """The `bramble` command on the user's laptop."""
+
+    def __init__(self, binary, *options):
+        self.command = [binary, *options]
+
+    def attempt(self, *arguments, **options):
+        return attempt(*self.command, *arguments, **options)
+
+    def __call__(self, *arguments, **options):
+        return output_of(self.attempt(*arguments, **options))
+
+    def json(self, *arguments):
+        """The command's JSON output, or None if it fails."""
+        done = self.attempt("--json", *arguments)
+        return json.loads(done.stdout) if done.returncode == 0 else None
+
+    def store_registry_login(self):
+        login = {"username": lan.REGISTRY_USER, "password": lan.REGISTRY_PASSWORD}
+        self("secret", "put", "registry", stdin=json.dumps({"auths": {lan.REGISTRY: login}}))
+
+    def deploy(self, definition, wait=True):
+        done = self.attempt("deploy", "-", *(["--wait", "--timeout", "280"] if wait else []),
+                            stdin=json.dumps(definition))
+        assert done.returncode == 0, done.stderr + self.attempt("why", definition["id"]).stdout
+
+    def inside(self, name, script):
+        """The output of a script in a task of the app, or None if it fails."""
+        done = self.attempt("exec", name, "--", "sh", "-c", script)
+        return done.stdout if done.returncode == 0 else None
+
+
+def check_serving(addresses):
+    """Every node serves the web app at its service port and under its host name."""
+    for address in addresses:
+        for url, headers in ((f"http://{address}:{SERVICE_PORT}/", ()),
+                             (f"http://{address}/", ("-H", f"Host: {HOST_NAME}"))):
+            until(url, lambda u=url, h=headers: fetch(u, *h), lambda page: page == containers.PAGE)
+    step("the app is served by service port and host name")
+
+
+def check_container_network(client, addresses):
+    """A container resolves names of the LAN and the cluster, and connects to both."""
+    until("an outbound connection from the node's address",
+          lambda: client.inside("web", f"wget -qO- {lan.WEB}/whoami"), lambda seen: seen in addresses)
+    own_service = f"wget -qO- http://web.marathon.mesos:{SERVICE_PORT}/"
+    until("the app's own name", lambda: client.inside("web", own_service),
+          lambda page: page == containers.PAGE)
+    step("a container resolves names and connects to another host")
+
+
+def check_job(client):
+    printed = client("run", "--rm", lan.IMAGE, "--", "wget", "-qO-", f"{lan.WEB}/whoami")
+    assert printed.startswith("10.73.0."), printed
+    step("a job ran")
+
+
+def write_note(client):
+    assert client.inside("db", f"echo -n {NOTE} > /data/note && sync") is not None
+    step("data is written to a volume")
+
+
+def check_note(client):
+    note = until("the database", lambda: client.inside("db", "cat /data/note; true"), lambda n: n is not None)
+    assert note == NOTE, note
+    step("the data is intact")
+
+
+def check_doctor(client):
+    until("doctor to find nothing", lambda: client.attempt("doctor"), lambda done: done.returncode == 0)
+
+
+def smoke_test(node, client):
+    """The short journey for a node image: pull over TLS, serve, connect out, check the kernel."""
+    step(f"{node.name} responds {node.wait_for_open_api():.0f} s after power-on")
+    client.store_registry_login()
+    client.deploy(web())
+    step("the image was pulled over TLS")
+    check_serving([node.address])
+    check_container_network(client, [node.address])
+    node.ssh("bramble check-kernel")
+    public_roots = int(node.ssh("grep -c 'BEGIN CERTIFICATE' /etc/ssl/certs/ca-certificates.crt")) - 1
+    assert public_roots > 100, f"only {public_roots} public CA roots"
+    check_doctor(client)
+    step("the kernel has every feature, and doctor finds nothing")
