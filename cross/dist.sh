@@ -43,8 +43,6 @@ build_binaries() {
         cp "$path" "$out/$name"
         check_size "$name" "$(stat -c %s "$path")" "$binary_max"
     done < "$work/binaries"
-    path=$(BRAMBLE_HOST=$(host_binary bramble) cross/deb.sh "$cpu")
-    cp "$path" "$out/"
 }
 
 # The released binary if it runs on this host, or else a debug build.
@@ -90,7 +88,10 @@ trap 'rm -rf "$out" "$work"' EXIT
 
 for cpu in "${targets[@]}"; do build_binaries "$cpu"; done
 tool=$(host_binary bramble-image)
+host=$(host_binary bramble)
 for cpu in "${targets[@]}"; do
+    package=$(BRAMBLE_HOST=$host cross/deb.sh "$cpu")
+    cp "$package" "$out/"
     for board in ${boards[$cpu]}; do build_image "$cpu" "$board"; done
 done
 if [[ -e $out/bramble-$version-pi.img.xz ]]; then

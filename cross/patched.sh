@@ -11,6 +11,8 @@ made_of=$(cat Cargo.lock cross/patches/* | sha256sum)
 [[ -e $stamp && $(< "$stamp") == "$made_of" ]] && exit
 
 rm -f "$stamp"
+# cargo vendor keeps directories that exist, and a patch cannot be applied twice.
+for patch in cross/patches/*.patch; do rm -rf "${directory:?}/$(basename "$patch" .patch)"; done
 cargo vendor --quiet --locked --versioned-dirs "$directory" >/dev/null
 for patch in cross/patches/*.patch; do
     crate=$directory/$(basename "$patch" .patch)
