@@ -42,14 +42,14 @@ fn name_of(path: &str) -> Option<String> {
 }
 
 impl Modules {
-    /// Read all modules of a kernel. `directory` is `lib/modules/VERSION`.
+    /// Read all modules of a kernel. `directory` is `lib/modules/VERSION`, and `built_in` is its
+    /// `modules.builtin`.
     ///
     /// # Errors
     /// The directory cannot be read, or a file in it is not a valid module.
-    pub fn read(directory: &Path) -> Result<Modules, DiskError> {
+    pub fn read(directory: &Path, built_in: &Path) -> Result<Modules, DiskError> {
         let mut modules = Modules::default();
-        let list = directory.join("modules.builtin");
-        let built_in = fs::read_to_string(&list).doing(at("reading", &list))?;
+        let built_in = fs::read_to_string(built_in).doing(at("reading", built_in))?;
         modules.built_in = built_in.lines().filter_map(name_of).collect();
         modules.collect(directory, "kernel")?;
         Ok(modules)

@@ -60,20 +60,25 @@ pub fn gather(
         apt = open(Some(suite))?;
         firmware.extend(trees(apt.unpack(board.suite_firmware(), false)?));
     }
+    let built_in;
     let (kernel, modules_directory, pi) = match pi_files {
         Some(directory) => {
             let files = PiFiles::of_directory(directory)?;
+            built_in = files.modules.join("modules.builtin");
             (files.kernel.clone(), files.modules.clone(), Some(files))
         }
         None => {
             let names = apt.kernel(board.kernel())?;
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             let version = names[0].trim_start_matches("linux-image-");
-            locate_kernel(board, &trees(apt.unpack(&names, false)?), version, &firmware)?
+            let trees = trees(apt.unpack(&names, false)?);
+            // Newer kernels have this list and the modules in different packages.
+            built_in = find(&trees, &format!("lib/modules/{version}/modules.builtin"))?;
+            locate_kernel(board, &trees, version, &firmware)?
         }
     };
     progress.step("choosing modules");
-    let modules = Modules::read(&modules_directory)?;
+    let modules = Modules::read(&modules_directory, &built_in)?;
     modules.check(&board.needed_modules(pi_files.is_some()))?;
     packages.sort();
     packages.dedup();

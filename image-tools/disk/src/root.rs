@@ -151,9 +151,7 @@ pub fn tree(parts: &Parts<'_>) -> Result<(Tree, Vec<String>), DiskError> {
     trust_store(&mut tree, parts.ca_certificates)?;
     modules(&mut tree, parts)?;
     if parts.board.is_pi() {
-        notes = wireless::add(&mut tree, parts.firmware, parts.more_firmware)?;
-        // The only note is about the Zero 2 W.
-        notes.retain(|_| parts.board == Board::Pi);
+        notes = wireless::add(&mut tree, parts.board, parts.firmware, parts.more_firmware)?;
     }
     settings(&mut tree, parts);
     Ok((tree, notes))

@@ -2,6 +2,7 @@
 //!
 //! Packages choose between variants of a file by scripts, which do not run here.
 
+use super::board::Board;
 use super::error::DiskError;
 use super::fat::Content;
 use super::root::Tree;
@@ -15,9 +16,14 @@ const DIRECTORIES: [&str; 3] = ["brcm", "cypress", ""];
 /// Files that must exist, and their models.
 const NEEDED: [(&str, &str); 4] = [
     ("brcm/brcmfmac43430-sdio.bin", "3 B"),
-    ("brcm/brcmfmac43455-sdio.bin", "3 B+, 4 and 5"),
+    ("brcm/brcmfmac43455-sdio.bin", "3 B+ and 4"),
     ("brcm/brcmfmac43456-sdio.bin", "400"),
     ("regulatory.db", "all models"),
+];
+const NEEDED_PI_5: [(&str, &str); 3] = [
+    ("brcm/brcmfmac43455-sdio.bin", "5"),
+    ("brcm/brcmfmac43455-sdio.raspberrypi,5-model-b.txt", "5"),
+    ("regulatory.db", "5"),
 ];
 /// Only the Pi's makers package this file; without it, a Zero 2 W has no network at all. The driver
 /// first looks for the name with the model.
@@ -44,6 +50,7 @@ type Files = BTreeMap<String, File>;
 /// A model's firmware is missing, or a link to it is broken.
 pub fn add(
     tree: &mut Tree,
+    board: Board,
     packages: &[PathBuf],
     more: Option<&Path>,
 ) -> Result<Vec<String>, DiskError> {
@@ -54,7 +61,8 @@ pub fn add(
     for place in places.chain(more.map(PathBuf::from)) {
         read(&place, &mut files);
     }
-    for (name, models) in NEEDED {
+    let needed: &[_] = if board == Board::Pi5 { &NEEDED_PI_5 } else { &NEEDED };
+    for (name, models) in needed {
         if find(&files, name).is_none() {
             let text = format!("the packages have no firmware {name} (Raspberry Pi {models})");
             return Err(DiskError::Refused(text));
@@ -74,7 +82,7 @@ pub fn add(
         ZERO_2_W[1]
     );
     let there = ZERO_2_W.iter().any(|name| find(&files, name).is_some());
-    Ok((!there).then_some(note).into_iter().collect())
+    Ok((board == Board::Pi && !there).then_some(note).into_iter().collect())
 }
 
 /// Read the wanted files in a directory of firmware.
@@ -151,7 +159,7 @@ mod tests {
         };
         let add = |more| {
             let mut tree = Tree::default();
-            add(&mut tree, &[dir.path().into()], more).map(|notes| (tree, notes))
+            add(&mut tree, Board::Pi, &[dir.path().into()], more).map(|notes| (tree, notes))
         };
         file("brcm/brcmfmac43430-sdio.bin");
         file("brcm/brcmfmac43456-sdio.bin");
