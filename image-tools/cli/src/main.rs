@@ -76,7 +76,8 @@ struct SettingsArgs {
     /// A file with a public key that may log in as root; may be given again
     #[arg(long, value_name = "FILE")]
     ssh_key: Vec<PathBuf>,
-    /// PEM file with a CA certificate to trust, for example a private registry's; may be repeated
+    /// PEM file with a CA certificate to trust, for example a private registry's; may be repeated,
+    /// and replaces the CAs that were configured before
     #[arg(long, value_name = "FILE")]
     ca_cert: Vec<PathBuf>,
     /// Let other machines use its API without being asked who they are

@@ -30,14 +30,25 @@ pub struct Settings {
     pub unset: Vec<String>,
 }
 
+/// Leaves room for the other settings in `bramble.toml`, which is limited to 64 KiB.
+const CA_FILE_BYTES_MAX: usize = 48 << 10;
+
 /// Reads the certificates of a PEM file in any encoding that editors use.
 ///
 /// # Errors
 /// The file is unreadable or holds no certificate.
 pub fn read_ca_certificates(path: &Path) -> Result<String, DiskError> {
     let bytes = std::fs::read(path).doing(at("reading", path))?;
-    ca_certificates(&text::read(&bytes).unwrap_or_default())
-        .map_err(|advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display())))
+    let refused = |advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
+    // Comments around a certificate may be in a legacy encoding.
+    let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    let pem = ca_certificates(&text).map_err(refused)?;
+    if pem.len() > CA_FILE_BYTES_MAX {
+        return Err(refused(
+            "give only your own CAs, at most 48 KiB; the image has the public roots",
+        ));
+    }
+    Ok(pem)
 }
 
 impl Settings {
@@ -265,7 +276,7 @@ mod tests {
             dns: vec!["10.0.0.1".into()],
             ssh_keys: vec!["ssh-ed25519 AAAA me@pc".into()],
             ca_certificates: vec![
-                "-----BEGIN CERTIFICATE-----\nMIIC\n-----END CERTIFICATE-----\n".into(),
+                "-----BEGIN CERTIFICATE-----\nMIIAAgAA\n-----END CERTIFICATE-----\n".into(),
             ],
             bramble: vec![
                 ("open-api".into(), "true".into()),

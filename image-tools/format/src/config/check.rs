@@ -157,20 +157,32 @@ pub fn ssh_key(text: &str) -> Result<String, Form> {
 /// # Errors
 /// The text holds no certificate, or a damaged one.
 pub fn ca_certificates(text: &str) -> Result<String, Form> {
-    const FORM: Form =
-        "give a certificate in PEM format, from -----BEGIN CERTIFICATE----- to its END line";
+    const FORM: Form = "give a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- \
+        to its END line; `openssl x509 -inform der` converts a binary one";
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
-    let base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
     let mut pem = String::new();
     for block in text.split(BEGIN).skip(1) {
         let lines: Vec<&str> = block.split_once(END).ok_or(FORM)?.0.split_whitespace().collect();
-        let body = lines.concat();
-        // A DER sequence always encodes to a text that starts with M.
-        if !body.starts_with('M') || !body.len().is_multiple_of(4) || !body.chars().all(base64) {
+        if !is_complete_der(&lines.concat()) {
             return Err(FORM);
         }
         pem += &format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
     }
     if pem.is_empty() { Err(FORM) } else { Ok(pem) }
+}
+
+/// Whether a base64 text is one DER sequence of the length in its header. This detects a lost line.
+fn is_complete_der(base64: &str) -> bool {
+    const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let digits: Option<Vec<usize>> =
+        base64.trim_end_matches('=').chars().map(|digit| ALPHABET.find(digit)).collect();
+    let Some(digits) = digits.filter(|_| base64.len().is_multiple_of(4)) else { return false };
+    let bits = digits.iter().take(8).fold(0_u64, |bits, digit| bits << 6 | *digit as u64);
+    let length = match bits.to_be_bytes()[2..] {
+        [0x30, 0x81, low, ..] => 3 + usize::from(low),
+        [0x30, 0x82, high, low, ..] => 4 + usize::from(u16::from_be_bytes([high, low])),
+        _ => return false,
+    };
+    length == digits.len() * 3 / 4
 }

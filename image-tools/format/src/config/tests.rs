@@ -242,12 +242,14 @@ fn files_are_read_as_editors_save_them() {
 
 #[test]
 fn only_the_certificates_of_a_pem_text_are_kept() {
-    let certificate = "-----BEGIN CERTIFICATE-----\nMIIB\nAAA=\n-----END CERTIFICATE-----\n";
+    let certificate =
+        "-----BEGIN CERTIFICATE-----\nMIIABwAA\nAAAA\nAAA=\n-----END CERTIFICATE-----\n";
     let key = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----\n";
     let pasted = format!("[tls]\nca = \"\"\"{key}{certificate}\"\"\"\n").replace('\n', "\r\n");
     let (config, complaints) = NodeConfig::parse(&pasted);
     assert_eq!((config.ca_certificates, complaints), (vec![certificate.to_string()], vec![]));
-    for bad in [key, "", &certificate[..40], &certificate.replace("AAA=", "A?")] {
+    let lost_line = certificate.replace("\nAAAA\n", "\n");
+    for bad in [key, "", &certificate[..40], &certificate.replace("AAA=", "A?"), &lost_line] {
         assert!(ca_certificates(bad).is_err(), "{bad}");
     }
 }
