@@ -51,6 +51,8 @@ parse() {
 detect() {
     [ "$(uname -s)" = Linux ] || fail "bramble runs only on Linux"
     machine=$(uname -m)
+    # An earlier --binary installation is upgraded in place: its unit would override the package's.
+    ! grep -qs '^ExecStart=/usr/local/bin/bramble' /etc/systemd/system/bramble.service || method=binary
     if [ -z "$method" ] && have apt-get && have dpkg; then
         method=package
         # A 64-bit kernel may run a 32-bit system.
@@ -74,7 +76,7 @@ fetch() {
             wget -nv -T 15 -t 3 -O "$work/$1" "${from%/}/$1"
         fi
         ;;
-    *) cp "$from/$1" "$work/$1" ;;
+    *) cp "${from#file://}/$1" "$work/$1" ;;
     esac || fail "cannot fetch $1 from $from; give the release's URL or directory with --from"
 }
 
@@ -94,9 +96,14 @@ check_options() {
     case $token$join in
     *[!]A-Za-z0-9.:%_[-]*) fail "--token or --join contains a space or another invalid character" ;;
     esac
-    [ -z "$join" ] || printf %s "$join" | grep -Eq '^.+:[0-9]{1,5}$' ||
+    [ -z "$join" ] || { printf %s "$join" | grep -Eq '^([^:]+|\[.+\]):[1-9][0-9]{0,4}$' && [ "${join##*:}" -le 65535 ]; } ||
         fail "--join is '$join'; write HOST:PORT, for example 192.168.1.10:7443"
-    [ -n "$token" ] || return 0
+    if [ -z "$token" ]; then
+        "$1" up --print-config >/dev/null || fail "correct $config first. Nothing was installed"
+        [ -d /var/lib/bramble/identity ] || ! grep -qs '^[[:space:]]*token *=' "$config" ||
+            echo "The node will join the cluster of the token in $config; remove that line to create a new one"
+        return
+    fi
     [ ! -d /var/lib/bramble/identity ] || grep -qsF "$token" "$config" ||
         fail "this node already belongs to a cluster. To upgrade, omit --token; to move it, run 'bramble uninstall' first"
     BRAMBLE_TOKEN=$token "$1" up --print-config >/dev/null || fail "the settings are invalid. Nothing was installed"
@@ -112,6 +119,8 @@ install_package() {
     # A new host has no package lists for the dependencies.
     "$@" || { apt-get update -q && "$@"; } || fail "apt could not install $package"
     bramble=/usr/bin/bramble
+    [ ! -e /usr/local/bin/bramble ] ||
+        echo "warning: remove /usr/local/bin/bramble; it comes before the package's $bramble in PATH" >&2
 }
 
 install_binary() {
@@ -131,11 +140,11 @@ install_binary() {
     have nft || echo "warning: install nftables; without it, containers cannot reach other hosts" >&2
 }
 
-# set_option KEY VALUE
-set_option() {
-    [ -n "$2" ] || return 0
-    sed -i "/^$1 *=/d" "$config"
-    printf '\n%s = "%s"\n' "$1" "$2" >> "$config"
+# Replaces both settings, because the address of an earlier cluster is useless with a new token.
+set_cluster() {
+    sed -i -E '/^[[:space:]]*(token|join) *=/d' "$config"
+    printf '\ntoken = "%s"\n' "$token" >> "$config"
+    [ -z "$join" ] || printf 'join = "%s"\n' "$join" >> "$config"
 }
 
 start_service() {
@@ -172,8 +181,7 @@ main() {
     chmod 755 "$work"
     fetch SHA256SUMS
     if [ "$method" = package ]; then install_package; else install_binary; fi
-    set_option token "$token"
-    set_option join "$join"
+    [ -z "$token" ] || set_cluster
     [ "$start" = no ] || start_service
     echo "Installed $("$bramble" --version)"
 }

@@ -211,5 +211,6 @@ def join_with_binary(host):
     token = until("a token", lambda: master.attempt("token").stdout.strip())
     host.ssh(f"{INSTALL} --binary --token {token} --join files.test:7443")
     until("the new node", lambda: json.dumps(master.json("agents")), lambda text: '"debian"' in text)
+    host.ssh(f"{INSTALL} && test ! -e /usr/bin/bramble")
     host.ssh("bramble uninstall --yes && ! ls /etc/systemd/system/bramble*")
-    step("install.sh --binary --token has joined a cluster")
+    step("install.sh --binary --token has joined a cluster, and a second run keeps that method")

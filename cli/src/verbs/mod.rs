@@ -162,8 +162,7 @@ pub enum Verb {
     Top(top::TopArgs),
     /// Print what happens in the cluster, a line each, until Ctrl-C
     Events(events::EventsArgs),
-    /// Look for what is wrong with machines: supply, heat, worn cards, kernels; exit code 1 if
-    /// anything is
+    /// Check nodes for power, heat, disk, kernel and network problems; exits with 1 if there are any
     Doctor,
     /// Show and update the images that nodes were flashed with
     Os(os::OsArgs),
