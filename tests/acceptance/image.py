@@ -21,6 +21,7 @@ CLOCKS = {"n1": "2009-01-01T00:00:00", "n2": "utc", "n3": "2040-06-01T12:00:00"}
 ROLES = {"n1": "auto", "n2": "auto", "n3": "master"}
 MEMORY_USED_MIB_MAX = 64
 UPDATE_SECONDS_MAX = 600
+HOST_PORT = 31080
 
 
 def run(work):
@@ -31,12 +32,15 @@ def run(work):
 
     lan.ntp_enabled = False
     nodes, usb = boot_cluster(lan)
+    create_first_user(nodes["n1"])
     client = log_in(nodes["n1"])
     wait_for_cluster(client)
+    for node in nodes.values():
+        check_idle_memory(node)
     client.store_registry_login()
-    pull_with_a_wrong_clock(lan, client)
+    pull_with_a_wrong_clock(lan, client, nodes["n1"])
     addresses = [nodes["n1"].address, nodes["n2"].address]
-    client.deploy(workload.web(instances=2, constraints=[["hostname", "UNIQUE"]]))
+    client.deploy(workload.web(HOST_PORT, instances=2, constraints=[["hostname", "UNIQUE"]]))
     workload.check_serving(addresses)
     workload.check_container_network(client, addresses)
     client.deploy(workload.database())
@@ -44,11 +48,13 @@ def run(work):
     workload.check_job(client)
     assert timing.count_forced_pulls(lan, client, "n1") == 0
     for node in nodes.values():
-        check_system(node)
+        node.ssh("bramble check-kernel")
     workload.check_doctor(client)
 
     for node in nodes.values():
         node.cut_power()
+    # A master that leads with a clock in 2040 would take the cluster's time there.
+    nodes["n3"].command += ["-rtc", "base=utc"]
     for node in nodes.values():
         node.power_on()
     wait_for_cluster(client)
@@ -94,59 +100,66 @@ def boot_cluster(lan):
     return nodes, usb
 
 
-def log_in(node):
-    """Creates the first user with the code on the node's screen, and logs in by its mDNS name."""
+def create_first_user(node):
+    """Uses the one-time code on the node's screen."""
     code = until("the one-time code", lambda: re.search(r"type (\w{4}-\w{4}) there", node.vm.tail()))[1]
     assert fetch(f"{node.vm.url}/v2/apps") is None, "the API is open"
     form = f"code={code}&user={workload.USER}&password={workload.PASSWORD}"
     status = execute("curl", "-sS", "-w", "%{http_code}", "-d", form, f"{node.vm.url}/ui/first-user")
     assert status == "303", status
+
+
+def log_in(node):
     fingerprint = until("the CA", lambda: node.try_ssh("bramble ca --fingerprint").stdout.strip())
     client = workload.Client(release.bramble())
     for name in reversed(CLOCKS):
         login = ("login", f"https://{name}.local:8080", "--user", workload.USER, "--fingerprint", fingerprint)
         until(f"a login at {name}.local", lambda words=login: client.attempt(*words, stdin=workload.PASSWORD),
               lambda done: done.returncode == 0)
-    step("the first user is created and has logged in at every node's mDNS name")
+    step("the user has logged in at every node's mDNS name")
     return client
 
 
 def wait_for_cluster(client):
     def count():
-        masters, agents = client.json("masters") or [], client.json("agents") or []
+        masters, agents = client.json("masters"), client.json("agents")
+        if masters is None or agents is None:
+            return client.attempt("masters").stderr
         return sum(m["standing"] == "voter" for m in masters), sum(a["connected"] for a in agents)
     until("three voters and two agents", count, lambda counts: counts == (3, 2))
 
 
-def pull_with_a_wrong_clock(lan, client):
+def pull_with_a_wrong_clock(lan, client, node):
     early = workload.app("/early", constraints=[["hostname", "CLUSTER", "n1"]])
     client.deploy(early, wait=False)
     until("the reason for the delay", lambda: client("why", "early"),
           lambda text: "waiting for the system clock" in text)
     lan.ntp_enabled = True
+    until("the clock", node.vm.tail, lambda console: "the clock was off" in console)
+    # The first login has expired, because it was made in 2009.
+    log_in(node)
     until("the task", lambda: client.inside("early", "echo running"))
     assert "TASK_FAILED" not in client("--json", "why", "early")
     client("rm", "early", "--force")
     step("the first pull waited for NTP and said so")
 
 
-def check_system(node):
-    node.ssh("bramble check-kernel")
+def check_idle_memory(node):
     kib = {line.split(":")[0]: int(line.split()[1]) for line in node.ssh("cat /proc/meminfo").splitlines()}
     used = (kib["MemTotal"] - kib["MemAvailable"]) / 1024
-    step(f"{node.name} has every kernel feature and uses {used:.0f} MiB")
+    step(f"{node.name} uses {used:.0f} MiB without apps")
     assert used <= MEMORY_USED_MIB_MAX, f"more than {MEMORY_USED_MIB_MAX} MiB"
 
 
 def update_cluster(client, nodes, addresses):
-    """Updates the nodes one by one, while at least one of them must serve the app."""
+    """Updates the nodes one by one, while at least one instance of the app must respond."""
     boots = {name: node.boot_id() for name, node in nodes.items()}
     deadline, polls = time.monotonic() + UPDATE_SECONDS_MAX, 0
     with subprocess.Popen([*client.command, "os", "update", release.next_update("x86")]) as update:
         try:
             while update.poll() is None:
                 assert time.monotonic() < deadline, "the update hangs"
-                urls = (f"http://{address}:{workload.SERVICE_PORT}/" for address in addresses * 2)
+                urls = (f"http://{address}:{HOST_PORT}/" for address in addresses * 2)
                 assert any(fetch(url, seconds=5) == containers.PAGE for url in urls), "the app is down"
                 polls += 1
                 time.sleep(1)

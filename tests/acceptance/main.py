@@ -25,7 +25,7 @@ JOURNEYS = {
 
 
 def main(name):
-    assert os.getpid() == 1, "start journeys with tests/acceptance/run.sh"
+    assert os.getppid() == 1, "start journeys with tests/acceptance/run.sh"
     work = RESULTS / name
     shutil.rmtree(work, ignore_errors=True)
     work.mkdir(parents=True)

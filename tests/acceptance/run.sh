@@ -57,9 +57,10 @@ failed=()
 for journey in "${journeys[@]}"; do
     prepare "$journey"
     began=$SECONDS outcome=passed
+    # The shell is PID 1, because libvirt waits until the orphans that it kills have been reaped.
     "${as_root[@]}" timeout --foreground --signal KILL "$journey_seconds_max" \
         unshare --net --mount --pid --fork --kill-child --mount-proc \
-        python3 -u tests/acceptance/main.py "$journey" 2>&1 | tee "$results/$journey.log" ||
+        bash -c '"$@"; exit' - python3 -u tests/acceptance/main.py "$journey" 2>&1 | tee "$results/$journey.log" ||
         { outcome=FAILED && failed+=("$journey"); }
     echo "result: $journey $outcome after $((SECONDS - began)) s" | tee -a "$results/$journey.log"
 done

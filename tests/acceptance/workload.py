@@ -21,8 +21,8 @@ def app(name, **fields):
     }
 
 
-def web(**fields):
-    ports = [{"containerPort": 80, "hostPort": 0, "servicePort": SERVICE_PORT}]
+def web(host_port=0, **fields):
+    ports = [{"containerPort": 80, "hostPort": host_port, "servicePort": SERVICE_PORT}]
     check = {"protocol": "HTTP", "path": "/", "intervalSeconds": 5, "gracePeriodSeconds": 300,
              "timeoutSeconds": 4, "maxConsecutiveFailures": 0}
     labels = {"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": HOST_NAME}
