@@ -15,7 +15,7 @@ out=$target/dist.new
 work=$target/dist.work
 declare -A boards=([x86_64]="x86" [aarch64]="arm64-uefi pi pi5" [armv7]="")
 # Size limits in bytes.
-declare -A image_max=([x86]=26000000 [arm64-uefi]=34000000 [pi]=36000000 [pi5]=44000000)
+declare -A image_max=([x86]=26000000 [arm64-uefi]=34000000 [pi]=36000000 [pi5]=40000000)
 binary_max=28000000
 # The size of an update slot is fixed when a card is flashed. A quarter is reserved for later releases.
 slot_size=$((128 << 20))

@@ -38,7 +38,7 @@ pub const TEMPLATE: &str = r#"# Settings of this node. Remove the # in front of 
 # CA certificates to trust besides the public ones, for example that of a private registry. Paste
 # each PEM file between triple quotes.
 #[tls]
-#ca = ["""-----BEGIN CERTIFICATE----- MIIB -----END CERTIFICATE-----"""]
+#ca = ["""-----BEGIN CERTIFICATE----- MIIAAgAA -----END CERTIFICATE-----"""]
 
 # Any setting of `bramble up`; `bramble up --print-config` lists them.
 #[bramble]
