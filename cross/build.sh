@@ -44,7 +44,7 @@ for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/; do
     [[ $registry == *[[:space:]]* ]] || RUSTFLAGS+=" --remap-path-prefix=$registry="
 done
 export RUSTFLAGS
-# What `--version` prints. A source archive has no commit.
+# The version string for `--version`. The commit is "unknown" in a source archive.
 commit=$(git -c safe.directory='*' describe --always --dirty --exclude='*' 2>/dev/null || echo unknown)
 BRAMBLE_BUILD_VERSION="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml) (commit $commit)"
 export BRAMBLE_BUILD_VERSION

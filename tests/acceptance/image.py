@@ -1,5 +1,6 @@
 """The node image journey: three flashed nodes, from the first boot through a power cut and an update."""
 
+import contextlib
 import re
 import subprocess
 import time
@@ -12,7 +13,7 @@ import workload
 from lan import Lan
 from machine import OS
 from nodes import Node, flash, x86
-from steps import fetch, step, until
+from steps import POLL_SECONDS, fetch, step, until
 from steps import run as execute
 
 # The clocks at power-on: before the kernel was built, correct, and beyond 32 bits of seconds.
@@ -162,7 +163,9 @@ def update_cluster(client, nodes, addresses):
                 urls = (f"http://{address}:{HOST_PORT}/" for address in addresses * 2)
                 assert any(fetch(url, seconds=5) == containers.PAGE for url in urls), "the app is down"
                 polls += 1
-                time.sleep(1)
+                # Returns when the update exits, or else when the next request is due.
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    update.wait(POLL_SECONDS)
         finally:
             update.kill()
     assert update.returncode == 0

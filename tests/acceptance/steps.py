@@ -35,7 +35,10 @@ def run(*command, **options):
 
 
 def until(what, look, good=bool, seconds=WAIT_SECONDS_MAX):
-    """Polls `look` until its result is good, and returns that result."""
+    """Polls `look` until its result is good, and returns that result. Fails after `seconds`.
+
+    A guest's state produces no event on the host, so it is polled every POLL_SECONDS.
+    """
     deadline = time.monotonic() + seconds
     while not good(seen := look()):
         assert time.monotonic() < deadline, f"timed out waiting for {what}; last result: {seen}"

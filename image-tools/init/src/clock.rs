@@ -1,5 +1,5 @@
-//! Sets the time of day. The cluster does not need it, but certificates of registries do, and users
-//! who read logs. The boot does not wait for it.
+//! Sets the system clock by SNTP, for TLS certificate validation and log timestamps. The cluster
+//! does not depend on it, so the boot does not wait for it.
 
 use super::console::say;
 use super::identity::{own_dir, write_durably};
