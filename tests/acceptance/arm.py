@@ -3,6 +3,7 @@
 import concurrent.futures
 
 import release
+import wifi
 import workload
 from lan import Lan
 from machine import STATUS, Pi, connected, partition, updated
@@ -16,8 +17,9 @@ PI_SECONDS_MAX = 1000
 def run(work):
     lan = Lan(work)
     lan.start_registry("arm64")
+    boards = {"arm64-uefi": (), "pi5": wifi.FLASH_OPTIONS, "pi": ()}
     cards = {board: flash(lan, release.bramble_image(), release.artifact(f"{board}.img.xz"), board,
-                          "--open-api", "--ca-cert", lan.ca) for board in ("arm64-uefi", "pi5", "pi")}
+                          "--open-api", "--ca-cert", lan.ca, *options) for board, options in boards.items()}
     # The Pi 3's emulated USB network is slow, so it runs beside the others.
     with concurrent.futures.ThreadPoolExecutor() as pool:
         pi = pool.submit(update_pi_3, cards["pi"])
@@ -34,7 +36,7 @@ def smoke_test(lan, disk, options, page_size):
     workload.smoke_test(node, client)
     assert client.json("agents")[0]["hardware"]["pageSize"] == page_size
     if disk.stem == "pi5":
-        node.ssh("iw --version")
+        wifi.check(node, client)
     node.cut_power()
 
 
