@@ -1,17 +1,17 @@
-//! The data of a cluster of format 1 (commit 00f5759) can be read completely, and the cluster goes
-//! on.
+//! Data directories and backups of earlier releases open completely, and the cluster keeps working.
 //!
-//! `format/1.tar.xz` contains the data directories of two masters as that version left them. To
-//! make such a file with the version that `BRAMBLE_PREVIOUS` names, run this test with
-//! `BRAMBLE_FORMAT=FILE`.
+//! `format/N.tar.xz` holds the data directories of two masters as that release left them: format 1
+//! is commit 00f5759, format 2 is commit 73be8eb. Format 2 adds users, jobs and a backup. To write
+//! the archive of the release that `BRAMBLE_PREVIOUS` names, run `write_fixture` with
+//! `BRAMBLE_FORMAT=FILE` and `--ignored`.
 
 use crate::cluster::{Cluster, hosts};
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{BusyboxImage, eventually, previous};
-use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+use std::process::{Command, Output};
+use tempfile::TempDir;
 
 /// The second master does not vote: with two votes, both would be needed.
 const MASTERS: usize = 2;
@@ -20,9 +20,21 @@ const PASSWORD: &str = "correct horse";
 const IMAGE: &str = "shop/menu:1";
 /// Small log entries, enough for a snapshot.
 const ENTRIES: usize = 5200;
+/// The file in the archive that holds the API token of the user `joe`.
+const TOKEN_FILE: &str = "token";
+const BACKUP_FILE: &str = "backup";
+const PASSPHRASE_FILE: &str = "passphrase";
 
-fn kept() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/format/1.tar.xz")
+fn unpack(format: u32) -> TempDir {
+    let archive = format!("{}/netns/format/{format}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    let files = tempfile::tempdir().expect("a directory can be made");
+    tar(&["-xJf", &archive], files.path());
+    files
+}
+
+fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn tar(arguments: &[&str], directory: &Path) {
@@ -78,9 +90,47 @@ fn fill(cluster: &Cluster) {
     node.deployed();
 }
 
-/// What programs read from such a cluster.
-fn check(cluster: &Cluster) {
+/// Adds what format 1 lacks, and writes the token and a backup to `files`.
+fn fill_users_and_jobs(cluster: &Cluster, files: &Path) {
     let node = cluster.lab.node(0);
+    for (name, role) in [("ann", "admin"), ("joe", "operate:/shop")] {
+        succeeded(node.bramble_with_input(&["user", "add", name, role], PASSWORD.as_bytes()));
+    }
+    let token = succeeded(node.bramble(&["user", "token", "joe", "ci"]));
+    std::fs::write(files.join(TOKEN_FILE), token.trim()).expect("the token can be written");
+    let export = json!({"command": "true", "mem": 16, "schedule": "R/2099-01-01T00:00:00Z/P1D"});
+    cluster.write(&[0], "PUT", "/v1/bramble/jobs/export", &export.to_string());
+    let report = json!({"command": "echo reported", "mem": 16, "parents": ["export"]});
+    cluster.write(&[0], "PUT", "/v1/bramble/jobs/report", &report.to_string());
+    succeeded(node.bramble(&["job", "run", "export"]));
+    eventually("a run of the dependent job", || {
+        (node.get("/v1/bramble/jobs/report")["successes"] == 1).then_some(())
+    });
+    std::fs::write(files.join(PASSPHRASE_FILE), PASSWORD).expect("the passphrase can be written");
+    let mut backup = node.verb(&["backup"]);
+    backup.arg(files.join(BACKUP_FILE)).arg("--passphrase-file").arg(files.join(PASSPHRASE_FILE));
+    succeeded(backup.output().expect("bramble backup runs"));
+}
+
+fn check_users_and_jobs(cluster: &Cluster, files: &Path) {
+    let node = cluster.lab.node(0);
+    let token = std::fs::read_to_string(files.join(TOKEN_FILE)).expect("the archive has a token");
+    let whoami = |credentials: &[&str]| {
+        let mut curl = node.inside("curl");
+        curl.arg("-sSf").args(credentials).arg("http://127.0.0.1:8080/v1/bramble/whoami");
+        succeeded(curl.output().expect("curl runs"))
+    };
+    let ann = whoami(&["-u", &format!("ann:{PASSWORD}")]);
+    assert!(ann.contains("\"ann\"") && ann.contains("admin"), "{ann}");
+    let joe = whoami(&["-H", &format!("Authorization: Bearer {token}")]);
+    assert!(joe.contains("\"joe\"") && joe.contains("/shop"), "{joe}");
+    let (export, report) =
+        (node.get("/v1/bramble/jobs/export"), node.get("/v1/bramble/jobs/report"));
+    assert_eq!(export["next"], "2099-01-01T00:00:00.000Z", "{export}");
+    assert_eq!((&report["parents"], &report["successes"]), (&json!(["export"]), &json!(1)));
+}
+
+fn check_definitions(cluster: &Cluster) {
     let see = |path: &str| eventually(path, || cluster.see(0, path));
     let app = |id: &str| see(&format!("/v2/apps/{id}"))["app"].clone();
     let menu = app("shop/menu");
@@ -95,13 +145,17 @@ fn check(cluster: &Cluster) {
     assert_eq!(see("/v2/pods/pair")["containers"][0]["name"], "one");
     let secrets = see("/v1/bramble/secrets").to_string();
     assert!(secrets.contains("prod/password") && secrets.contains("many/9"), "{secrets}");
-    // Tasks start again where their images, data and secrets are. The image is for one kind of
-    // processor.
+}
+
+/// Tasks start again on the nodes that have their images, data and secrets.
+fn check_tasks(cluster: &Cluster) {
+    let node = cluster.lab.node(0);
+    // The image is for x86_64 only.
     if cfg!(target_arch = "x86_64") {
         node.running("shop/menu", 2);
     }
     node.running("shop/store", 1);
-    let volumes = see("/v1/bramble/volumes");
+    let volumes = node.get("/v1/bramble/volumes");
     assert_eq!(volumes.as_array().map(Vec::len), Some(1), "{volumes}");
     let said = eventually("a second line of the app with data", || {
         let output = node.bramble(&["exec", "shop/store", "--", "cat", "data/said"]);
@@ -111,7 +165,10 @@ fn check(cluster: &Cluster) {
     assert!(said.lines().all(|line| line == PASSWORD), "{said}");
 }
 
-fn make(to: &str) {
+#[test]
+#[ignore = "writes the fixture of a release; see the module's documentation"]
+fn write_fixture() {
+    let to = std::env::var("BRAMBLE_FORMAT").expect("BRAMBLE_FORMAT names the archive to write");
     let program = previous().expect("BRAMBLE_PREVIOUS names the version whose format it is");
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
     for host in cluster.lab.everyone() {
@@ -119,10 +176,11 @@ fn make(to: &str) {
     }
     cluster.start_all();
     fill(&cluster);
+    let all = tempfile::tempdir().expect("a directory can be made");
+    fill_users_and_jobs(&cluster, all.path());
     for host in cluster.lab.everyone() {
         cluster.lab.node_mut(host).down();
     }
-    let all = tempfile::tempdir().expect("a directory can be made");
     for host in cluster.lab.everyone() {
         let name = cluster.lab.node(host).name.clone();
         let data = cluster.lab.node(host).data_dir();
@@ -131,26 +189,57 @@ fn make(to: &str) {
         let done = Command::new("cp").arg("-a").arg(data.join(".")).arg(place).status();
         assert!(done.expect("cp runs").success());
     }
-    tar(&["-cJf", to, "."], all.path());
+    tar(&["-cJf", &to, "."], all.path());
 }
 
-#[test]
-fn what_format_1_stored_opens_whole() {
-    if !can_set_up("format 1") {
-        return;
-    }
-    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
-        return make(&to);
-    }
+/// Starts a cluster on the data directories in `files`.
+fn start_on(files: &Path) -> Cluster {
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
-    let all = tempfile::tempdir().expect("a directory can be made");
-    tar(&["-xJf", &kept().display().to_string()], all.path());
     for host in cluster.lab.everyone() {
         let node = cluster.lab.node(host);
-        std::fs::rename(all.path().join(&node.name), node.data_dir()).expect("on one file system");
+        std::fs::rename(files.join(&node.name), node.data_dir()).expect("on one file system");
     }
     cluster.lab.start(cluster.lab.everyone());
     cluster.until_whole();
-    check(&cluster);
-    cluster.lab.node_mut(0).stop(Signal::SIGTERM);
+    cluster
+}
+
+#[test]
+fn data_directories_of_format_1_open() {
+    if !can_set_up("format 1") {
+        return;
+    }
+    let cluster = start_on(unpack(1).path());
+    check_definitions(&cluster);
+    check_tasks(&cluster);
+}
+
+#[test]
+fn data_directories_of_format_2_open() {
+    if !can_set_up("format 2") {
+        return;
+    }
+    let files = unpack(2);
+    let cluster = start_on(files.path());
+    check_definitions(&cluster);
+    check_users_and_jobs(&cluster, files.path());
+    check_tasks(&cluster);
+}
+
+#[test]
+fn a_backup_of_format_2_is_restored() {
+    if !can_set_up("a backup of format 2") {
+        return;
+    }
+    let files = unpack(2);
+    let mut cluster = Cluster::of(hosts(1, 0), VOTERS);
+    let node = cluster.lab.node(0);
+    let mut restore = node.verb(&["restore", "--yes", "--name", &node.name]);
+    restore.arg(files.path().join(BACKUP_FILE)).arg("--data-dir").arg(node.data_dir());
+    restore.arg("--passphrase-file").arg(files.path().join(PASSPHRASE_FILE));
+    succeeded(restore.output().expect("bramble restore runs"));
+    cluster.lab.start([0]);
+    cluster.leader();
+    check_definitions(&cluster);
+    check_users_and_jobs(&cluster, files.path());
 }

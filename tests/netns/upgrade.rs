@@ -54,6 +54,16 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
         (tasks.len() == INSTANCES && tasks.iter().all(reached)).then_some(())
     });
     assert_eq!(cluster.sleepers(MARK), before, "the same processes all along");
+    // Laptops keep the old client for longer than nodes keep the old server.
+    let node = cluster.lab.node(0);
+    for (command, expected) in
+        [("status", "leader"), ("apps", "/stays"), ("ps", "stays."), ("agents", "agent1")]
+    {
+        let mut client = node.inside(&previous.display().to_string());
+        let output = client.arg("--run-dir").arg(node.run_dir()).arg(command).output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && printed.contains(expected), "{command}: {output:?}");
+    }
     clients.go_on(MORE_REQUESTS);
     judge(&cluster, clients);
 }
