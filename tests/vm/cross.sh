@@ -67,16 +67,16 @@ unit_tests() {
     tests="$passed passed"
 }
 
-# Tests may fail of a system call that this qemu does not know (openat2, by which every path of an
-# archive is resolved), and of nothing else. Six do not show what they failed of: two expect
-# another error, four hear no multicast.
+# A test may fail only because qemu-user lacks a system call (openat2, which resolves every path of an
+# archive) or a netlink family (sock_diag). These tests do not print that cause: two expect another
+# error, and four receive no multicast.
 excused=(
-    oci::unpack::tests::bombs_and_full_disks_are_named
-    oci::store::tests::concurrent_loads_share_layers_and_failures_take_none_away
-    net::discovery::tests::a_node_with_a_page_answers_for_its_name
-    net::discovery::tests::an_announced_node_is_found_without_loopback_and_skipped_interfaces
-    net::discovery::tests::candidates_are_heard_until_they_go_and_are_no_nodes
-    net::discovery::tests::who_listens_on_ipv4_alone_is_found_there_and_finds_nothing_else
+    unpack::tests::bombs_and_full_disks_are_named
+    store::tests::concurrent_loads_share_layers_and_failures_take_none_away
+    discovery::tests::a_node_with_a_page_answers_for_its_name
+    discovery::tests::an_announced_node_is_found_without_loopback_and_skipped_interfaces
+    discovery::tests::candidates_are_heard_until_they_go_and_are_no_nodes
+    discovery::tests::who_listens_on_ipv4_alone_is_found_there_and_finds_nothing_else
 )
 excuse_missing_calls() {
     local log=$1 name missing=0
@@ -88,7 +88,7 @@ excuse_missing_calls() {
         awk -v head="---- $name stdout ----" '
             $0 == head { inside = 1; next }
             /^---- .* stdout ----$/ { inside = 0 }
-            inside && /Function not implemented/ { found = 1 }
+            inside && /Function not implemented|Protocol not supported/ { found = 1 }
             END { exit !found }' "$log" || fail "$name failed; see $log"
     done < <(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log")
     echo "tests/vm/cross: $missing tests need what $qemu does not have; for this machine's own" \
