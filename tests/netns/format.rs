@@ -2,8 +2,8 @@
 //!
 //! `format/N.tar.xz` holds the data directories of two masters as that release left them: format 1
 //! is commit 00f5759, format 2 is commit 73be8eb. Format 2 adds users, jobs and a backup. To write
-//! the archive of the release that `BRAMBLE_PREVIOUS` names, run `write_fixture` with
-//! `BRAMBLE_FORMAT=FILE` and `--ignored`.
+//! the archive of the release that `BRAMBLE_PREVIOUS` names, run the test of format 2 with
+//! `BRAMBLE_FORMAT=FILE`.
 
 use crate::cluster::{Cluster, hosts};
 use bramble_tests::lab::can_set_up;
@@ -165,10 +165,7 @@ fn check_tasks(cluster: &Cluster) {
     assert!(said.lines().all(|line| line == PASSWORD), "{said}");
 }
 
-#[test]
-#[ignore = "writes the fixture of a release; see the module's documentation"]
-fn write_fixture() {
-    let to = std::env::var("BRAMBLE_FORMAT").expect("BRAMBLE_FORMAT names the archive to write");
+fn write_fixture(to: &str) {
     let program = previous().expect("BRAMBLE_PREVIOUS names the version whose format it is");
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
     for host in cluster.lab.everyone() {
@@ -189,7 +186,7 @@ fn write_fixture() {
         let done = Command::new("cp").arg("-a").arg(data.join(".")).arg(place).status();
         assert!(done.expect("cp runs").success());
     }
-    tar(&["-cJf", &to, "."], all.path());
+    tar(&["-cJf", to, "."], all.path());
 }
 
 /// Starts a cluster on the data directories in `files`.
@@ -218,6 +215,9 @@ fn data_directories_of_format_1_open() {
 fn data_directories_of_format_2_open() {
     if !can_set_up("format 2") {
         return;
+    }
+    if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
+        return write_fixture(&to);
     }
     let files = unpack(2);
     let cluster = start_on(files.path());
