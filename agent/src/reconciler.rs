@@ -16,6 +16,7 @@ mod handle;
 mod outbox;
 mod performer;
 mod pod;
+mod stateful;
 mod takeover;
 mod task_runner;
 mod tell;
@@ -150,6 +151,8 @@ pub struct Reconciler<P: Performer> {
     all_ended: Vec<oneshot::Sender<()>>,
     /// Tasks whose end is not on disk yet, or whose files are not removed yet.
     leaving: BTreeSet<TaskId>,
+    /// Containers without an assignment that are being stopped.
+    discarding: BTreeSet<TaskId>,
     standing: Standing,
 }
 
@@ -183,6 +186,7 @@ impl<P: Performer> Reconciler<P> {
             down: false,
             all_ended: Vec::new(),
             leaving: BTreeSet::new(),
+            discarding: BTreeSet::new(),
             standing: Standing::new(),
         };
         reconciler.take_over().await;
@@ -256,12 +260,17 @@ impl<P: Performer> Reconciler<P> {
     async fn take_set(&mut self, mut set: AssignmentSet) -> Result<Followed, ReconcileError> {
         let sealed = self.performer.seal(&mut set, &self.book.assignments);
         sealed.map_err(ReconcileError::Seal)?;
+        self.waive_leases(&mut set.put);
         let generation = set.generation;
-        let (put, remove) = match follow(self.book.generation, &self.book.assignments, set) {
+        let (put, mut remove) = match follow(self.book.generation, &self.book.assignments, set) {
             Follow::Older => return Ok(Followed::Older),
             Follow::Gap => return Ok(Followed::Gap),
             Follow::Change { put, remove } => (put, remove),
         };
+        if self.down {
+            remove.retain(|id| !self.keeps_for_boot(id, &put));
+            remove.extend(self.superseded_by(&put));
+        }
         let changes = self.book.changes_of(generation, &put, &remove);
         self.ledger.write(changes).await.map_err(ReconcileError::Ledger)?;
         for assignment in &put {
@@ -313,6 +322,9 @@ impl<P: Performer> Reconciler<P> {
             }
             TaskNews::Cleaned => {
                 self.leaving.remove(id);
+                if self.discarding.remove(id) {
+                    self.converge();
+                }
                 self.tell_when_all_ended();
             }
         }
@@ -405,7 +417,9 @@ impl<P: Performer> Reconciler<P> {
         match action {
             Action::Start(_) if self.down => {}
             Action::Start(id) => {
-                if let Some(assignment) = self.book.assignments.get(&id).cloned() {
+                // The end of the other task starts the next pass.
+                let ready = self.book.assignments.get(&id).filter(|a| !self.volume_is_busy(a));
+                if let Some(assignment) = ready.cloned() {
                     self.begin(assignment, Origin::Fresh, Seen::Starting);
                 }
             }

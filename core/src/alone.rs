@@ -22,9 +22,10 @@ pub struct Ended {
     pub wanted: bool,
     /// A master has committed the end: the cluster decides what follows.
     pub acknowledged: bool,
-    /// The agent stopped it on purpose: the node was shut down, or was cut off for longer than the
-    /// app allows.
-    pub on_purpose: bool,
+    /// The agent stopped it because the node was shut down.
+    pub went_down: bool,
+    /// The agent stopped it because the node was disconnected for longer than the app allows.
+    pub cut_off: bool,
     /// How it ended, and how often the agent has started it again before.
     pub state: TaskState,
     pub restarts: u32,
@@ -36,13 +37,15 @@ pub struct Ended {
 /// `None`: never, in the present situation.
 ///
 /// A task under a lease is not started again, even while the lease lasts: a master may have
-/// recorded its end without the agent's knowledge, and another task may run already.
+/// recorded its end without the agent's knowledge, and another task may run already. An
+/// irreplaceable task can run nowhere else, so it is restarted for as long as it is assigned.
 pub fn restart_at(policy: &AlonePolicy, ended: &Ended, without_ms: u64) -> Option<u64> {
     let over = match policy.after_end {
         AfterEnd::Again => false,
         AfterEnd::Retry { times } => ended.state == TaskState::Finished || ended.restarts >= times,
     };
-    let no = !ended.wanted || ended.acknowledged || ended.on_purpose || policy.leased || over;
+    let cluster_decides = (ended.acknowledged || ended.went_down) && !policy.irreplaceable;
+    let no = !ended.wanted || cluster_decides || ended.cut_off || policy.leased || over;
     let at = without_ms.saturating_add(ALONE_AFTER_MS).max(ended.not_before_ms);
     let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
     (!no && !stopped_before).then_some(at)
@@ -94,7 +97,8 @@ mod tests {
     const ENDED: Ended = Ended {
         wanted: true,
         acknowledged: false,
-        on_purpose: false,
+        went_down: false,
+        cut_off: false,
         state: TaskState::Failed,
         restarts: 0,
         not_before_ms: 0,
@@ -111,6 +115,8 @@ mod tests {
     #[test]
     fn a_task_is_restarted_only_where_nobody_else_can_decide() {
         let plain = policy(false, None);
+        let stateful = AlonePolicy { irreplaceable: true, ..plain };
+        let shut_down = Ended { went_down: true, acknowledged: true, ..ENDED };
         let cases = [
             ("ended", plain, ENDED, Some(13_000)),
             ("waits after failures", plain, Ended { not_before_ms: 50_000, ..ENDED }, {
@@ -121,7 +127,10 @@ mod tests {
             }),
             ("unwanted", plain, Ended { wanted: false, ..ENDED }, None),
             ("the cluster knows", plain, Ended { acknowledged: true, ..ENDED }, None),
-            ("bramble down", plain, Ended { on_purpose: true, ..ENDED }, None),
+            ("bramble down", plain, Ended { went_down: true, ..ENDED }, None),
+            ("a database after a shutdown", stateful, shut_down, Some(13_000)),
+            ("a database that was cut off", stateful, Ended { cut_off: true, ..ENDED }, None),
+            ("a removed database", stateful, Ended { wanted: false, ..ENDED }, None),
             ("leased", policy(true, None), ENDED, None),
             ("a run of a job", job(0), ENDED, None),
             ("a run that may be tried again", job(1), ENDED, Some(13_000)),
@@ -181,15 +190,15 @@ mod tests {
         /// stopped at once; and no task is started whose restart this agent may not decide.
         #[test]
         fn restarts_are_late_enough_and_last(
-            wanted: bool, acknowledged: bool, on_purpose: bool, leased: bool,
+            wanted: bool, acknowledged: bool, went_down: bool, leased: bool,
             not_before_ms in 0u64..1_000_000,
             stop_after_ms in proptest::option::of(0u64..1_000_000),
             without_ms in 0u64..1_000_000,
         ) {
-            let ended = Ended { wanted, acknowledged, on_purpose, not_before_ms, ..ENDED };
+            let ended = Ended { wanted, acknowledged, went_down, not_before_ms, ..ENDED };
             let policy = policy(leased, stop_after_ms);
             if let Some(at) = restart_at(&policy, &ended, without_ms) {
-                prop_assert!(wanted && !acknowledged && !on_purpose && !leased);
+                prop_assert!(wanted && !acknowledged && !went_down && !leased);
                 prop_assert!(at >= without_ms + ALONE_AFTER_MS && at >= not_before_ms);
                 prop_assert!(stop_at(&policy, without_ms).is_none_or(|stop| at < stop));
             }

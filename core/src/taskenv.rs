@@ -308,6 +308,7 @@ fn alone(app: &App) -> AlonePolicy {
     AlonePolicy {
         backoff: app.backoff,
         leased: app.is_single_instance(),
+        irreplaceable: app.is_resident() && !app.is_singleton(),
         stop_after_ms: crate::alone::on_partition(app).unwrap_or_default(),
         after_end: AfterEnd::Again,
     }

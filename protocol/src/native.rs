@@ -68,6 +68,28 @@ pub struct AttentionView {
     pub remedy: String,
 }
 
+impl AttentionView {
+    /// The kind of [`AttentionView::no_quorum`].
+    pub const NO_QUORUM: &str = "no-quorum";
+
+    /// The alert for a cluster without a leader; `absence` says which masters respond.
+    pub fn no_quorum(absence: &str) -> Self {
+        Self {
+            kind: Self::NO_QUORUM.into(),
+            subject: "cluster".into(),
+            what: format!(
+                "no quorum ({absence}). Nothing can be deployed or rescheduled. Tasks keep running, \
+                 except those labelled MARATHON_SINGLE_INSTANCE_APP, which stop when their lease \
+                 expires"
+            ),
+            remedy: "bring a majority of the voting masters back; `bramble doctor` on a master \
+                     reports a damaged log. If they are lost for good, run `bramble recover` on a \
+                     remaining master, or `bramble restore` with a backup"
+                .into(),
+        }
+    }
+}
+
 impl From<&Attention> for AttentionView {
     fn from(one: &Attention) -> Self {
         Self {

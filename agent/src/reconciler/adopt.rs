@@ -54,6 +54,10 @@ pub(super) fn recovery<C>(
             let reason = facts.and_then(|facts| facts.stop_reason.as_ref()).map(StopReason::text);
             Recovery::Report(judge(&ending, &assignment.spec, reason))
         }
+        // A dead executor leaves its run directory behind, so the whole of /run was cleared.
+        None if facts.is_some_and(|facts| facts.state == TaskState::Running) => {
+            Recovery::Report(machine_restarted())
+        }
         Some(Found::Dead) | None => gone(facts, boot_id),
     }
 }

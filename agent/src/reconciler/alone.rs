@@ -108,7 +108,7 @@ impl<P: Performer> Reconciler<P> {
             Seen::Starting | Seen::Running => alone::stop_at(policy, without_ms),
             Seen::Stopping => None,
             // Its container is still being removed, and a new one has the same name.
-            Seen::Ended if self.leaving.contains(id) => None,
+            Seen::Ended if self.leaving.contains(id) || self.volume_is_busy(task) => None,
             Seen::Ended => alone::restart_at(policy, &self.ended(id, task), without_ms),
         }
     }
@@ -119,7 +119,8 @@ impl<P: Performer> Reconciler<P> {
         Ended {
             wanted: task.run,
             acknowledged: !self.book.has_unheard_end(id),
-            on_purpose: matches!(reason, Some(StopReason::WentDown | StopReason::CutOff)),
+            went_down: reason == Some(&StopReason::WentDown),
+            cut_off: reason == Some(&StopReason::CutOff),
             state: facts.map_or(TaskState::Failed, |facts| facts.state),
             restarts: facts.map_or(0, |facts| facts.restarts),
             not_before_ms: self.standing.delays.get(id).map_or(0, |delay| delay.until.0),

@@ -188,13 +188,9 @@ impl Book {
         of_task.is_some_and(|all| all.iter().any(|(_, state)| state.is_terminal()))
     }
 
-    /// Withdraw an end that no master has acknowledged, because the task starts again. `None` if
-    /// there is no such end.
+    /// Withdraw the end of a task because it starts again. `None` if it has not ended.
     pub(super) fn take_back(&mut self, id: &TaskId) -> Option<Report> {
-        if !self.has_unheard_end(id) {
-            return None;
-        }
-        let facts = self.facts.get_mut(id)?;
+        let facts = self.facts.get_mut(id).filter(|facts| facts.state.is_terminal())?;
         facts.state = TaskState::Staging;
         facts.healthy = None;
         facts.ip = None;

@@ -5,7 +5,7 @@
 //! use are tried again.
 
 use super::{Event, Performer, Reconciler};
-use bramble_core::model::{TaskSpec, VolumeId};
+use bramble_core::model::VolumeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -43,7 +43,7 @@ impl<P: Performer> Reconciler<P> {
             return;
         }
         let used: BTreeSet<&VolumeId> =
-            self.book.assignments.values().flat_map(|a| volumes_of(&a.spec)).collect();
+            self.book.assignments.values().flat_map(|a| a.spec.volume_ids()).collect();
         let removed = self.given_up.removed.borrow().clone();
         let ready = |id: &&VolumeId| !used.contains(id) && !removed.contains(id);
         let ready: BTreeSet<VolumeId> =
@@ -67,11 +67,6 @@ impl<P: Performer> Reconciler<P> {
             self.remove_volumes();
         }
     }
-}
-
-fn volumes_of(spec: &TaskSpec) -> impl Iterator<Item = &VolumeId> {
-    let of_pod = spec.pod.iter().flat_map(|container| &container.spec.local_volumes);
-    spec.local_volumes.iter().chain(of_pod).map(|volume| &volume.id)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use super::adopt::{Recovery, recovery};
 use super::task_runner::{Order, Origin, running_news};
-use super::{Container, Performer, Reconciler, TaskEnd};
+use super::{Container, Event, Performer, Reconciler, TaskEnd, TaskNews};
 use crate::checks::Resumed;
 use bramble_core::converge::Seen;
 use bramble_core::model::{TaskId, TaskState};
@@ -100,6 +100,8 @@ impl<P: Performer> Reconciler<P> {
         let (performer, id) = (Arc::clone(&self.performer), id.clone());
         let traces = self.book.traces_of(&id);
         self.forget(&id);
+        self.discarding.insert(id.clone());
+        let events = self.sender.clone();
         self.lives.spawn(async move {
             container.stop(0).await;
             container.wait().await;
@@ -107,6 +109,8 @@ impl<P: Performer> Reconciler<P> {
             for trace in &traces {
                 performer.clean(trace).await;
             }
+            // Fails only when the agent is exiting.
+            let _ = events.send(Event::Task(id, TaskNews::Cleaned)).await;
         });
     }
 }

@@ -77,7 +77,7 @@ pub fn left_running(tasks: usize) -> String {
 pub fn left_leased() -> String {
     let seconds = bramble_core::lease::SURELY_RUNS_MS / 1000;
     format!(
-        "but apps with volumes and those with MARATHON_SINGLE_INSTANCE_APP end in {seconds} s, \
-         unless it is back, with a master, by then\n"
+        "tasks that hold a lease (MARATHON_SINGLE_INSTANCE_APP) stop in {seconds} s, unless \
+         bramble is back and reaches a master by then\n"
     )
 }

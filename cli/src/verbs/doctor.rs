@@ -1,11 +1,13 @@
 //! `doctor`: reports problems of the cluster's machines, and what to do about them.
 
 use super::Common;
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use anyhow::{Context, Result};
-use bramble_protocol::native::{AgentView, HardwareView};
-use serde_json::{Value, json};
+use bramble_core::attention::Concern;
+use bramble_protocol::native::{AgentView, AttentionView, HardwareView, Status};
+use http::StatusCode;
+use serde_json::json;
 
 /// Temperature in degrees from which a machine is reported as hot: a Raspberry Pi slows down at 80.
 const HOT_C: i32 = 75;
@@ -23,9 +25,20 @@ struct Finding {
 }
 
 pub async fn run(client: &Client, common: &Common) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/agents").await?;
-    let agents: Vec<AgentView> = serde_json::from_value(answer).context("reading the answer")?;
-    let found: Vec<Finding> = agents.iter().flat_map(examine).collect();
+    let (agents, alerts) = match client.get("/v1/bramble/status").await {
+        Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
+            (Vec::new(), vec![AttentionView::no_quorum(&message)])
+        }
+        answer => {
+            let status: Status = serde_json::from_value(answer?).context("reading the status")?;
+            // Only the leader knows which nodes are connected.
+            (if status.elected { status.agents } else { Vec::new() }, status.attention)
+        }
+    };
+    // The other alerts are about apps, or repeat what `examine` finds.
+    let alerts = alerts.into_iter().filter(|alert| !Concern::KINDS.contains(&alert.kind.as_str()));
+    let alerts = alerts.map(|a| Finding { host: a.subject, what: a.what, advice: a.remedy });
+    let found: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
     if common.json {
         let finding = |f: &Finding| json!({ "host": f.host, "what": f.what, "advice": f.advice });
         print_json(&found.iter().map(finding).collect())?;

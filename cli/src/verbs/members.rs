@@ -1,6 +1,6 @@
 //! `masters`, `rm-node`, `token`: the nodes of the cluster, and the token to join it.
 
-use super::{Common, encode};
+use super::{Common, encode, volumes};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
@@ -79,6 +79,14 @@ fn told(masters: &[MasterView]) -> String {
 }
 
 pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Result<u8> {
+    let volumes = volumes::on_node(client, &args.node).await?;
+    if !volumes.is_empty() {
+        eprint!(
+            "These volumes are on {}. Their data stays on its disk, but their apps restart on other \
+             nodes with empty volumes:\n{volumes}",
+            args.node
+        );
+    }
     if !args.yes && !agreed(&args.node)? {
         bail!("nothing was removed; --yes says so without a question");
     }

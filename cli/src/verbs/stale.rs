@@ -2,6 +2,7 @@
 
 use crate::client::{Client, ClientError};
 use anyhow::Error;
+use bramble_protocol::native::AttentionView;
 use http::header::WARNING;
 use http::{HeaderMap, Method, StatusCode};
 
@@ -34,8 +35,11 @@ pub async fn with_hint(client: &Client, error: Error) -> Error {
     };
     match client.exchange(Method::GET, "/v2/tasks", b"").await {
         Ok((headers, _)) if reason(&headers).is_some() => {
-            let message =
-                format!("{message}; `bramble ps` shows the tasks that this node knows of");
+            let ways_out = AttentionView::no_quorum(&message).remedy;
+            let message = format!(
+                "{message}; `bramble ps` shows the tasks that this node knows of\n\
+                 If the cluster has no quorum, {ways_out}"
+            );
             ClientError::Refused { status, message }.into()
         }
         _ => error,

@@ -49,6 +49,24 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         return Ok(0);
     }
     let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("reading the volumes")?;
+    print(&table(volumes))?;
+    Ok(0)
+}
+
+/// A table of the volumes on the node with this name or id prefix; empty if it has none.
+pub(super) async fn on_node(client: &Client, node: &str) -> Result<String> {
+    let answer = client.get("/v1/bramble/volumes").await?;
+    let mut volumes: Vec<VolumeView> =
+        serde_json::from_value(answer).context("reading the volumes")?;
+    let by_name = volumes.iter().any(|volume| volume.host == node);
+    volumes.retain(|volume| {
+        let there = if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
+        there && volume.app.is_some()
+    });
+    Ok(if volumes.is_empty() { String::new() } else { table(volumes) })
+}
+
+fn table(volumes: Vec<VolumeView>) -> String {
     let mut table = Table::new(&["VOLUME", "APP", "AGENT", "STATE", "RESERVED", "USED"]);
     for volume in volumes {
         let state = words(&volume);
@@ -61,8 +79,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
             volume.used_bytes.map_or_else(|| "?".into(), size),
         ]);
     }
-    print(&table.render())?;
-    Ok(0)
+    table.render()
 }
 
 fn words(volume: &VolumeView) -> String {

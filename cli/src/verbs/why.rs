@@ -53,6 +53,10 @@ fn told(why: &Why) -> String {
         "{}: {} of {} instances run, {} start, {} wait",
         why.app, why.running, why.instances, why.staging, why.waiting
     )];
+    if let Some(outage) = &why.outage {
+        lines[0].push_str(" (last known state)");
+        return format!("{}\n{}\n  {}\n", lines[0], outage.what, outage.remedy);
+    }
     if is_well(why) {
         lines.push("nothing is wrong".into());
     }

@@ -201,7 +201,12 @@ impl App {
 
     /// Whether at most one task of this app may exist at a time.
     pub fn is_single_instance(&self) -> bool {
-        self.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true") || self.is_resident()
+        self.is_singleton() || self.is_resident()
+    }
+
+    /// Whether the app is labelled `MARATHON_SINGLE_INSTANCE_APP`.
+    pub fn is_singleton(&self) -> bool {
+        self.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true")
     }
 
     /// Whether tasks share the host's network.

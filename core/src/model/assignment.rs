@@ -3,7 +3,7 @@
 use super::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
     ReadinessCheck, Resources, SubnetShare, TaskDevice, TaskId, TaskSecret, Time, Volume,
-    VolumeMode,
+    VolumeId, VolumeMode,
 };
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +76,25 @@ pub struct TaskSpec {
     pub subnet: Option<SubnetShare>,
 }
 
+impl TaskSpec {
+    /// The persistent volumes of the task, including those of a pod's containers.
+    pub fn volume_ids(&self) -> impl Iterator<Item = &VolumeId> {
+        let of_pod = self.pod.iter().flat_map(|container| &container.spec.local_volumes);
+        self.local_volumes.iter().chain(of_pod).map(|volume| &volume.id)
+    }
+
+    /// Whether both tasks mount the same persistent volume.
+    pub fn shares_volume_with(&self, other: &TaskSpec) -> bool {
+        self.volume_ids().any(|own| other.volume_ids().any(|id| id == own))
+    }
+
+    /// Lets the task and its containers run without a lease.
+    pub fn waive_lease(&mut self) {
+        self.alone.leased = false;
+        self.pod.iter_mut().for_each(|container| container.spec.waive_lease());
+    }
+}
+
 /// What an agent does with a task while no master can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlonePolicy {
@@ -83,6 +102,10 @@ pub struct AlonePolicy {
     pub backoff: BackoffStrategy,
     /// The task must not run twice: it runs only while its agent holds a lease.
     pub leased: bool,
+    /// Only an operator replaces the task, so the agent waives the lease. `leased` stays set for
+    /// older agents, which do not keep two tasks off one volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub irreplaceable: bool,
     /// Stop the task after this long; `None` = keep it running.
     pub stop_after_ms: Option<u64>,
     /// What follows when the task ends.
@@ -105,6 +128,7 @@ impl Default for AlonePolicy {
         Self {
             backoff: BACKOFF_DEFAULT,
             leased: false,
+            irreplaceable: false,
             stop_after_ms: None,
             after_end: AfterEnd::Again,
         }

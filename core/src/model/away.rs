@@ -6,7 +6,7 @@
 
 use super::lease::surely_over;
 use super::{
-    AgentId, App, Goal, Instance, InstanceId, LABEL_SINGLE_INSTANCE, State, Task, Time,
+    AgentId, Goal, Instance, InstanceId, State, Task, Time,
     UnreachableStrategy,
 };
 
@@ -57,7 +57,7 @@ impl State {
         if instance.reservation.is_some() || app.is_resident() {
             return Some(FOREVER);
         }
-        let single = is_singleton(app);
+        let single = app.is_singleton();
         let over = if single { surely_over(since) } else { since };
         if instance.goal != Goal::Running {
             // The instance is not wanted any more, and its agent cannot be told to stop it.
@@ -84,8 +84,4 @@ impl State {
     pub(crate) fn ids_on(&self, agent_id: &AgentId) -> Vec<InstanceId> {
         self.tasks_on(agent_id).map(|(instance, _)| instance.id.clone()).collect()
     }
-}
-
-fn is_singleton(app: &App) -> bool {
-    app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true")
 }

@@ -184,9 +184,9 @@ resources! {
         DELETE Operate Any => |call, at, _| artifacts::delete(call, at.text(0)).await,
     }
 
-    "/v1/bramble/status", Leader { GET View => |call, _, _| native::status(call) }
+    "/v1/bramble/status", Leader { GET View => |call, _, _| native::status(call).await }
     "/v1/bramble/node", Node { GET View => |call, _, _| native::own_node(call) }
-    "/v1/bramble/why/{app+}", Leader { GET View => |call, at, _| native::why(call, &at.app()) }
+    "/v1/bramble/why/{app+}", Leader { GET View => |call, at, _| native::why(call, &at.app()).await }
     "/v1/bramble/history/{app+}", Leader { GET View => |call, at, _| native::history(call, &at.app()) }
     "/v1/bramble/wake/{app+}", Leader { POST Operate => |call, at, _| native::wake(call, &at.app()).await }
     "/v1/bramble/ended", Leader { GET View => |call, _, _| Ok(native::ended(call)) }

@@ -178,6 +178,11 @@ pub struct Api {
 }
 
 impl Api {
+    /// Why no leader responds.
+    pub(crate) async fn absence(&self) -> String {
+        self.masters.absence().await
+    }
+
     /// The reason why the cluster refuses this node, if it does; a master may also find it in its
     /// log.
     pub(crate) fn dismissal(&self) -> Option<Dismissal> {

@@ -50,6 +50,9 @@ pub struct ReasonView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
+    /// Set if no leader responds; the other fields are then the last known state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<super::AttentionView>,
     pub app: String,
     pub instances: u32,
     pub running: u32,

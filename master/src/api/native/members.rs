@@ -25,7 +25,10 @@ pub(in crate::api) fn masters(call: &Call) -> Result<Reply, ApiError> {
 /// This node is none.
 pub(in crate::api) fn views(call: &Call) -> Result<Vec<MasterView>, ApiError> {
     let roster = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
-    Ok(call.api().store.read(|state| roster.views(state)))
+    let mut views = call.api().store.read(|state| roster.views(state));
+    // A request reaches a follower only if no leader responds. Raft still names the last one.
+    views.iter_mut().for_each(|view| view.leader &= call.shared.leads());
+    Ok(views)
 }
 
 fn administration(call: &Call) -> Result<&Arc<Administration>, ApiError> {

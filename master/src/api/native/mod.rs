@@ -14,6 +14,7 @@ mod logs;
 mod members;
 mod name;
 mod os;
+mod outage;
 mod secrets;
 mod status;
 mod terminal;

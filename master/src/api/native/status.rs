@@ -9,14 +9,15 @@ use bramble_core::model::{NodeId, State};
 use bramble_protocol::native::{AttentionView, OwnNode, Status, Token};
 use http::StatusCode;
 
-pub(in crate::api) fn status(call: &Call) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn status(call: &Call) -> Result<Reply, ApiError> {
+    let outage = super::outage::outage(call).await;
     let shared = &call.shared;
     let elected = shared.leads();
     let verdict = call.api().dismissal();
     let live = super::agents::Live::of(call);
     let vitals = live.offers.iter().map(|o| (o.agent_id.clone(), o.vitals.clone())).collect();
     let now = call.shared.api.store.now();
-    let answer = call.api().store.read(|state| Status {
+    let mut answer = call.api().store.read(|state| Status {
         cluster: state.cluster.as_ref().map(|cluster| cluster.id.clone()),
         node: shared.hostname.clone(),
         version: env!("CARGO_PKG_VERSION").to_string(),
@@ -32,6 +33,10 @@ pub(in crate::api) fn status(call: &Call) -> Result<Reply, ApiError> {
         clones: call.api().callers.cloned(|id| name_of(state, id)),
         attention: attention(state, &vitals, now).iter().map(AttentionView::from).collect(),
     });
+    if let Some(outage) = outage {
+        // The other alerts are derived from a state that is out of date.
+        answer.attention = vec![outage];
+    }
     Ok(reply::json(StatusCode::OK, &answer))
 }
 

@@ -25,13 +25,14 @@ const SECOND_MS: u64 = 1000;
 const PROGRESS_MAX: usize = 10;
 
 /// `GET /v1/bramble/why/{app}`.
-pub(in crate::api) fn why(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+pub(in crate::api) async fn why(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
     let offers = call.api().offers.current();
     let answer = {
         let store = &call.api().store;
         store.read(|state| explain(state, offers, id, store.now()))
     };
     let mut answer = answer.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+    answer.outage = super::outage::outage(call).await;
     answer.unread_metric = call.api().queue.unread_metric(id);
     Ok(reply::json(StatusCode::OK, &answer))
 }

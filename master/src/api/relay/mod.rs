@@ -194,7 +194,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
             Some(dismissal) => {
                 ApiError::NoMaster(format!("nothing was done: {}", dismissal.told()))
             }
-            None => ApiError::NoMaster(api.masters.absence().await),
+            None => ApiError::NoMaster(api.absence().await),
         });
     }
     let own = match &api.own {
@@ -211,7 +211,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
             Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
                 if !api.has_state =>
             {
-                return Err(ApiError::NoMaster(api.masters.absence().await));
+                return Err(ApiError::NoMaster(api.absence().await));
             }
             answer => answer?,
         };

@@ -1,0 +1,48 @@
+//! Rules for tasks with persistent volumes, which run without a lease.
+//!
+//! Such a task can run only on this node. The agent alone can therefore guarantee that two tasks
+//! never use one volume, which is what a lease guarantees across nodes.
+
+use super::{Performer, Reconciler};
+use bramble_core::model::{Assignment, TaskId};
+use std::sync::Arc;
+
+impl<P: Performer> Reconciler<P> {
+    /// Waives the lease of irreplaceable tasks. A task that an older version started keeps its
+    /// lease, because its executor enforces the deadline.
+    pub(super) fn waive_leases(&self, assignments: &mut [Assignment]) {
+        for task in assignments.iter_mut().filter(|task| task.spec.alone.irreplaceable) {
+            let held = self.book.assignments.get(&task.task_id);
+            if held.is_none_or(|held| !held.spec.alone.leased) {
+                task.spec.waive_lease();
+            }
+        }
+    }
+
+    /// Whether another task may still be using one of this task's volumes. The volumes of a
+    /// container without an assignment are unknown, so it counts as using all of them.
+    pub(super) fn volume_is_busy(&self, task: &Assignment) -> bool {
+        task.spec.volume_ids().next().is_some()
+            && (!self.discarding.is_empty()
+                || self.controls.iter().any(|(id, other)| {
+                    *id != task.task_id && other.assigned.borrow().spec.shares_volume_with(&task.spec)
+                }))
+    }
+
+    /// Whether to keep an assignment that the leader has removed. A node that is shutting down keeps
+    /// a stopped stateful task until its successor arrives, so that it can start one at boot.
+    pub(super) fn keeps_for_boot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
+        let Some(task) = self.book.assignments.get(id).filter(|_| self.down) else { return false };
+        task.run
+            && task.spec.alone.irreplaceable
+            && !put.iter().any(|new| new.spec.shares_volume_with(&task.spec))
+    }
+
+    /// The assignments that the tasks in `put` succeed on their volumes.
+    pub(super) fn superseded_by(&self, put: &[Arc<Assignment>]) -> Vec<TaskId> {
+        let superseded = |held: &&Arc<Assignment>| {
+            put.iter().any(|new| new.task_id != held.task_id && new.spec.shares_volume_with(&held.spec))
+        };
+        self.book.assignments.values().filter(superseded).map(|held| held.task_id.clone()).collect()
+    }
+}
