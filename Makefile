@@ -12,6 +12,8 @@ ARGS ?=
 SEEDS ?= 2000
 FROM ?= 1
 SEED ?=
+# Cases of each of the two corruption sweeps of `make soak`.
+CASES ?= 250
 # Chosen from the whole workspace, so that dependencies are as tests/build.sh compiles them.
 SIMULATION := cargo test --locked -j $(JOBS) --workspace --test simulation
 # How often `make test-vm` takes a node's power.
@@ -140,8 +142,17 @@ fuzz:
 	@cross/prerequisites.sh fuzz
 	JOBS=$(JOBS) tests/fuzz/run.sh $(FUZZ_SECONDS)
 
-# Clusters on a virtual clock (tests/simulation): many seeds, or one with its trace.
-soak:
+# The simulation (many seeds, or one with its trace), then the corruption sweep.
+soak: soak-simulation $(if $(SEED),,soak-corruption)
+
+.PHONY: soak-simulation soak-corruption
+soak-corruption:
+	@cross/prerequisites.sh test
+	JOBS=$(JOBS) tests/build.sh
+	BRAMBLE_CORRUPTION_CASES=$(CASES) tests/run-as-root.sh cargo test --locked -j $(JOBS) --workspace \
+		--exclude bramble-simulation --test netns -- corruption:: --nocapture
+
+soak-simulation:
 	@cross/prerequisites.sh test
 	$(SIMULATION) -- \
 		$(if $(SEED),--seed $(SEED) --trace,--seeds $(SEEDS) --from $(FROM))

@@ -8,7 +8,7 @@ use crate::hardware::{Claims, Hardware, Watcher};
 use crate::host_monitor::HostMonitor;
 use crate::images::{ImageError, Images, ImagesConfig};
 use crate::inventory::{self, ATTRIBUTE_NO_MEMORY_CGROUP, InventoryError};
-use crate::ledger::{Ledger, LedgerError};
+use crate::ledger::{DAMAGED_DIR, Ledger, LedgerError};
 use crate::machine::Machine;
 use crate::network::{Network, NetworkConfig, NetworkError};
 use crate::offers::Withheld;
@@ -179,7 +179,7 @@ impl Agent {
         let withheld = withheld(&config);
         let gateway = Gateway::open(&config, &data, key);
         let watcher = Watcher::new(&config.sysfs, &config.data_dir, memory_limits);
-        let (ledger, contents) = Ledger::open(&data.join("ledger"))?;
+        let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
         let sandboxes = Sandboxes::open(&config.data_dir, &config.run_dir)?;
         let volumes = Volumes::open(&config.data_dir)?;
         let runtime = Runtime::open(RuntimeConfig {
@@ -308,6 +308,9 @@ impl Agent {
             network,
             gateway: gateway.clone(),
             runtime: streams.runtime.clone(),
+            volumes: streams.volumes.clone(),
+            held: reconciling.held.clone(),
+            damaged_ledger: streams.meter.data_dir.join("agent").join(DAMAGED_DIR),
             sysfs: streams.meter.sysfs.clone(),
             alerts: watcher.alerts(),
         };

@@ -3,7 +3,9 @@
 
 use crate::gateway::Gateway;
 use crate::network::Network;
+use crate::reconciler::Held;
 use crate::runtime::Runtime;
+use crate::volumes::Volumes;
 use bramble_core::model::{HostAlert, HostAlertKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +24,10 @@ pub(crate) struct HostMonitor {
     pub network: Arc<Network>,
     pub gateway: Gateway,
     pub runtime: Runtime,
+    pub volumes: Volumes,
+    pub held: watch::Receiver<Held>,
+    /// The directory to which a damaged ledger is moved.
+    pub damaged_ledger: PathBuf,
     pub sysfs: PathBuf,
     pub alerts: watch::Sender<Vec<HostAlert>>,
 }
@@ -29,10 +35,19 @@ pub(crate) struct HostMonitor {
 impl HostMonitor {
     /// Runs until dropped.
     pub async fn run(self) {
-        tokio::join!(self.runtime.follow_resolv_conf(), self.check_network());
+        tokio::join!(self.runtime.follow_resolv_conf(), self.check_host());
     }
 
-    async fn check_network(&self) {
+    fn storage_alerts(&self) -> Vec<HostAlert> {
+        let alert = |kind, detail| HostAlert { kind, detail, command: String::new() };
+        let missing = self.volumes.missing().into_iter();
+        let missing = missing.map(|id| alert(HostAlertKind::VolumeMissing, id.to_string()));
+        let lost = self.held.borrow().generation == 0 && self.damaged_ledger.exists();
+        let path = self.damaged_ledger.display().to_string();
+        missing.chain(lost.then(|| alert(HostAlertKind::LedgerLost, path))).collect()
+    }
+
+    async fn check_host(&self) {
         let mut wifi = Vec::new();
         for pass in 0_u64.. {
             if pass % WIFI_PASSES == 0 {
@@ -45,6 +60,7 @@ impl HostMonitor {
             }
             let mut alerts = self.network.alerts().await;
             alerts.extend(self.gateway.alert().into_iter().chain(wifi.iter().cloned()));
+            alerts.extend(self.storage_alerts());
             alerts.sort();
             alerts.dedup();
             let known = self.alerts.send_replace(alerts.clone());

@@ -3,10 +3,12 @@
 //! Only this module uses sled. One thread owns the database; it collects waiting writes, applies
 //! them as one batch and makes them durable with one fsync. The reconciler decides what to write.
 
+mod mirror;
 mod record;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod stop_reason;
+mod store;
 mod writer;
 
 pub use record::{Change, Contents, TaskFacts};
@@ -22,6 +24,8 @@ use writer::{Request, Writer};
 
 /// Writes that may wait for the ledger's thread; with more of them, callers wait.
 const REQUESTS_MAX: usize = 1024;
+/// Holds the most recent damaged ledger, in the agent's directory.
+pub const DAMAGED_DIR: &str = "ledger.damaged";
 
 #[derive(Debug, Error)]
 pub enum LedgerError {
@@ -31,8 +35,10 @@ pub enum LedgerError {
         #[source]
         source: sled::Error,
     },
-    #[error("opening {} for fsync", path.display())]
-    OpenForSync {
+    #[error("its content differs from what was acknowledged")]
+    Changed,
+    #[error("accessing {}", path.display())]
+    File {
         path: PathBuf,
         #[source]
         source: std::io::Error,
@@ -45,18 +51,10 @@ pub enum LedgerError {
     Decode(#[source] bramble_protocol::codec::CodecError),
     #[error("a record of the ledger cannot be encoded")]
     Encode(#[source] bramble_protocol::codec::CodecError),
-    #[error("writing {changes} changes to the ledger")]
-    Write {
-        changes: usize,
-        #[source]
-        source: sled::Error,
-    },
-    #[error("fsync of {}", path.display())]
-    Sync {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    #[error("writing to the ledger")]
+    Write(#[source] sled::Error),
+    #[error("syncing the ledger")]
+    Sync(#[source] std::io::Error),
     #[error("starting the ledger's thread")]
     Thread(#[source] std::io::Error),
     #[error("the ledger is closed")]
@@ -80,14 +78,15 @@ enum Requests {
 }
 
 impl Ledger {
-    /// Open or create the ledger in `directory` and read its whole content.
+    /// Open or create the ledger below `agent_dir` and read its whole content. A damaged ledger is
+    /// rebuilt from its mirror in `run_dir`, or else starts empty.
     ///
     /// # Errors
     /// When the database cannot be opened (for example because another process has it open), or
     /// contains something that this version does not understand.
-    pub fn open(directory: &Path) -> Result<(Ledger, Contents), LedgerError> {
-        let writer = Writer::open(directory)?;
-        let contents = writer.read()?;
+    pub fn open(agent_dir: &Path, run_dir: &Path) -> Result<(Ledger, Contents), LedgerError> {
+        let location = store::Location { agent_dir: agent_dir.into(), run_dir: run_dir.into() };
+        let (writer, contents) = Writer::open(location)?;
         let (requests, incoming) = std::sync::mpsc::sync_channel(REQUESTS_MAX);
         let thread = std::thread::Builder::new()
             .name("ledger".into())

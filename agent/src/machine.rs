@@ -172,6 +172,7 @@ impl Performer for Machine {
         assignment: &Assignment,
         progress: Progress<'_>,
     ) -> Result<Vec<Option<ImageOnDisk>>, TaskEnd> {
+        self.volumes.wait_for(&assignment.spec, progress).await;
         if assignment.spec.pod.is_empty() {
             return Ok(vec![self.fetch_one(assignment, progress).await?]);
         }

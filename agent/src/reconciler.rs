@@ -261,7 +261,7 @@ impl<P: Performer> Reconciler<P> {
         let sealed = self.performer.seal(&mut set, &self.book.assignments);
         sealed.map_err(ReconcileError::Seal)?;
         self.waive_leases(&mut set.put);
-        let generation = set.generation;
+        let (generation, reported) = (set.generation, std::mem::take(&mut set.reported));
         let (put, mut remove) = match follow(self.book.generation, &self.book.assignments, set) {
             Follow::Older => return Ok(Followed::Older),
             Follow::Gap => return Ok(Followed::Gap),
@@ -277,6 +277,14 @@ impl<P: Performer> Reconciler<P> {
             self.resize(assignment);
         }
         self.book.take(generation, put, &remove);
+        for (id, sequence) in reported {
+            // The task has run here, and nothing is known of it. Starting it again under the same id
+            // would repeat a job's run unnoticed, so the leader decides.
+            if !self.book.continue_after(&id, sequence) && self.roster.seen(&id).is_none() {
+                let (durable, _) = oneshot::channel();
+                self.end(&id, TaskEnd::killed("the node has no record of this task"), durable);
+            }
+        }
         self.publish_held();
         self.converge();
         self.remove_volumes();

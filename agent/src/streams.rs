@@ -142,6 +142,14 @@ impl Streams {
                     }
                 }
             }
+            StreamRequest::FetchImage { reference, digests } => {
+                let reply = match self.images.copy_from_peers(&reference, &digests).await {
+                    Ok(true) => StreamReply::Ready,
+                    Ok(false) => StreamReply::NotFound("no node could supply a usable copy".into()),
+                    Err(error) => StreamReply::Failed(error.reason()),
+                };
+                Ok(write_frame(send, &reply).await?)
+            }
             StreamRequest::ListImages => {
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &self.images.list()).await?)

@@ -3,20 +3,26 @@
 //!
 //! A directory is removed only when the cluster names it, never because of its age or because it
 //! seems unused. A volume too many only takes space; one removed by mistake is lost.
+//!
+//! An empty marker file outside the volumes' directory records each volume that was created. A
+//! volume whose disk is not mounted is therefore reported as missing, and never created again.
 
-use bramble_core::model::VolumeId;
+use bramble_core::model::{TaskSpec, VolumeId};
 use bramble_protocol::message::VolumeSummary;
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use thiserror::Error;
 
 /// On the host only root has access; a task gets its own volumes by mounts.
 const MODE_CLOSED: u32 = 0o700;
 /// The task's user must be able to open its volume.
 const MODE_VOLUME: u32 = 0o755;
+
+const MISSING_POLL: Duration = Duration::from_secs(1);
 
 /// Replaces `/` in the names of directories; no volume path may contain this character.
 const SLASH: char = '\u{2215}';
@@ -26,6 +32,8 @@ const SLASH_TEXT: &str = "\u{2215}";
 pub enum VolumeError {
     #[error("volume id '{0}' cannot name a directory")]
     Name(VolumeId),
+    #[error("the data of volume {0} is missing from this node; is its disk mounted?")]
+    Missing(VolumeId),
     #[error("creating {}", path.display())]
     Create {
         path: PathBuf,
@@ -49,6 +57,7 @@ pub enum VolumeError {
 #[derive(Clone, Debug)]
 pub struct Volumes {
     directory: PathBuf,
+    markers: PathBuf,
 }
 
 impl Volumes {
@@ -58,24 +67,72 @@ impl Volumes {
     /// When the disk returns an error.
     pub fn open(data_dir: &Path) -> Result<Self, VolumeError> {
         let directory = data_dir.join("volumes");
+        let markers = data_dir.join("agent/volumes");
         create(&directory, MODE_CLOSED)?;
-        Ok(Self { directory })
+        create(&markers, MODE_CLOSED)?;
+        let volumes = Self { directory, markers };
+        // Volumes of earlier releases have no markers.
+        for id in ids_in(&volumes.directory).iter().filter(|id| file_name(id).is_ok()) {
+            if let Err(error) = volumes.mark(id) {
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to record a volume"
+                );
+            }
+        }
+        Ok(volumes)
     }
 
-    /// Give a volume's directory; an empty one is created if it does not exist.
+    /// The volumes that were created here and whose directories have disappeared.
+    pub fn missing(&self) -> Vec<VolumeId> {
+        ids_in(&self.markers).into_iter().filter(|id| self.is_missing(id)).collect()
+    }
+
+    /// Waits while a volume of the task is missing, and reports that once.
+    pub async fn wait_for(&self, task: &TaskSpec, progress: &(dyn Fn(String) + Send + Sync)) {
+        for id in task.volume_ids() {
+            if self.is_missing(id) {
+                progress(format!("waiting: {}", VolumeError::Missing(id.clone())));
+            }
+            while self.is_missing(id) {
+                tokio::time::sleep(MISSING_POLL).await;
+            }
+        }
+    }
+
+    fn is_missing(&self, id: &VolumeId) -> bool {
+        file_name(id).is_ok_and(|name| {
+            self.markers.join(&name).exists() && !self.directory.join(name).is_dir()
+        })
+    }
+
+    fn mark(&self, id: &VolumeId) -> Result<(), VolumeError> {
+        let path = self.markers.join(file_name(id)?);
+        if path.exists() {
+            return Ok(());
+        }
+        let created = File::create(&path).and_then(|_| File::open(&self.markers)?.sync_all());
+        created.map_err(|source| VolumeError::Create { path, source })
+    }
+
+    /// Give a volume's directory; an empty one is created if it has never existed.
     ///
     /// # Errors
     /// When the id cannot be a file name, or the disk returns an error.
     pub fn ensure(&self, id: &VolumeId) -> Result<PathBuf, VolumeError> {
         let path = self.directory.join(file_name(id)?.as_str());
         if path.is_dir() {
-            return Ok(path);
+            return self.mark(id).map(|()| path);
+        }
+        if self.is_missing(id) {
+            return Err(VolumeError::Missing(id.clone()));
         }
         create(&path, MODE_VOLUME)?;
         // Without this, a power cut could remove the directory's name and with it data that a task
         // has synced.
         let synced = File::open(&self.directory).and_then(|parent| parent.sync_all());
         synced.map_err(|source| VolumeError::Create { path: path.clone(), source })?;
+        self.mark(id)?;
         tracing::info!(volume_id = %id, "a volume was made");
         Ok(path)
     }
@@ -87,6 +144,7 @@ impl Volumes {
     /// another try.
     pub fn remove(&self, id: &VolumeId) -> Result<(), VolumeError> {
         let path = self.directory.join(file_name(id)?.as_str());
+        let _absent = std::fs::remove_file(self.markers.join(file_name(id)?));
         match std::fs::remove_dir_all(&path) {
             Ok(()) => {
                 tracing::info!(volume_id = %id, "a volume was removed with its data");
@@ -127,6 +185,12 @@ impl Volumes {
         };
         ids.into_iter().filter(gone).collect()
     }
+}
+
+fn ids_in(directory: &Path) -> Vec<VolumeId> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names.map(|name| VolumeId::new(name.replace(SLASH, "/"))).collect()
 }
 
 /// Ids have the form `<app>#<path>#<uuid>`. The name must not lead out of the directory: ids come

@@ -58,7 +58,9 @@ enum Command {
     /// Forget which node this machine is, for one with a copied disk; images and volumes stay
     #[command(mut_args(config::hide_running))]
     ResetIdentity(node::ResetArgs),
-    /// Make this node, which must not run and be empty, the cluster of a backup
+    /// Restore the cluster from a backup, on an empty node or on a master whose log is damaged
+    ///
+    /// A damaged master keeps its identity, tasks and volumes, and needs no FILE.
     ///
     /// It becomes the only master, with the apps, secrets and settings of the backup. Agents return
     /// by themselves, unless a master was removed after the backup was made, which replaced the CA:
@@ -102,8 +104,8 @@ enum Command {
 
 #[derive(Args, Debug)]
 struct RestoreArgs {
-    /// The backup
-    file: PathBuf,
+    /// The backup [default: this master's newest automatic backup]
+    file: Option<PathBuf>,
     /// File with the passphrase it was sealed with; without, it is asked for
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,

@@ -23,6 +23,8 @@ pub enum Concern {
     DiskFull,
     /// The host's firewall or kernel breaks container networking.
     HostNetwork,
+    /// Data on the node is missing or damaged.
+    Storage,
     /// The tasks end again and again, on so many machines.
     AppFails {
         machines: usize,
@@ -68,12 +70,13 @@ impl Subject {
 
 impl Concern {
     /// All kinds, for those who count them.
-    pub const KINDS: [&'static str; 10] = [
+    pub const KINDS: [&'static str; 11] = [
         "machine-away",
         "undervoltage",
         "throttled",
         "disk-full",
         "host-network",
+        "storage",
         "app-fails",
         "app-waits",
         "waits-for-you",
@@ -89,6 +92,7 @@ impl Concern {
             Concern::Throttled => "throttled",
             Concern::DiskFull => "disk-full",
             Concern::HostNetwork => "host-network",
+            Concern::Storage => "storage",
             Concern::AppFails { .. } => "app-fails",
             Concern::AppWaits { .. } => "app-waits",
             Concern::WaitsForYou => "waits-for-you",
@@ -111,6 +115,7 @@ impl Attention {
             Concern::Throttled => "is slowed down by heat or a weak power supply".into(),
             Concern::DiskFull => "its disk is almost full".into(),
             Concern::HostNetwork => "its firewall or kernel breaks container networking".into(),
+            Concern::Storage => "data on its disk is missing or damaged".into(),
             Concern::AppFails { machines: 0 | 1 } => "its tasks fail".into(),
             Concern::AppFails { machines } => format!("its tasks fail on {machines} machines"),
             Concern::AppWaits { for_secret: false } => "waits for a machine with room".into(),
@@ -136,7 +141,7 @@ impl Attention {
             Concern::Undervoltage => "use a stronger power supply and a short cable".into(),
             Concern::Throttled => "cool it, or use a stronger power supply".into(),
             Concern::DiskFull => "bramble images prune; bramble volume ls".into(),
-            Concern::HostNetwork => "bramble doctor".into(),
+            Concern::HostNetwork | Concern::Storage => "bramble doctor".into(),
             Concern::AppFails { .. } | Concern::AppWaits { .. } | Concern::JobWaits => {
                 format!("bramble why {name}")
             }
@@ -197,7 +202,9 @@ fn of_machine(vitals: &Vitals) -> Vec<Concern> {
     };
     let disk = vitals.disk_left_mib.map(|_| Concern::DiskFull);
     let network = vitals.alerts.iter().any(|alert| alert.breaks_networking());
-    power.into_iter().chain(disk).chain(network.then_some(Concern::HostNetwork)).collect()
+    let storage = vitals.alerts.iter().any(|alert| alert.concerns_storage());
+    let alerts = [network.then_some(Concern::HostNetwork), storage.then_some(Concern::Storage)];
+    power.into_iter().chain(disk).chain(alerts.into_iter().flatten()).collect()
 }
 
 /// What is wrong with an app, if anything.

@@ -183,6 +183,45 @@ pub enum Command {
     StayStopped { app_id: AppId },
 }
 
+/// How a command is treated while the leader's disk is full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskPriority {
+    /// It adds a definition, and is refused.
+    Adds,
+    /// It starts tasks, which can go on without end; it may use a part of the reserve.
+    Launches,
+    /// Stopping and removing depend on it; it may use all of the reserve.
+    Essential,
+}
+
+impl Command {
+    pub fn disk_priority(&self) -> DiskPriority {
+        let stops = |change: &AppChange| match change {
+            AppChange::Remove(_) => true,
+            AppChange::Update(app) => app.instances == 0,
+            AppChange::Create(_) | AppChange::Restart(_) => false,
+        };
+        let removes = |change: &GroupChange| matches!(change, GroupChange::Remove(_));
+        match self {
+            Command::ChangeApps { changes, .. } if !changes.iter().all(stops) => DiskPriority::Adds,
+            Command::ChangeGroup { groups, apps, .. }
+                if !apps.iter().all(stops) || (apps.is_empty() && !groups.iter().all(removes)) =>
+            {
+                DiskPriority::Adds
+            }
+            Command::PutJob { job, .. } if !job.disabled => DiskPriority::Adds,
+            Command::AdmitNode { .. }
+            | Command::AddCallback { .. }
+            | Command::PutSecret { .. }
+            | Command::RunJob { .. } => DiskPriority::Adds,
+            Command::Assign { .. } | Command::StartRuns { .. } | Command::Scale { .. } => {
+                DiskPriority::Launches
+            }
+            _ => DiskPriority::Essential,
+        }
+    }
+}
+
 /// What a run says of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunReport {

@@ -6,9 +6,11 @@
 //! (or left unencrypted if its owner explicitly asks for that). It contains no images, volumes or
 //! logs of tasks.
 
+mod automatic;
 mod file;
 mod restore;
 
+pub use automatic::AutomaticBackups;
 pub use file::{BACKUP_BYTES_MAX, Header, is_sealed, open, seal};
 pub use restore::{Restored, restore};
 
@@ -41,6 +43,10 @@ pub enum BackupError {
     Seal(#[source] SealError),
     #[error("writing the backup")]
     Encode(#[source] CodecError),
+    #[error("writing the backup")]
+    Write(#[source] bramble_net::DurableError),
+    #[error("reading the backup")]
+    Read(#[source] std::io::Error),
     #[error("reading the backup")]
     Decode(#[source] CodecError),
     #[error("the backup holds no {0}: it cannot be restored")]

@@ -34,6 +34,18 @@ impl HolderBook {
         self.held().remove(agent_id);
     }
 
+    /// The agents that have the image of this name with one of these digests.
+    pub fn of_digests(&self, reference: &str, digests: &[String]) -> Vec<AgentId> {
+        let is_it = |image: &HeldImage| {
+            image.reference == reference && image.digests.iter().any(|one| digests.contains(one))
+        };
+        let held = self.held();
+        held.iter()
+            .filter(|(_, images)| images.iter().any(is_it))
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
     /// Agents that have an image, without the requesting one: those with the latest image first,
     /// and among equals in a different order for each requesting agent.
     pub fn of(&self, reference: &str, digest: Option<&str>, asking: &AgentId) -> Vec<AgentId> {

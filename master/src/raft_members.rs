@@ -3,6 +3,7 @@
 
 use bramble_core::autopilot::{Change, Standing};
 use bramble_core::model::NodeId;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -40,6 +41,16 @@ pub trait Membership: Send + Sync + 'static {
     /// Every member that this master knows, even if it does not lead; only the leader knows their
     /// `lag`.
     fn known(&self) -> Vec<Member>;
+
+    /// The masters that last responded that they have lost their logs.
+    fn lost_logs(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
+
+    /// Why this master's own log was set aside, until it has been readmitted.
+    fn log_damage(&self) -> Option<String> {
+        None
+    }
 
     /// Make one change and wait until it is in effect.
     fn change(&self, change: Change) -> ChangeFuture<'_>;

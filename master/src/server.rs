@@ -3,7 +3,7 @@
 
 use crate::acme::{Acme, AcmeServer};
 use crate::api::{self, Api, ApiConfig, Listeners, OwnState, ServeError};
-use crate::backup::Backups;
+use crate::backup::{AutomaticBackups, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
 use crate::control::{self, Control, LoopFindings};
@@ -124,7 +124,7 @@ impl Master {
         let own = key.node_id();
         let callers = Arc::new(Callers::default());
         let peers = Arc::new(Peers::new(own.clone(), config.links.clone(), callers.clone()));
-        let mut log = ConsensusConfig::new(config.data_dir.join("master/raft"), own.clone());
+        let mut log = ConsensusConfig::of_node(&config.data_dir, own.clone());
         log.founds = config.keys.founding.is_some();
         let (consensus, store) = Consensus::open(log, peers.clone()).await?;
         let propose: Arc<dyn Propose> = consensus.clone();
@@ -245,7 +245,14 @@ impl Master {
             endpoint: config.endpoint.clone(),
             leadership: leadership.clone(),
         };
+        let backups = Arc::new(Backups {
+            consensus: consensus.clone(),
+            vault: vault.clone(),
+            authority: authority.clone(),
+        });
+        let automatic = AutomaticBackups::of(&config.data_dir, &key);
         let tasks = vec![
+            tokio::spawn(automatic.run(backups.clone(), store.clone(), stop.clone())),
             tokio::spawn(events::relay(hub.clone(), store.events(), stop.clone())),
             tokio::spawn(leading.run(stop.clone())),
             tokio::spawn(revocation.run(stop.clone())),
@@ -260,11 +267,6 @@ impl Master {
         });
         let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
         let tokens = authority.clone();
-        let backups = Backups {
-            consensus: consensus.clone(),
-            vault: vault.clone(),
-            authority: authority.clone(),
-        };
         let https = OwnHttps {
             store: store.clone(),
             vault: vault.clone(),
@@ -516,9 +518,10 @@ impl Leading {
         }
     }
 
-    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 6] {
+    fn begin(&self, term: &CancellationToken) -> [(&'static str, JoinHandle<()>); 7] {
         let (dispatcher, timeout, ended) =
             (self.dispatcher.clone(), self.agent_timeout, term.clone());
+        let copies = self.dispatcher.clone().copy_images(term.clone());
         let (authority, provided) = (self.authority.clone(), term.clone());
         let (hub, store) = (self.hub.clone(), self.control.store.clone());
         let (acme, ordering) = (self.acme.clone(), term.clone());
@@ -531,6 +534,7 @@ impl Leading {
             ),
             ("delivery of events", tokio::spawn(events::deliver(hub, store, term.clone()))),
             ("authority", tokio::spawn(async move { authority.provide(provided).await })),
+            ("copies of images", tokio::spawn(copies)),
             ("webhook", tokio::spawn(webhook)),
             ("orders of certificates", tokio::spawn(async move { acme.run(ordering).await })),
         ]

@@ -80,4 +80,9 @@ pub trait OpenStream: Send + Sync + 'static {
 
     /// Agents with an open session, in id order.
     fn connected(&self) -> Vec<AgentId>;
+
+    /// Images in use that no second agent could fetch, each with the last error.
+    fn single_copy_images(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
 }

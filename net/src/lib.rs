@@ -5,7 +5,6 @@
 
 mod alive;
 mod authority;
-mod ballast;
 mod certificate;
 mod directory;
 mod discovery;
@@ -30,17 +29,19 @@ mod port;
 mod ports_in_use;
 mod prepare_store;
 mod probe;
+mod reserve;
 mod resolver;
 mod seal;
+mod spare_copy;
 mod tls;
 mod token;
 mod transport;
+mod watermark;
 mod web_authority;
 mod web_tls;
 
 pub use alive::keep_alive;
 pub use authority::{AuthorityError, ClusterCa};
-pub use ballast::Ballast;
 pub use certificate::{CertificateError, Peer, cluster_id_of, peer_of};
 pub use directory::Directory;
 pub use discovery::{
@@ -67,11 +68,14 @@ pub use memory::trim_memory;
 pub use nft::{NftError, has_table, nft, remove_table};
 pub use port::Port;
 pub use ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
-pub use prepare_store::prepare_store;
+pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use probe::{Probed, probe};
+pub use reserve::Reserve;
 pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
 pub use seal::{SealError, SealingKey};
+pub use spare_copy::SpareCopy;
 pub use token::{JoinToken, TokenError, short_ca};
+pub use watermark::{WatermarkFile, record_checksum};
 pub use web_authority::{
     WebAuthority, WebAuthorityError, certificate_of, certificate_pem, validity,
 };

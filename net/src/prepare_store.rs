@@ -1,4 +1,4 @@
-//! Prepares a sled store for opening. Masters and agents have one each.
+//! File operations on a closed sled store. Masters and agents have one each.
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -25,6 +25,44 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 pub fn prepare_store(store: &Path) -> io::Result<()> {
     wait_until_closed(&store.join(LOCKED))?;
     remove_half_written(store)
+}
+
+/// Whether an error of reading means damaged data, rather than a full disk or a missing permission.
+pub fn is_read_failure(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData)
+        || matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+}
+
+/// Removes the files that sled rebuilds from its log: its settings and its snapshots.
+///
+/// # Errors
+/// The directory cannot be read or changed.
+pub fn remove_derived_files(store: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(store)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name == "conf" || name.to_string_lossy().starts_with("snap.") {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Moves a damaged directory to `aside`, or removes it if `aside` already holds one.
+///
+/// # Errors
+/// The directory cannot be moved.
+pub fn set_aside(damaged: &Path, aside: &Path) -> io::Result<()> {
+    if !damaged.exists() {
+        return Ok(());
+    }
+    if aside.exists() {
+        fs::remove_dir_all(damaged)?;
+    } else {
+        aside.parent().map(fs::create_dir_all).transpose()?;
+        fs::rename(damaged, aside)?;
+    }
+    damaged.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 /// sled's threads may still work after it has closed a store, and a child process holds copies of

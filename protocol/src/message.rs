@@ -288,6 +288,10 @@ pub struct AssignmentSet {
     /// does not have the secret.
     #[serde(default)]
     pub secrets: BTreeMap<String, Secret>,
+    /// The sequence of the last committed report of each task in `put` that has one. An agent that
+    /// has lost its ledger continues from there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reported: BTreeMap<TaskId, u32>,
 }
 
 /// Identifies one report of one task.
@@ -337,6 +341,9 @@ pub enum StreamRequest {
     /// The reply is followed by one `Vec<UsageStep>` frame, the latest step first: of an app, or of the
     /// machine. Older agents do not support this request.
     Usage { app: Option<AppId>, span: Span },
+    /// Fetch a loaded image from other nodes; the reply is sent when that has ended. Older agents do
+    /// not support this request.
+    FetchImage { reference: String, digests: Vec<String> },
 }
 
 /// Requests to a node that runs from a system image.

@@ -2,6 +2,8 @@
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sys::signal::Signal;
+use serde_json::json;
 use std::io::Write;
 use std::path::Path;
 
@@ -35,12 +37,6 @@ impl Drop for Disk {
     }
 }
 
-fn said(node: &Node, arguments: &[&str]) -> (bool, String) {
-    let output = node.bramble(arguments);
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
-}
-
 #[test]
 fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
     if !can_run_containers("a full disk") {
@@ -55,12 +51,8 @@ fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
         node.running(id, 1);
     }
     disk.fill("filler");
-    eventually("doctor names the disk", || {
-        let (well, text) = said(&node, &["doctor"]);
-        (!well && text.contains("nearly full")).then_some(())
-    });
-    let (removed, text) = said(&node, &["rm", "one", "--wait"]);
-    assert!(removed, "{text}");
+    node.doctor_reports("nearly full");
+    node.succeeds(&["rm", "one", "--wait"]);
     disk.fill("more");
     let down = node.down();
     assert!(down.status.success(), "{}", String::from_utf8_lossy(&down.stderr));
@@ -68,4 +60,29 @@ fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
     // Nobody freed any space: the node still starts and answers.
     node.up();
     eventually("it answers", || node.try_api("GET", "/v2/apps/two", None).map(drop));
+}
+
+#[test]
+fn an_app_that_keeps_the_disk_full_can_be_removed() {
+    if !can_run_containers("a full disk") {
+        return;
+    }
+    let disk = Disk::of_megabytes(150);
+    let mut node = Node::builder().data_dir(&disk.0.path().join("data")).start();
+    let greedy = json!({"id": "greedy", "cpus": 0.5, "mem": 256,
+        "cmd": "while :; do cat /dev/zero >> data/all 2> /dev/null; done",
+        "container": {"type": "MESOS", "volumes": [
+            {"containerPath": "data", "mode": "RW", "persistent": {"size": 5}}]}});
+    node.api("POST", "/v2/apps", Some(&greedy.to_string())).expect(201);
+    node.doctor_reports("nearly full");
+    eventually("new apps are refused", || {
+        let answer = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
+        node.api("DELETE", "/v2/apps/new?force=true", None);
+        (answer.status == 503).then_some(())
+    });
+    // The task takes every block that the restart frees.
+    node.stop(Signal::SIGTERM);
+    node.up();
+    node.succeeds(&["rm", "greedy", "--volumes", "--wait"]);
+    node.doctor_passes();
 }

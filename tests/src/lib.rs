@@ -5,6 +5,7 @@
 
 mod answer;
 mod binary;
+mod doctor;
 pub mod history;
 mod image;
 mod installed;

@@ -42,6 +42,7 @@ pub fn words(texts: &Texts, concern: Concern) -> (String, &'static str) {
         Concern::Throttled => (texts.throttled, texts.throttled_remedy),
         Concern::DiskFull => (texts.disk_full, texts.disk_full_remedy),
         Concern::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
+        Concern::Storage => (texts.storage_damaged, texts.network_broken_remedy),
         Concern::AppFails { machines: 0 | 1 } => (texts.fails, texts.fails_remedy),
         Concern::AppFails { machines } => {
             return (texts.fails_on.replace("{n}", &machines.to_string()), texts.fails_remedy);

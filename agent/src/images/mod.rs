@@ -15,7 +15,7 @@ pub use exchange::{Attending, Exchange, Inquiry};
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
-use bramble_net::{Links, Trust, certificate_valid_from, http_client};
+use bramble_net::{Links, SpareCopy, Trust, certificate_valid_from, http_client};
 use bramble_oci::{
     ArchiveError, Digest, DigestError, DirectoryOwner, Image, ImageReference, ImportError,
     PullError, ReferenceError, Registry, RegistryConfig, Store, StoreError, load_archive,
@@ -31,6 +31,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncRead;
+
+const INDEX_FILE: &str = "images.json";
 
 /// Time between two progress messages of a running pull; the text gives it in minutes.
 const WORD_EVERY: Duration = Duration::from_secs(60);
@@ -111,6 +113,7 @@ pub struct ImageOnDisk {
 /// All images of this machine. One per data directory.
 pub struct Images {
     store: Arc<Store>,
+    index_copy: Arc<Mutex<SpareCopy>>,
     registry: Registry,
     pulls: Pulls,
     exchange: Arc<Exchange>,
@@ -129,7 +132,11 @@ impl Images {
     /// # Errors
     /// When another process has the store open, or it cannot be written.
     pub fn open(dir: &Path, config: ImagesConfig) -> Result<Images, ImageError> {
+        let index_copy = SpareCopy::of(dir.join(INDEX_FILE));
+        index_copy.repair();
         let store = Store::open(dir)?;
+        index_copy.save();
+        let index_copy = Arc::new(Mutex::new(index_copy));
         let registry = Registry::new(RegistryConfig {
             insecure_registries: config.insecure_registries,
             docker_config: config.docker_config,
@@ -138,7 +145,15 @@ impl Images {
         let exchange = Arc::new(Exchange::default());
         exchange.hold(held(&store));
         let (pulls, neighbours) = (Pulls::default(), OnceLock::new());
-        Ok(Images { store, registry, pulls, exchange, lent: Mutex::default(), neighbours })
+        Ok(Images {
+            store,
+            index_copy,
+            registry,
+            pulls,
+            exchange,
+            lent: Mutex::default(),
+            neighbours,
+        })
     }
 
     /// From now on, ask other nodes for images that are missing here.
@@ -254,6 +269,18 @@ impl Images {
             neighbours.fetch(&self.store, reference, digests, &mut tried, progress).await?;
         self.tell_held().await;
         Ok(renewed)
+    }
+
+    /// Fetches a loaded image from other nodes, never from a registry. Returns whether one had it.
+    ///
+    /// # Errors
+    /// The reference is invalid, or the store cannot be written.
+    pub async fn copy_from_peers(
+        &self,
+        reference: &str,
+        digests: &[String],
+    ) -> Result<bool, ImageError> {
+        self.renew(&reference.parse()?, digests, &drop::<String>).await
     }
 
     /// Removes images by name. Gives the names that existed.
@@ -384,10 +411,14 @@ impl Images {
         }
     }
 
-    /// Updates the list of images that the session reports to the leader.
+    /// Updates the spare copy of the index, and the list that the session reports to the leader.
     async fn tell_held(&self) {
-        let store = Arc::clone(&self.store);
-        if let Ok(images) = tokio::task::spawn_blocking(move || held(&store)).await {
+        let (store, index_copy) = (Arc::clone(&self.store), Arc::clone(&self.index_copy));
+        let list = move || {
+            index_copy.lock().unwrap_or_else(PoisonError::into_inner).save();
+            held(&store)
+        };
+        if let Ok(images) = tokio::task::spawn_blocking(list).await {
             self.exchange.hold(images);
         }
     }

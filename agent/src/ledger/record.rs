@@ -21,7 +21,7 @@ pub(super) const VALUE_BYTES_MAX: usize = 4 * 1024;
 const KIND_ASSIGNMENT: u8 = b'a';
 const KIND_FACTS: u8 = b'f';
 const KIND_STATUS: u8 = b's';
-const KEY_GENERATION: &[u8] = b"g";
+pub(super) const KEY_GENERATION: &[u8] = b"g";
 const PART_BYTES: usize = 2;
 const SEQUENCE_BYTES: usize = 4;
 

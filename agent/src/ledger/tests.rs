@@ -4,6 +4,10 @@ use bramble_core::model::{TaskId, TaskState, TaskStatus};
 use bramble_protocol::message::StatusKey;
 use std::sync::mpsc::channel;
 
+fn open(directory: &Path) -> Result<(Ledger, Contents), LedgerError> {
+    Ledger::open(directory, &directory.join("run"))
+}
+
 fn status(task: &str, sequence: u32, state: TaskState) -> TaskStatus {
     TaskStatus {
         task_id: TaskId::new(task),
@@ -42,7 +46,7 @@ fn facts(sequence: u32) -> TaskFacts {
 #[tokio::test]
 async fn everything_written_is_read_back_after_reopening() {
     let directory = tempfile::tempdir().unwrap();
-    let (ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents, Contents::default());
     let task = Arc::new(assignment("a", true));
     ledger
@@ -59,7 +63,7 @@ async fn everything_written_is_read_back_after_reopening() {
     heard.recv().unwrap();
     drop(ledger);
 
-    let (ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents.generation, 7);
     assert_eq!(contents.assignments[&TaskId::new("a")], task);
     assert_eq!(contents.facts[&TaskId::new("a")], facts(3));
@@ -75,7 +79,7 @@ async fn everything_written_is_read_back_after_reopening() {
         .await
         .unwrap();
     drop(ledger);
-    let (_ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (_ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents, Contents { generation: 7, ..Contents::default() });
 }
 
@@ -83,23 +87,24 @@ async fn everything_written_is_read_back_after_reopening() {
 #[tokio::test]
 async fn a_half_written_snapshot_costs_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    let (ledger, _) = Ledger::open(directory.path()).unwrap();
+    let (ledger, _) = open(directory.path()).unwrap();
     ledger.write(vec![Change::Generation(7)]).await.unwrap();
     drop(ledger);
-    std::fs::write(directory.path().join("snap.00000000000F0000.generating"), [7; 40]).unwrap();
-    let (_ledger, contents) = Ledger::open(directory.path()).unwrap();
+    std::fs::write(directory.path().join("ledger/snap.00000000000F0000.generating"), [7; 40])
+        .unwrap();
+    let (_ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents.generation, 7);
 }
 
 #[tokio::test]
 async fn long_records_are_split_and_leave_no_blob() {
     let directory = tempfile::tempdir().unwrap();
-    let (ledger, _) = Ledger::open(directory.path()).unwrap();
+    let (ledger, _) = open(directory.path()).unwrap();
     let mut long = assignment("long", true);
     long.spec.env = vec![("BIG".into(), "x".repeat(64 * record::VALUE_BYTES_MAX))];
     ledger.write(vec![Change::PutAssignment(Arc::new(long.clone()))]).await.unwrap();
     drop(ledger);
-    let (ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(*contents.assignments[&TaskId::new("long")], long);
 
     // A shorter record must replace all parts of a longer one, also within one batch.
@@ -112,21 +117,21 @@ async fn long_records_are_split_and_leave_no_blob() {
         .await
         .unwrap();
     drop(ledger);
-    let (_ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (_ledger, contents) = open(directory.path()).unwrap();
     assert_eq!(contents.assignments[&TaskId::new("long")], short);
-    let blobs = std::fs::read_dir(directory.path().join("blobs")).unwrap().count();
+    let blobs = std::fs::read_dir(directory.path().join("ledger/blobs")).unwrap().count();
     assert_eq!(blobs, 0);
 }
 
 #[tokio::test]
 async fn ids_that_start_alike_stay_apart() {
     let directory = tempfile::tempdir().unwrap();
-    let (ledger, _) = Ledger::open(directory.path()).unwrap();
+    let (ledger, _) = open(directory.path()).unwrap();
     let put = |id: &str| Change::PutAssignment(Arc::new(assignment(id, true)));
     ledger.write(vec![put("a"), put("a.1"), put("ab")]).await.unwrap();
     ledger.write(vec![Change::RemoveAssignment(TaskId::new("a"))]).await.unwrap();
     drop(ledger);
-    let (_ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (_ledger, contents) = open(directory.path()).unwrap();
     let left: Vec<_> = contents.assignments.keys().map(TaskId::as_str).collect();
     assert_eq!(left, ["a.1", "ab"]);
 }
@@ -134,6 +139,39 @@ async fn ids_that_start_alike_stay_apart() {
 #[test]
 fn a_second_owner_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let _held = Ledger::open(directory.path()).unwrap();
-    assert!(matches!(Ledger::open(directory.path()), Err(LedgerError::Open { .. })));
+    let _held = open(directory.path()).unwrap();
+    assert!(matches!(open(directory.path()), Err(LedgerError::Open { .. })));
+}
+
+/// Three separate writes, of which the file then loses the last.
+async fn damaged_ledger(directory: &Path) {
+    let (ledger, _) = open(directory).unwrap();
+    for id in ["a", "b", "last-task"] {
+        ledger.write(vec![Change::PutAssignment(Arc::new(assignment(id, true)))]).await.unwrap();
+    }
+    drop(ledger);
+    let path = directory.join("ledger/db");
+    let mut bytes = std::fs::read(&path).unwrap();
+    let at = bytes.windows(9).position(|window| window == b"last-task").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn a_lost_write_is_restored_from_the_mirror() {
+    let directory = tempfile::tempdir().unwrap();
+    damaged_ledger(directory.path()).await;
+    assert_eq!(open(directory.path()).unwrap().1.assignments.len(), 3);
+    assert!(directory.path().join(DAMAGED_DIR).join("db").exists());
+    std::fs::remove_dir_all(directory.path().join("run")).unwrap();
+    assert_eq!(open(directory.path()).unwrap().1.assignments.len(), 3);
+}
+
+#[tokio::test]
+async fn without_a_mirror_a_damaged_ledger_starts_empty_rather_than_outdated() {
+    let directory = tempfile::tempdir().unwrap();
+    damaged_ledger(directory.path()).await;
+    std::fs::remove_dir_all(directory.path().join("run")).unwrap();
+    assert_eq!(open(directory.path()).unwrap().1, Contents::default());
+    assert!(directory.path().join(DAMAGED_DIR).join("db").exists());
 }

@@ -256,3 +256,38 @@ async fn what_must_not_run_twice_runs_under_a_lease_only() {
     agent.until_state("fresh", TaskState::Killed).await;
     agent.leave().await;
 }
+
+fn stateful(id: &str) -> Assignment {
+    let mut task = assignment(id, true);
+    let id = bramble_core::model::VolumeId::new("db#data#1");
+    let volume =
+        bramble_core::model::LocalVolume { id, container_path: "data".into(), size_bytes: 1 };
+    task.spec.local_volumes = vec![volume];
+    (task.spec.alone.leased, task.spec.alone.irreplaceable) = (true, true);
+    task
+}
+
+#[tokio::test]
+async fn a_successor_starts_only_after_the_task_on_its_volume_has_ended() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<Machine> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    agent.assign(vec![stateful("db.1")]).await;
+    agent.until_state("db.1", TaskState::Running).await;
+    assert!(!agent.handle.held.borrow().leased);
+    agent.assign(vec![stateful("db.2")]).await;
+    agent.until_state("db.2", TaskState::Running).await;
+    let at = |line: &str| machine.log().iter().position(|logged| logged == line).unwrap();
+    assert!(at("release db.1") < at("fetch db.2"), "{:?}", machine.log());
+}
+
+#[tokio::test]
+async fn a_task_that_was_started_under_a_lease_keeps_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
+    let mut of_older_master = stateful("db.1");
+    of_older_master.spec.alone.irreplaceable = false;
+    agent.assign(vec![of_older_master]).await;
+    agent.assign(vec![stateful("db.1")]).await;
+    assert!(agent.handle.held.borrow().leased);
+}

@@ -120,15 +120,22 @@ impl Book {
         }
     }
 
-    /// Number a report. `None` if the task's end was already reported: no report may follow that.
-    pub(super) fn report(&mut self, id: &TaskId, state: TaskState, news: News) -> Option<Report> {
-        let facts = self.facts.entry(id.clone()).or_insert_with(|| TaskFacts {
+    /// Numbers the next reports of a task after `sequence`, and returns whether the task was known.
+    pub(super) fn continue_after(&mut self, id: &TaskId, sequence: u32) -> bool {
+        let known = self.facts.contains_key(id);
+        let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
+        facts.sequence = facts.sequence.max(sequence);
+        known
+    }
+
+    fn new_facts(boot_id: &str) -> TaskFacts {
+        TaskFacts {
             sequence: 0,
             state: TaskState::Staging,
             healthy: None,
             ip: None,
             running_since_ms: None,
-            boot_id: self.boot_id.clone(),
+            boot_id: boot_id.into(),
             stop_reason: None,
             probes: None,
             containers: Vec::new(),
@@ -136,7 +143,12 @@ impl Book {
             ran: false,
             restarts: 0,
             last_end: String::new(),
-        });
+        }
+    }
+
+    /// Number a report. `None` if the task's end was already reported: no report may follow that.
+    pub(super) fn report(&mut self, id: &TaskId, state: TaskState, news: News) -> Option<Report> {
+        let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
         if facts.state.is_terminal() {
             return None;
         }

@@ -248,7 +248,7 @@ impl Agent {
         machine: &Arc<Machine>,
         boot_id: &str,
     ) -> Agent {
-        let (ledger, contents) = Ledger::open(directory).unwrap();
+        let (ledger, contents) = Ledger::open(directory, &directory.join("run")).unwrap();
         let fake = Arc::new(Fake(Arc::clone(machine)));
         let generation = contents.generation;
         let (reconciler, handle) =

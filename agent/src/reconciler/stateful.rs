@@ -25,7 +25,8 @@ impl<P: Performer> Reconciler<P> {
         task.spec.volume_ids().next().is_some()
             && (!self.discarding.is_empty()
                 || self.controls.iter().any(|(id, other)| {
-                    *id != task.task_id && other.assigned.borrow().spec.shares_volume_with(&task.spec)
+                    *id != task.task_id
+                        && other.assigned.borrow().spec.shares_volume_with(&task.spec)
                 }))
     }
 
@@ -41,7 +42,8 @@ impl<P: Performer> Reconciler<P> {
     /// The assignments that the tasks in `put` succeed on their volumes.
     pub(super) fn superseded_by(&self, put: &[Arc<Assignment>]) -> Vec<TaskId> {
         let superseded = |held: &&Arc<Assignment>| {
-            put.iter().any(|new| new.task_id != held.task_id && new.spec.shares_volume_with(&held.spec))
+            put.iter()
+                .any(|new| new.task_id != held.task_id && new.spec.shares_volume_with(&held.spec))
         };
         self.book.assignments.values().filter(superseded).map(|held| held.task_id.clone()).collect()
     }

@@ -27,7 +27,8 @@ async fn a_task_runs_to_its_end_and_is_cleaned_after_its_end_is_on_disk() {
     assert_eq!(machine.log().len(), 4);
     assert_eq!(agent.handle.roster.seen(&TaskId::new("a")), None);
     agent.leave().await;
-    let (_ledger, contents) = Ledger::open(directory.path()).unwrap();
+    let (_ledger, contents) =
+        Ledger::open(directory.path(), &directory.path().join("run")).unwrap();
     assert_eq!(contents, Contents { generation: 3, ..Contents::default() });
 }
 
@@ -362,7 +363,7 @@ async fn a_size_that_was_only_written_down_is_given_after_a_restart() {
     agent.assign(vec![assignment("a", true)]).await;
     agent.until_state("a", TaskState::Running).await;
     agent.leave().await;
-    let (ledger, _) = Ledger::open(directory.path()).unwrap();
+    let (ledger, _) = Ledger::open(directory.path(), &directory.path().join("run")).unwrap();
     ledger.write(vec![Change::PutAssignment(Arc::new(resized(5 << 20)))]).await.unwrap();
     drop(ledger);
     machine.with(|state| {

@@ -7,6 +7,7 @@ mod down;
 mod finder;
 mod founder;
 mod joining;
+mod key_files;
 mod log_levels;
 mod offline;
 mod own;
@@ -83,6 +84,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let mut signals = EndSignals::listen()?;
     let _claim = place::claim(&config)?;
     renewal::check(&config.data_dir)?;
+    key_files::repair(&config.data_dir);
     // Ports first: if one is in use, that must be known before anything is written.
     let agents = Arc::new(OnceLock::new());
     let mut api = api_config(&config, agents.clone())?;
@@ -117,6 +119,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         api.hostname.clone_from(&given);
         config.name = given;
     }
+    key_files::save(&config.data_dir);
     let identity = keys.identity.clone();
     endpoint.set_identity(identity.clone())?;
     endpoint.keep_in(&founding::identity_dir(&config.data_dir))?;

@@ -7,14 +7,15 @@ use crate::client::{Client, Target};
 use crate::config::NodeConfig;
 use crate::output::{print, print_json};
 use crate::verbs::passphrase;
-use anyhow::{Context, Result, bail};
-use bramble_core::model::NodeId;
-use bramble_master::backup::{self, BACKUP_BYTES_MAX, is_sealed};
+use anyhow::{Context, Result, bail, ensure};
+use bramble_core::model::{NodeId, Time};
+use bramble_master::backup::{self, AutomaticBackups, BACKUP_BYTES_MAX, is_sealed};
 use bramble_master::clock::WallClock;
 use bramble_master::consensus::{self, ConsensusConfig};
 use bramble_master::membership::founding::identity_dir;
-use bramble_net::Identity;
+use bramble_net::{Identity, cluster_id_of};
 use bramble_protocol::timestamp;
+use http::StatusCode;
 use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -27,42 +28,46 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// The arguments of `restore`.
 pub struct Restore {
-    pub file: PathBuf,
+    pub file: Option<PathBuf>,
     pub passphrase_file: Option<PathBuf>,
     pub yes: bool,
 }
 
 /// `bramble restore`: turns this node, alone, into the cluster of a backup.
 pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Result<u8> {
-    let bytes = read(&asked.file)?;
-    let (header, sealed) = is_sealed(&bytes)?;
-    let made_at = timestamp::format(header.made_at);
     let data_dir = &config.data_dir;
-    let found = contents(data_dir)?;
-    if !found.is_empty() {
-        bail!(
-            "{} is not empty: it holds {}. Restore into an empty directory, or move these away",
-            data_dir.display(),
-            found.join(", ")
-        );
-    }
-    if !asked.yes {
-        bail!(
-            "this makes a new master of cluster {} as it was at {made_at}. What changed since is \
-             lost, and no master of the old cluster may ever run again: both would lead the same \
-             agents. Once every old master is stopped for good, say --yes",
-            header.cluster_id
-        );
-    }
-    let given = asked.passphrase_file.as_deref();
-    let passphrase = if sealed { passphrase::read(given, false).await? } else { None };
-    let backup = backup::open(&bytes, passphrase.as_ref())?;
-    let _claim = place::claim_data(data_dir)?;
-    let clock = WallClock::default().now();
-    let restored =
-        backup::restore(data_dir, &config.name, backup, clock).await.with_context(|| {
-            format!("{} is half made; empty it before another try", data_dir.display())
-        })?;
+    let damaged = damaged_master(data_dir)?;
+    let backup = match (&asked.file, &damaged) {
+        (Some(file), _) => {
+            let bytes = read(file)?;
+            let (header, sealed) = is_sealed(&bytes)?;
+            confirm(asked.yes, &header.cluster_id, header.made_at)?;
+            let given = asked.passphrase_file.as_deref();
+            let passphrase = if sealed { passphrase::read(given, false).await? } else { None };
+            backup::open(&bytes, passphrase.as_ref())?
+        }
+        (None, Some(identity)) => {
+            let backup = AutomaticBackups::of(data_dir, &identity.key).newest();
+            let backup =
+                backup.context("this master has no intact automatic backup: give a FILE")?;
+            confirm(asked.yes, &backup.cluster_id, backup.made_at)?;
+            backup
+        }
+        (None, None) => bail!("give the FILE that `bramble backup` wrote"),
+    };
+    let (_claim, ran) = match &damaged {
+        Some(identity) if cluster_id_of(&identity.ca)? != backup.cluster_id => {
+            bail!("the backup is of another cluster ({}) than this node", backup.cluster_id)
+        }
+        Some(identity) => claim_leaderless(&config, &identity.key.node_id()).await?,
+        None => (place::claim_data(data_dir)?, false),
+    };
+    let (made_at, clock) = (timestamp::format(backup.made_at), WallClock::default().now());
+    let restored = backup::restore(data_dir, &config.name, backup, clock).await;
+    let restored = restored.with_context(|| match damaged {
+        Some(_) => "nothing was restored".into(),
+        None => format!("{} is half made; empty it before another try", data_dir.display()),
+    })?;
     if as_json {
         print_json(&json!({
             "cluster": restored.cluster_id, "node": restored.node, "madeAt": made_at,
@@ -79,9 +84,46 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
         text.push_str(&returning(&restored.agents));
     }
     text.push_str(&gone(&restored.removed));
-    text.push_str(&format!("start it: bramble up --data-dir {}\n", data_dir.display()));
+    text.push_str(&how_to_start(ran, data_dir));
     print(&text)?;
     Ok(0)
+}
+
+/// The identity of a master whose log is lost; `None` for an empty data directory.
+fn damaged_master(data_dir: &Path) -> Result<Option<Identity>> {
+    let found = contents(data_dir)?;
+    if found.is_empty() {
+        return Ok(None);
+    }
+    let identity = Identity::load(&identity_dir(data_dir)).ok().flatten();
+    let log = |identity: &Identity| ConsensusConfig::of_node(data_dir, identity.key.node_id());
+    match identity.filter(|identity| consensus::is_log_lost(&log(identity))) {
+        Some(identity) => Ok(Some(identity)),
+        None => bail!(
+            "{} is not empty: it holds {}. Restore into an empty directory, or move these away. \
+             Only a master that has reported a damaged log is restored in place",
+            data_dir.display(),
+            found.join(", ")
+        ),
+    }
+}
+
+fn confirm(yes: bool, cluster_id: &str, made_at: Time) -> Result<()> {
+    ensure!(
+        yes,
+        "this makes this node the only master of cluster {cluster_id} as it was at {}. Later changes \
+         are lost, and the other masters are removed. Once they are stopped for good, say --yes",
+        timestamp::format(made_at)
+    );
+    Ok(())
+}
+
+fn how_to_start(ran: bool, data_dir: &Path) -> String {
+    let start = match ran {
+        true => "it was stopped for this; start it again, unless something does by itself",
+        false => "start it",
+    };
+    format!("{start}: bramble up --data-dir {}\n", data_dir.display())
 }
 
 /// `bramble recover`: makes this master the only one, after the others were lost.
@@ -90,7 +132,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
     let identity = Identity::load(&identity_dir(data_dir))?.with_context(|| {
         format!("{} is no node of a cluster; give the --data-dir of a master", data_dir.display())
     })?;
-    let log = ConsensusConfig::new(data_dir.join("master/raft"), identity.key.node_id());
+    let log = ConsensusConfig::of_node(data_dir, identity.key.node_id());
     if !log.dir.exists() {
         bail!("{} is that of an agent; recover on a master", data_dir.display());
     }
@@ -118,16 +160,12 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
         }))?;
         return Ok(0);
     }
-    let start = match ran {
-        true => "it was stopped for this; start it again, unless something does by itself",
-        false => "start it",
-    };
     print(&format!(
         "this node is now the only master; it knows of everything up to {last_change} (index {})\n\
-         {}{start}: bramble up --data-dir {}\n",
+         {}{}",
         recovered.last_index,
         gone(&recovered.removed),
-        data_dir.display()
+        how_to_start(ran, data_dir)
     ))?;
     Ok(0)
 }
@@ -147,7 +185,12 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(Claim, b
     }
     let begun = Instant::now();
     loop {
-        if let Some(leader) = client.get("/v1/bramble/status").await?["leader"].as_str() {
+        let status = match client.get("/v1/bramble/status").await {
+            // A master without a log knows nothing of the cluster.
+            Err(error) if error.status() == Some(StatusCode::SERVICE_UNAVAILABLE) => json!({}),
+            status => status?,
+        };
+        if let Some(leader) = status["leader"].as_str() {
             bail!("{leader} leads this cluster: there is nothing to recover");
         }
         if begun.elapsed() >= ELECTION_MAX {

@@ -2,8 +2,8 @@
 
 use super::{
     AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
-    ReadinessCheck, Resources, SubnetShare, TaskDevice, TaskId, TaskSecret, Time, Volume,
-    VolumeId, VolumeMode,
+    ReadinessCheck, Resources, SubnetShare, TaskDevice, TaskId, TaskSecret, Time, Volume, VolumeId,
+    VolumeMode,
 };
 use serde::{Deserialize, Serialize};
 

@@ -5,10 +5,7 @@
 //! the same count.
 
 use super::lease::surely_over;
-use super::{
-    AgentId, Goal, Instance, InstanceId, State, Task, Time,
-    UnreachableStrategy,
-};
+use super::{AgentId, Goal, Instance, InstanceId, State, Task, Time, UnreachableStrategy};
 
 /// Mesos' name for the state of a task whose agent is away.
 pub const TASK_UNREACHABLE: &str = "TASK_UNREACHABLE";

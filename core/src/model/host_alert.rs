@@ -22,6 +22,10 @@ pub enum HostAlertKind {
     /// A firewall drops the packets that containers send to the node itself.
     InputBlocked,
     WifiPowerSave,
+    /// The directory of a persistent volume has disappeared.
+    VolumeMissing,
+    /// The agent's ledger was damaged, and no master has sent the assignments since.
+    LedgerLost,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -31,6 +35,12 @@ impl HostAlert {
     /// Whether containers lose connectivity because of it.
     pub fn breaks_networking(&self) -> bool {
         !matches!(self.kind, HostAlertKind::WifiPowerSave | HostAlertKind::Unknown)
+            && !self.concerns_storage()
+    }
+
+    /// Whether data is missing or damaged.
+    pub fn concerns_storage(&self) -> bool {
+        matches!(self.kind, HostAlertKind::VolumeMissing | HostAlertKind::LedgerLost)
     }
 
     /// The problem and its effect.
@@ -55,6 +65,13 @@ impl HostAlert {
             HostAlertKind::WifiPowerSave => format!(
                 "Wi-Fi power saving is enabled on {detail}, which delays discovery and heartbeats"
             ),
+            HostAlertKind::VolumeMissing => {
+                format!("the data of volume {detail} is missing, so its task does not start")
+            }
+            HostAlertKind::LedgerLost => format!(
+                "its task ledger was damaged and moved to {detail}, so it does not know which tasks \
+                 to run"
+            ),
             HostAlertKind::Unknown => detail.clone(),
         }
     }
@@ -74,6 +91,10 @@ impl HostAlert {
             HostAlertKind::WifiPowerSave => {
                 "disable it in the network manager (wifi.powersave=2), or until the next boot"
             }
+            HostAlertKind::VolumeMissing => {
+                "mount the disk that holds it; to give the data up, run `bramble rm APP --volumes`"
+            }
+            HostAlertKind::LedgerLost => "it recovers when it reaches a leader; check its disk",
             HostAlertKind::Unknown => "upgrade the masters for details",
         };
         match self.command.as_str() {

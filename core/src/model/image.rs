@@ -1,8 +1,8 @@
 //! The images that names stand for in the whole cluster.
 
-use super::{State, Time};
+use super::{App, State, Time};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Largest number of names kept; the oldest are forgotten first.
 pub const IMAGE_NAMES_MAX: u32 = 2000;
@@ -43,7 +43,25 @@ fn without_tag(name: &str) -> (&str, Option<&str>) {
     }
 }
 
+impl App {
+    /// The full names of the images of the app, or of a pod's containers.
+    pub fn images(&self) -> impl Iterator<Item = String> {
+        let docker = self.container.iter().filter_map(|container| container.docker.as_ref());
+        let of_pod = self.pod.iter().flat_map(|pod| &pod.containers);
+        let of_pod = of_pod.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
+        docker.map(|docker| docker.image.as_str()).chain(of_pod).map(whole_name)
+    }
+}
+
 impl State {
+    /// The images that running apps and jobs need, by full name, each with one of its users.
+    pub fn image_users(&self) -> BTreeMap<String, &App> {
+        let apps = self.apps.values().filter(|record| record.app.instances > 0 || record.sleeps);
+        let jobs = self.jobs.values().map(|record| &*record.job.app);
+        let users = jobs.chain(apps.map(|record| &*record.app));
+        users.flat_map(|app| app.images().map(move |image| (image, app))).collect()
+    }
+
     /// The digests that an image of this name has, if one was loaded into the cluster.
     pub fn image_digests(&self, reference: &str) -> Vec<String> {
         let known = self.image_names.get(&whole_name(reference));

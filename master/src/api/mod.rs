@@ -180,7 +180,22 @@ pub struct Api {
 impl Api {
     /// Why no leader responds.
     pub(crate) async fn absence(&self) -> String {
-        self.masters.absence().await
+        let Some(damage) = self.log_damage() else { return self.masters.absence().await };
+        format!(
+            "this master's Raft log is damaged: {damage}. It rejoins by itself once the other \
+             masters have a quorum. If there are no others, run `bramble restore` on this node to \
+             restore its last automatic backup"
+        )
+    }
+
+    fn log_damage(&self) -> Option<String> {
+        self.roster.as_ref()?.membership.log_damage()
+    }
+
+    /// Whether `store` can stand in for the leader's state. The empty store of a master that has
+    /// lost its log would claim that there are no apps.
+    pub(crate) fn knows_cluster(&self) -> bool {
+        self.has_state && self.log_damage().is_none()
     }
 
     /// The reason why the cluster refuses this node, if it does; a master may also find it in its

@@ -1,8 +1,8 @@
-//! Makes a node from a backup: it has a new identity under the old authority, and is the only
-//! member.
+//! Makes a node the only master of the cluster in a backup. An empty data directory gets a new
+//! identity; a master whose log is lost keeps its identity, and with it its tasks and volumes.
 
 use super::{Backup, BackupError};
-use crate::consensus::{Image, plant};
+use crate::consensus::{ConsensusConfig, Image, plant};
 use crate::membership::founding::{Keys, identity_dir};
 use crate::vault::copy_for;
 use bramble_core::model::{Node, NodeId, NodeRole, Sealed, State, Time};
@@ -61,17 +61,18 @@ pub async fn restore(
         }
         _ => None,
     };
+    let known = state.nodes.get(&node_id);
     let node = Node {
         id: node_id.clone(),
-        name: name.into(),
-        role: NodeRole::Full,
+        name: known.map_or(name, |known| &known.name).into(),
+        role: known.map_or(NodeRole::Full, |known| known.role),
         public_key: key.public_key().to_vec(),
-        admitted_at: state.now,
+        admitted_at: known.map_or(state.now, |known| known.admitted_at),
     };
-    let log = data_dir.join("master/raft");
+    let (log, role) = (ConsensusConfig::of_node(data_dir, node_id.clone()), node.role);
     let enter = |state: &mut State| enter(state, node, copy);
-    let removed = plant(&log, &node_id, image, clock, enter).await?;
-    let keys = Keys::restore(data_dir, key, ca, token)?;
+    let removed = plant(&log, image, clock, enter).await?;
+    let keys = Keys::restore(data_dir, key, ca, token, role)?;
     Ok(Restored { cluster_id: keys.cluster_id, node: node_id, removed, agents, apps, secrets })
 }
 

@@ -6,11 +6,12 @@
 //! own that is never synced. A leaf holds up to 17 values before it splits, so it is the leaf, not
 //! the value, that has to stay below: hence [`VALUE_BYTES_MAX`].
 
-use bramble_net::prepare_store;
+use super::watermark::Watermark;
+use bramble_net::{Reserve, WatermarkFile, is_read_failure, prepare_store};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
@@ -53,6 +54,17 @@ pub enum DiskError {
 }
 
 impl DiskError {
+    /// Whether the store's files are damaged.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            DiskError::Open { source, .. } | DiskError::Read(source) => match source {
+                sled::Error::Io(error) => is_read_failure(error),
+                _ => true,
+            },
+            _ => false,
+        }
+    }
+
     /// Convert to the io error that openraft's callbacks need.
     pub fn into_io(self: Arc<Self>) -> io::Error {
         io::Error::other(SharedDiskError(self))
@@ -111,6 +123,7 @@ enum Medium {
         db: sled::Db,
         /// Second descriptor of sled's file.
         file: File,
+        reserve: Option<Reserve>,
     },
     #[cfg(feature = "simulation")]
     Memory(Arc<super::simulated::Platter>),
@@ -120,6 +133,10 @@ pub(super) struct Disk {
     medium: Medium,
     waiting: Mutex<Waiting>,
     failed: OnceLock<Arc<DiskError>>,
+    /// Describes everything that was written, synced or not.
+    watermark: Mutex<Watermark>,
+    /// The watermark file, and the last record in it.
+    recorded: Mutex<Option<(WatermarkFile, Watermark)>>,
     #[cfg(test)]
     pub fail_syncs: std::sync::atomic::AtomicBool,
     #[cfg(test)]
@@ -128,7 +145,7 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Open or create the store in `dir`.
-    pub fn open(dir: &Path) -> Result<Self, DiskError> {
+    pub fn open(dir: &Path, reserve: Option<Reserve>) -> Result<Self, DiskError> {
         #[cfg(feature = "simulation")]
         if let Some(platter) = super::simulated::platter(dir) {
             return Ok(Self::on(Medium::Memory(platter)));
@@ -139,10 +156,16 @@ impl Disk {
             .mode(sled::Mode::LowSpace)
             // No automatic flushes: an idle voter writes nothing.
             .flush_every_ms(None);
-        let db = prepare_store(dir)
-            .map_err(sled::Error::from)
-            .and_then(|()| settings.open())
-            .map_err(|source| DiskError::Open { path: dir.to_path_buf(), source })?;
+        let open = || prepare_store(dir).map_err(sled::Error::from).and_then(|()| settings.open());
+        // sled writes a snapshot when it opens a store.
+        let db = match open() {
+            Err(_) if reserve.as_ref().is_some_and(Reserve::release) => {
+                open().inspect(|_| reserve.iter().for_each(Reserve::take_free_space))
+            }
+            db => db,
+        };
+        let db = db.map_err(|source| DiskError::Open { path: dir.to_path_buf(), source })?;
+        reserve.iter().for_each(Reserve::refill);
         db.flush().map_err(DiskError::Flush)?;
         let opened = |path: PathBuf| {
             File::open(&path).map_err(|source| DiskError::OpenToSync { path, source })
@@ -153,7 +176,7 @@ impl Disk {
             opened(path)?.sync_all().map_err(DiskError::Sync)?;
         }
         file.sync_data().map_err(DiskError::Sync)?;
-        Ok(Self::on(Medium::Sled { db, file }))
+        Ok(Self::on(Medium::Sled { db, file, reserve }))
     }
 
     fn on(medium: Medium) -> Self {
@@ -161,10 +184,49 @@ impl Disk {
             medium,
             waiting: Mutex::default(),
             failed: OnceLock::new(),
+            watermark: Mutex::default(),
+            recorded: Mutex::default(),
             #[cfg(test)]
             fail_syncs: Default::default(),
             #[cfg(test)]
             syncs: Default::default(),
+        }
+    }
+
+    pub fn watermark(&self) -> Watermark {
+        lock(&self.watermark).clone()
+    }
+
+    /// Changes the watermark. The next sync records it.
+    pub fn mark(&self, change: impl FnOnce(&mut Watermark)) {
+        change(&mut lock(&self.watermark));
+    }
+
+    /// Records the watermark in `file`, now and after every sync.
+    pub fn record_in(&self, mut file: WatermarkFile) -> io::Result<()> {
+        let watermark = self.watermark();
+        file.write(&watermark)?;
+        self.sync_watermark(&file)?;
+        *lock(&self.recorded) = Some((file, watermark));
+        Ok(())
+    }
+
+    /// Records a watermark whose writes have been synced.
+    fn record(&self, watermark: Watermark) -> Result<(), DiskError> {
+        let mut recorded = lock(&self.recorded);
+        let Some((file, last)) = recorded.as_mut().filter(|(_, last)| *last != watermark) else {
+            return Ok(());
+        };
+        file.write(&watermark).and_then(|()| self.sync_watermark(file)).map_err(DiskError::Sync)?;
+        *last = watermark;
+        Ok(())
+    }
+
+    fn sync_watermark(&self, file: &WatermarkFile) -> io::Result<()> {
+        match &self.medium {
+            Medium::Sled { .. } => file.sync(),
+            #[cfg(feature = "simulation")]
+            Medium::Memory(_) => Ok(()),
         }
     }
 
@@ -228,9 +290,11 @@ impl Disk {
     ) {
         #[cfg(feature = "simulation")]
         if let Medium::Memory(platter) = &self.medium {
-            return platter.sync_then(Box::new(move || done(Ok(()))));
+            let (disk, watermark) = (self.clone(), self.watermark());
+            let synced = move || done(disk.record(watermark).map_err(Arc::new));
+            return platter.sync_then(Box::new(synced));
         }
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.waiting);
         waiting.calls.push(Box::new(done));
         if !waiting.syncing {
             waiting.syncing = true;
@@ -254,7 +318,7 @@ impl Disk {
     fn serve_waiting(&self) {
         loop {
             let calls = {
-                let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut waiting = lock(&self.waiting);
                 if waiting.calls.is_empty() {
                     waiting.syncing = false;
                     return;
@@ -283,9 +347,13 @@ impl Disk {
             }
         }
         match &self.medium {
-            Medium::Sled { db, file } => {
+            Medium::Sled { db, file, reserve } => {
+                // Read before the flush, so that it describes nothing that the flush misses.
+                let watermark = self.watermark();
                 db.flush().map_err(DiskError::Flush)?;
-                file.sync_data().map_err(DiskError::Sync)
+                reserve.iter().for_each(Reserve::refill);
+                file.sync_data().map_err(DiskError::Sync)?;
+                self.record(watermark)
             }
             #[cfg(feature = "simulation")]
             Medium::Memory(_) => Ok(()),
@@ -311,6 +379,10 @@ impl Drop for Disk {
             }
         }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Make the file names in a directory durable.

@@ -7,17 +7,18 @@
 use super::disk::Disk;
 use super::error::ConsensusError;
 use super::log_store::LogStore;
-use super::network::{Network, PeerLink};
+use super::network::Network;
 use super::pre_vote::{Candidacy, Elector, Standing};
 use super::profile::Profile;
 use super::proposer::Proposer;
+use super::rejoin::WatchedLink;
 use super::snapshot::Snapshots;
+use super::space::Space;
 use super::state_machine::StateMachine;
 use super::supervise::{Leadership, Supervisor};
 use super::types::{Raft, RaftId};
 use crate::store::Store;
 use openraft::StorageHelper;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -33,17 +34,16 @@ const RELEASE_POLL: Duration = Duration::from_millis(2);
 pub(super) struct Parts {
     pub id: RaftId,
     pub founds: bool,
-    pub dir: PathBuf,
+    pub space: Space,
     pub disk: Arc<Disk>,
     pub snapshots: Arc<Snapshots>,
     pub store: Arc<Store>,
     pub machine: StateMachine,
-    pub peers: Arc<dyn PeerLink>,
+    pub peers: Arc<WatchedLink>,
     pub standing: Arc<Standing>,
     pub leadership: watch::Sender<Leadership>,
     pub failure: watch::Sender<Option<String>>,
     pub snapshot_every: u64,
-    pub disk_reserve_bytes: u64,
 }
 
 pub(super) struct Engine {
@@ -66,6 +66,9 @@ impl Parts {
             .await
             .map_err(|e| ConsensusError::ReadMembership(Box::new(e)))?;
         let membership = membership.effective().membership();
+        // A log that is being replayed may name this master as the only voter of long ago.
+        let recovering = self.disk.watermark().is_recovering();
+        let profile = profile.or(recovering.then(Profile::several));
         let profile = profile.unwrap_or_else(|| Profile::fitting(membership, self.id, self.founds));
         let config = profile.config(self.snapshot_every)?;
         let appended_bytes = log.appended_bytes();
@@ -74,7 +77,7 @@ impl Parts {
             .await
             .map_err(|e| ConsensusError::Start(Box::new(e)))?;
         let mut voters = membership.voter_ids();
-        if voters.next() == Some(self.id) && voters.next().is_none() {
+        if voters.next() == Some(self.id) && voters.next().is_none() && !recovering {
             // The first tick would start the election too, one and a half heartbeats later. This
             // only fails if raft has stopped, which the supervisor reports.
             let _ = raft.trigger().elect().await;
@@ -87,8 +90,7 @@ impl Parts {
             snapshots: self.snapshots.clone(),
             appended_bytes,
             snapshot_every: self.snapshot_every,
-            dir: self.dir.clone(),
-            reserve_bytes: self.disk_reserve_bytes,
+            space: self.space.clone(),
         };
         let timing = profile.candidacy();
         let (peers, standing) = (self.peers.clone(), self.standing.clone());
@@ -97,6 +99,7 @@ impl Parts {
             log: log.clone(),
             standing: standing.clone(),
             lease: timing.map(|timing| timing.lease),
+            space: self.space.clone(),
         };
         let candidacy = timing.map(|timing| Candidacy {
             own: self.id,
@@ -107,8 +110,8 @@ impl Parts {
             timing,
         });
         let standing = candidacy.map(|candidacy| tokio::spawn(candidacy.run()));
-        let (dir, reserve) = (self.dir.clone(), self.disk_reserve_bytes);
-        let (proposer, batcher) = Proposer::new(raft.clone(), self.store.clone(), dir, reserve);
+        let (proposer, batcher) =
+            Proposer::new(raft.clone(), self.store.clone(), self.space.clone());
         let (supervising, batching) = (tokio::spawn(supervisor.run()), tokio::spawn(batcher.run()));
         let proposer = Arc::new(proposer);
         Ok(Engine { raft, proposer, profile, elector, standing, batching, supervising })

@@ -3,6 +3,7 @@
 use super::disk::DiskError;
 use super::lock::LockError;
 use super::log_store::LogError;
+use super::record::RecordError;
 use super::snapshot::SnapshotError;
 use super::types::{RaftId, StorageError};
 use bramble_core::model::NodeId;
@@ -22,6 +23,17 @@ pub enum ConsensusError {
         #[source]
         source: io::Error,
     },
+    #[error("writing {path}")]
+    Write {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error(
+        "this master's Raft log was damaged, so it has nothing to recover: recover on another \
+         master, or run `bramble restore`"
+    )]
+    LogLost,
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error("opening the log")]
@@ -33,8 +45,7 @@ pub enum ConsensusError {
     /// Entries up to `purged` were removed from the log because a snapshot contained them, but no
     /// such snapshot is left. Starting would lose acknowledged changes.
     #[error(
-        "the log begins after index {purged}, but the newest readable snapshot in {dir} ends at \
-         {snapshot:?}: restore a snapshot, or remove the data of this node and join anew"
+        "the log begins after index {purged}, but no readable snapshot in {dir} reaches that far"
     )]
     SnapshotMissing { dir: PathBuf, purged: u64, snapshot: Option<u64> },
     #[error("the timing of profile {profile} is not one raft accepts")]
@@ -70,4 +81,19 @@ pub enum ConsensusError {
     NoLeader(Duration),
     #[error("raft stopped: {0}")]
     Failed(String),
+}
+
+impl ConsensusError {
+    /// Whether the log or its snapshots are damaged. An entry that cannot be decoded is not damage:
+    /// sled has verified its checksum, so a later release has written it.
+    pub(super) fn is_damage(&self) -> bool {
+        match self {
+            Self::OpenLog(error) | Self::ReadLog(LogError::Disk(error)) => error.is_damage(),
+            Self::ReadLog(LogError::Record(error)) => {
+                matches!(error, RecordError::Parts { .. } | RecordError::Key(_))
+            }
+            Self::ReadLog(LogError::Damage(_)) | Self::SnapshotMissing { .. } => true,
+            _ => false,
+        }
+    }
 }

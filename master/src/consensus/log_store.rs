@@ -10,6 +10,8 @@ use super::record::{
     self, COMMITTED_KEY, ENTRIES_BEGIN, ENTRIES_END, PURGED_KEY, RecordError, VOTE_KEY,
 };
 use super::types::{Entry, LogId, StorageError, StorageIoError, TypeConfig, Vote};
+use super::watermark::{Damage, next_index};
+use bramble_net::record_checksum;
 use bramble_protocol::codec::{self, CodecError};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader};
@@ -42,6 +44,8 @@ pub enum LogError {
     EncodeMarker(#[source] CodecError),
     #[error("decoding a marker")]
     DecodeMarker(#[source] CodecError),
+    #[error(transparent)]
+    Damage(#[from] Damage),
 }
 
 /// A handle to the log; clones share it.
@@ -113,6 +117,33 @@ impl LogStore {
         self.marker(PURGED_KEY)
     }
 
+    pub fn vote(&self) -> Result<Option<Vote>, LogError> {
+        self.marker(VOTE_KEY)
+    }
+
+    pub fn disk(&self) -> &Arc<Disk> {
+        &self.disk
+    }
+
+    pub fn has_entry(&self, id: LogId) -> Result<bool, LogError> {
+        Ok(self.id_at(id.index)? == Some(id))
+    }
+
+    fn id_at(&self, index: u64) -> Result<Option<LogId>, LogError> {
+        Ok(self.read(index, Bound::Included(index), usize::MAX)?.first().map(|e| e.log_id))
+    }
+
+    /// The sum of the checksums of the entries that are not purged, from `start` to before `end`.
+    fn checksum(&self, start: u64, end: u64) -> Result<u64, LogError> {
+        let start = start.max(next_index(self.purged()?));
+        let mut sum = 0_u64;
+        for pair in self.disk.scan(&record::key(start, 0), &record::key(end.max(start), 0)) {
+            let (key, value) = pair?;
+            sum = sum.wrapping_add(record_checksum(&key, &value));
+        }
+        Ok(sum)
+    }
+
     fn marker<T: DeserializeOwned>(&self, key: &[u8]) -> Result<Option<T>, LogError> {
         match self.disk.get(key)? {
             Some(bytes) => codec::from_bytes(&bytes).map(Some).map_err(LogError::DecodeMarker),
@@ -124,8 +155,7 @@ impl LogStore {
         let Some(last) = self.disk.scan(ENTRIES_BEGIN, ENTRIES_END).next_back() else {
             return Ok(None);
         };
-        let index = record::index_of(&last?.0)?;
-        Ok(self.read(index, Bound::Included(index), usize::MAX)?.first().map(|e| e.log_id))
+        self.id_at(record::index_of(&last?.0)?)
     }
 
     /// The last entry in the log, or the last one that was purged.
@@ -189,17 +219,23 @@ impl LogStore {
         if let Some(committed) = committed {
             put_marker(&mut changes, COMMITTED_KEY, &committed)?;
         }
-        let mut bytes = 0;
+        let (mut bytes, mut checksum) = (0, 0_u64);
         let mut written = Vec::new();
         for entry in entries {
             let before = bytes;
             for (part, value) in (0..).zip(record::encode(&entry)?) {
                 bytes += value.len() as u64;
-                changes.put(&record::key(entry.log_id.index, part), value);
+                let key = record::key(entry.log_id.index, part);
+                checksum = checksum.wrapping_add(record_checksum(&key, &value));
+                changes.put(&key, value);
             }
             written.push((entry, (bytes - before) as usize));
         }
         self.disk.write(changes)?;
+        self.disk.mark(|watermark| {
+            watermark.last = written.last().map(|(entry, _)| entry.log_id).or(watermark.last);
+            watermark.checksum = watermark.checksum.wrapping_add(checksum);
+        });
         let mut recent = self.recent();
         written.into_iter().for_each(|(entry, bytes)| recent.add(entry, bytes));
         drop(recent);
@@ -213,6 +249,14 @@ impl LogStore {
 
     async fn remove_from(&self, index: u64) -> Result<(), LogError> {
         self.recent().0.clear();
+        let before = index.checked_sub(1).map_or(Ok(None), |before| self.id_at(before))?;
+        let removed = self.checksum(index, u64::MAX)?;
+        self.disk.mark(|watermark| {
+            watermark.last = before.max(watermark.purged);
+            watermark.checksum = watermark.checksum.wrapping_sub(removed);
+        });
+        // sled may make the removal durable at any time, and the log must never be behind the watermark.
+        self.disk.sync().await?;
         let mut changes = Changes::default();
         for pair in self.disk.scan(&record::key(index, 0), ENTRIES_END) {
             changes.remove(&pair?.0);
@@ -225,6 +269,7 @@ impl LogStore {
     /// removing the other keys may stop at any point.
     async fn remove_upto(&self, upto: LogId) -> Result<(), LogError> {
         self.recent().0.retain(|(entry, _)| entry.log_id.index > upto.index);
+        let removed = self.checksum(0, upto.index + 1)?;
         let mut changes = Changes::default();
         put_marker(&mut changes, PURGED_KEY, &upto)?;
         let to = record::key(upto.index, u16::MAX);
@@ -239,13 +284,18 @@ impl LogStore {
             }
         }
         self.disk.write(changes)?;
+        self.disk.mark(|watermark| {
+            (watermark.purged, watermark.last) = (Some(upto), watermark.last.max(Some(upto)));
+            watermark.checksum = watermark.checksum.wrapping_sub(removed);
+        });
         Ok(self.disk.sync().await?)
     }
 
-    async fn write_marker<T: Serialize>(&self, key: &[u8], value: &T) -> Result<(), LogError> {
+    async fn write_vote(&self, vote: &Vote) -> Result<(), LogError> {
         let mut changes = Changes::default();
-        put_marker(&mut changes, key, value)?;
+        put_marker(&mut changes, VOTE_KEY, vote)?;
         self.disk.write(changes)?;
+        self.disk.mark(|watermark| watermark.vote = Some(*vote));
         Ok(self.disk.sync().await?)
     }
 }
@@ -297,13 +347,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.write_marker(VOTE_KEY, vote)
+        self.write_vote(vote)
             .await
             .map_err(|e| StorageIoError::write_vote(AnyError::new(&e)).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.marker(VOTE_KEY).map_err(|e| StorageIoError::read_vote(AnyError::new(&e)).into())
+        self.vote().map_err(|e| StorageIoError::read_vote(AnyError::new(&e)).into())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {

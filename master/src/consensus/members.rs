@@ -5,6 +5,7 @@ use super::profile::Profile;
 use super::types::{Metrics, Peer, Raft, raft_id};
 use crate::raft_members::{ChangeFuture, HandOver, Member, Membership, MembershipError};
 use bramble_core::autopilot::{Change, Standing};
+use bramble_core::model::NodeId;
 use openraft::{ChangeMembers, ServerState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +25,14 @@ impl Membership for Members {
 
     fn known(&self) -> Vec<Member> {
         self.0.metrics().map(|seen| listed(&seen)).unwrap_or_default()
+    }
+
+    fn lost_logs(&self) -> BTreeSet<NodeId> {
+        self.0.peers().map(|peers| peers.lost().clone()).unwrap_or_default()
+    }
+
+    fn log_damage(&self) -> Option<String> {
+        self.0.log_damage()
     }
 
     fn hand_over(&self, most: Duration) -> HandOver<'_> {
@@ -91,7 +100,10 @@ async fn make(consensus: &Consensus, change: Change) -> Result<(), MembershipErr
         }
         Change::Remove(node) => {
             let gone = ChangeMembers::RemoveNodes(BTreeSet::from([id(&node)?]));
-            raft.change_membership(gone, true).await.map_err(|e| refused(&e))?;
+            let removal = raft.change_membership(gone, true).await.map_err(|e| refused(&e))?;
+            if let Some(peers) = consensus.peers() {
+                peers.readmit(&node, removal.log_id).await;
+            }
         }
     }
     Ok(())

@@ -33,13 +33,16 @@ mod profile;
 mod proof;
 mod proposer;
 mod record;
+mod rejoin;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod snapshot;
 mod space;
 mod state_machine;
+mod stores;
 mod supervise;
 mod types;
+mod watermark;
 
 #[cfg(test)]
 mod tests;
@@ -51,7 +54,7 @@ pub use members::Members;
 pub use network::{
     NoPeers, PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest, SnapshotChunk,
 };
-pub use offline::{Image, Recovery, plant, recover};
+pub use offline::{Image, Recovery, is_log_lost, plant, recover};
 pub use profile::Profile;
 pub use snapshot::{Octets, SnapshotError};
 pub use supervise::Leadership;
@@ -61,20 +64,21 @@ use crate::clock::WallClock;
 use crate::propose::{Propose, ProposeFuture};
 use crate::store::Store;
 use bramble_core::command::{Command, Requester};
-use bramble_core::model::{NodeId, State};
-use disk::Disk;
+use bramble_core::model::NodeId;
+use bramble_net::Reserve;
 use engine::{Engine, Parts};
 use fresh::Rounds;
 use lock::DirLock;
-use log_store::LogStore;
 use pre_vote::Standing;
 use proposer::Proposer;
-use snapshot::{Contents, Snapshots};
-use state_machine::{Apply, Position, StateMachine};
+use rejoin::WatchedLink;
+use space::Space;
+use state_machine::Apply;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
+use stores::Stores;
 use tokio::sync::watch;
 use types::{Metrics, Raft};
 
@@ -84,12 +88,18 @@ pub const SNAPSHOT_EVERY: u64 = 5_000;
 /// causes (a sled segment, a vote, a snapshot of a small cluster).
 pub const DISK_RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
+/// The watermark file below a node's data directory. It is kept with the identity that made the
+/// acknowledgements, so that a deleted log is noticed too.
+pub const WATERMARK_FILE: &str = "identity/log.watermark";
+
 /// The directory, the node and the settings of a voter.
 #[derive(Clone, Debug)]
 pub struct ConsensusConfig {
     /// Directory for only this voter; created if missing.
     pub dir: PathBuf,
     pub node: NodeId,
+    /// The file that records what the log has acknowledged; `None`: lost entries go unnoticed.
+    pub watermark: Option<PathBuf>,
     /// Whether this node founds the cluster if there is no log yet; otherwise it waits for other
     /// masters.
     pub founds: bool,
@@ -107,12 +117,29 @@ impl ConsensusConfig {
         Self {
             dir: dir.into(),
             node,
+            watermark: None,
             founds: true,
             profile: None,
             snapshot_every: SNAPSHOT_EVERY,
             disk_reserve_bytes: DISK_RESERVE_BYTES,
             wall: WallClock::default(),
         }
+    }
+
+    /// The defaults for the master of a node's data directory.
+    pub fn of_node(data_dir: &Path, node: NodeId) -> Self {
+        let watermark = Some(data_dir.join(WATERMARK_FILE));
+        Self { watermark, ..Self::new(data_dir.join("master/raft"), node) }
+    }
+
+    fn space(&self) -> Space {
+        let (store, ballast) = (self.dir.join("log/db"), self.dir.join("ballast"));
+        let reserve = Reserve::new(store, ballast, self.disk_reserve_bytes.saturating_mul(2));
+        Space { dir: self.dir.clone(), free_bytes_min: self.disk_reserve_bytes, reserve }
+    }
+
+    fn reserve(&self) -> Option<Reserve> {
+        (self.disk_reserve_bytes > 0).then(|| self.space().reserve)
     }
 }
 
@@ -160,21 +187,20 @@ impl Consensus {
         let (leadership, leadership_seen) = watch::channel(Leadership::default());
         let (failure, failure_seen) = watch::channel(None);
         let standing = Arc::new(Standing::default());
-        let Stores { disk, snapshots, store, machine } = open_stores(&config, apply)?;
+        let Stores { disk, snapshots, store, machine } = stores::open(&config, apply)?;
         let parts = Arc::new(Parts {
             id,
             founds: config.founds,
-            dir: config.dir,
+            space: config.space(),
             disk,
             snapshots,
             store: store.clone(),
             machine,
-            peers,
+            peers: Arc::new(WatchedLink::new(peers)),
             standing: standing.clone(),
             leadership,
             failure,
             snapshot_every: config.snapshot_every,
-            disk_reserve_bytes: config.disk_reserve_bytes,
         });
         let engine = parts.start(config.profile).await?;
         let consensus = Self {
@@ -200,7 +226,7 @@ impl Consensus {
         let raft = self.raft()?;
         let initialized =
             raft.is_initialized().await.map_err(|e| ConsensusError::Found(Box::new(e)))?;
-        if initialized {
+        if initialized || self.is_recovering() {
             return Ok(false);
         }
         let members = BTreeMap::from([(self.id, Peer { id: self.node.clone() })]);
@@ -208,6 +234,16 @@ impl Consensus {
             Ok(()) => Ok(true),
             Err(error) => Err(ConsensusError::Found(Box::new(error))),
         }
+    }
+
+    /// Why this master's log was set aside, until the leader has readmitted the master.
+    pub fn log_damage(&self) -> Option<String> {
+        read(&self.parts).as_ref()?.disk.watermark().lost
+    }
+
+    /// Whether this master has lost its log and has not caught up yet.
+    pub fn is_recovering(&self) -> bool {
+        read(&self.parts).as_ref().is_some_and(|parts| parts.disk.watermark().is_recovering())
     }
 
     /// Whether this master leads and its store is up to date.
@@ -284,7 +320,7 @@ impl Consensus {
 
     /// Start an election now, at the request of another master that is about to leave.
     pub async fn stand(&self) {
-        if let Ok(raft) = self.raft() {
+        if let Some(raft) = self.raft().ok().filter(|_| !self.is_recovering()) {
             // This only fails if raft has stopped, which the supervisor reports.
             let _ = raft.trigger().elect().await;
         }
@@ -399,6 +435,10 @@ impl Consensus {
         read(&self.engine).as_ref().map(|engine| engine.profile)
     }
 
+    fn peers(&self) -> Option<Arc<WatchedLink>> {
+        read(&self.parts).as_ref().map(|parts| parts.peers.clone())
+    }
+
     fn proposer(&self) -> Option<Arc<Proposer>> {
         read(&self.engine).as_ref().map(|engine| engine.proposer.clone())
     }
@@ -428,44 +468,9 @@ impl Propose for Consensus {
     }
 }
 
-struct Stores {
-    disk: Arc<Disk>,
-    snapshots: Arc<Snapshots>,
-    store: Arc<Store>,
-    machine: StateMachine,
-}
-
-fn open_stores(config: &ConsensusConfig, apply: Apply) -> Result<Stores, ConsensusError> {
-    let disk = Disk::open(&config.dir.join("log")).map_err(ConsensusError::OpenLog)?;
-    let disk = Arc::new(disk);
-    let (snapshots, newest) =
-        Snapshots::open(&config.dir.join("snapshots")).map_err(ConsensusError::OpenSnapshots)?;
-    let snapshots = Arc::new(snapshots);
-
-    let purged = LogStore::new(disk.clone()).purged().map_err(ConsensusError::ReadLog)?;
-    let last = newest.as_ref().and_then(|contents| contents.last_applied);
-    if let Some(purged) = purged.filter(|p| last < Some(*p)) {
-        return Err(ConsensusError::SnapshotMissing {
-            dir: config.dir.join("snapshots"),
-            purged: purged.index,
-            snapshot: last.map(|id| id.index),
-        });
-    }
-    let (state, position) = match newest {
-        Some(contents) => {
-            let Contents { last_applied, membership, state } = contents;
-            (state, Position { last_applied, membership })
-        }
-        None => (State::default(), Position::default()),
-    };
-    let store = Arc::new(Store::with_wall_clock(state, config.wall.clone()));
-    let machine = StateMachine::new(store.clone(), snapshots.clone(), apply, position);
-    Ok(Stores { disk, snapshots, store, machine })
-}
-
 #[cfg(test)]
 impl Consensus {
-    fn disk(&self) -> Arc<Disk> {
+    fn disk(&self) -> Arc<disk::Disk> {
         read(&self.parts).as_ref().expect("it runs").disk.clone()
     }
 

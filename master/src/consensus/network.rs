@@ -35,6 +35,8 @@ pub enum RaftRequest {
     Snapshot(SnapshotChunk),
     /// Ask whether a candidate whose log ends here would get a vote; changes nothing.
     PreVote(Option<LogId>),
+    /// The entry that removed a master whose log was lost; see [`super::rejoin`].
+    Readmit(LogId),
 }
 
 /// Part of a snapshot that is being sent.
@@ -60,6 +62,9 @@ pub enum RaftReply {
     PreVote(bool),
     /// The other master's raft has stopped.
     Stopped(Fatal<RaftId>),
+    /// The other master has lost its log, and takes no part until it is readmitted.
+    LogLost,
+    Readmitted,
 }
 
 /// Why a call to a peer gave no answer.
@@ -67,6 +72,8 @@ pub enum RaftReply {
 pub enum PeerError {
     #[error("there is no link to {0}")]
     NoLink(NodeId),
+    #[error("{0} cannot take part in Raft now")]
+    Declined(NodeId),
     #[error("calling {peer}")]
     Call {
         peer: NodeId,
@@ -123,6 +130,7 @@ pub(super) async fn answer(
             }
         }
         RaftRequest::PreVote(candidates) => RaftReply::PreVote(grants(candidates)),
+        RaftRequest::Readmit(_) => RaftReply::Readmitted,
     }
 }
 
@@ -169,9 +177,10 @@ impl PeerNetwork {
         request: RaftRequest,
     ) -> Result<RaftReply, CallError<E>> {
         match self.link.call(&self.peer, request).await {
-            Ok(RaftReply::Stopped(fatal)) => {
-                let error = RemoteError::new(self.target, RaftError::Fatal(fatal));
-                Err(RPCError::RemoteError(error))
+            // Unreachable makes openraft pause before the next attempt.
+            Ok(RaftReply::Stopped(_) | RaftReply::LogLost) => {
+                let error = PeerError::Declined(self.peer.clone());
+                Err(RPCError::Unreachable(Unreachable::new(&error)))
             }
             Ok(reply) => Ok(reply),
             Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),

@@ -6,20 +6,22 @@
 //! here. At the next start, openraft drops the log before that snapshot. The snapshot's file is
 //! written last, and appears only when it is complete: until then nothing has changed.
 
+use super::ConsensusConfig;
 use super::disk::{self, Disk};
 use super::error::ConsensusError;
 use super::lock::DirLock;
 use super::log_store::LogStore;
 use super::snapshot::{Contents, Snapshots};
+use super::stores::{self, LOG_DIR, SNAPSHOTS_DIR, Stores, io_error};
 use super::types::{LogId, Peer, RaftId, StorageError, StoredMembership, Vote, raft_id};
-use super::{ConsensusConfig, Stores, open_stores};
+use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
 use bramble_core::machine;
-use bramble_core::model::{AgentId, Node, NodeId, NodeRole, State, Time};
+use bramble_core::model::{AgentId, Node, NodeId, NodeRole, Removed, State, Time};
+use bramble_net::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, Membership, RaftLogReader};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 /// The smallest jump of the index: more entries than a master ever writes.
@@ -58,33 +60,48 @@ pub struct Recovery {
     pub last_change: Time,
 }
 
-/// Make `dir` the directory of `node`, the only voter, with the state of `image`. `edit` makes the
+/// Whether the master's log was found damaged, and the master has not been readmitted.
+pub fn is_log_lost(config: &ConsensusConfig) -> bool {
+    let path = config.watermark.as_deref().filter(|path| path.exists());
+    let stored = path.and_then(|path| WatermarkFile::open::<Watermark>(path).ok()?.1);
+    stored.is_some_and(|watermark| watermark.lost.is_some())
+}
+
+/// Make `config.dir` the directory of `config.node`, the only voter, with the state of `image`. `edit` makes the
 /// node a member; other masters are removed and returned.
 ///
 /// # Errors
-/// [`ConsensusError::NotEmpty`] if there is already a log; else the error from writing.
+/// [`ConsensusError::NotEmpty`] if there is a log that is not lost; else the error from writing.
 pub async fn plant(
-    dir: &Path,
-    node: &NodeId,
+    config: &ConsensusConfig,
     image: Image,
     clock: Time,
     edit: impl FnOnce(&mut State),
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
+    let (dir, node) = (&config.dir, &config.node);
     let id = raft_id(node)?;
     disk::create_dir(dir)
         .map_err(|source| ConsensusError::CreateDir { path: dir.to_path_buf(), source })?;
     let _lock = DirLock::take(dir)?;
-    if dir.join("log").exists() || dir.join("snapshots").exists() {
-        return Err(ConsensusError::NotEmpty { dir: dir.to_path_buf() });
+    for path in [LOG_DIR, SNAPSHOTS_DIR].map(|name| dir.join(name)).iter().filter(|p| p.exists()) {
+        if !is_log_lost(config) {
+            return Err(ConsensusError::NotEmpty { dir: dir.to_path_buf() });
+        }
+        std::fs::remove_dir_all(path).map_err(io_error(path))?;
     }
-    let disk = Disk::open(&dir.join("log")).map_err(ConsensusError::OpenLog)?;
+    let disk = Disk::open(&dir.join(LOG_DIR), None).map_err(ConsensusError::OpenLog)?;
     let log = LogStore::new(Arc::new(disk));
     let (snapshots, _) =
         Snapshots::open(&dir.join("snapshots")).map_err(ConsensusError::OpenSnapshots)?;
     let Contents { last_applied, mut state, .. } = image.0;
     edit(&mut state);
     let term = last_applied.map_or(0, |id| id.leader_id.term) + 1;
-    settle(log, &snapshots, state, (id, node), term, clock).await
+    let removed = settle(log, &snapshots, state, (id, node), term, clock).await?;
+    // Until this step the log still counts as lost, so an interrupted restore can be repeated.
+    if let Some(path) = config.watermark.as_deref().filter(|path| path.exists()) {
+        std::fs::remove_file(path).map_err(io_error(path))?;
+    }
+    Ok(removed)
 }
 
 /// Make the voter in `config.dir` the only one. Its whole log is kept, even entries that may not be
@@ -100,7 +117,10 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::Empty { dir: dir.clone() });
     }
     let _lock = DirLock::take(dir)?;
-    let Stores { disk, snapshots, mut machine, .. } = open_stores(config, machine::apply)?;
+    let Stores { disk, snapshots, mut machine, .. } = stores::open(config, machine::apply)?;
+    if disk.watermark().is_recovering() {
+        return Err(ConsensusError::LogLost);
+    }
     let mut log = LogStore::new(disk);
     let failed = |error: StorageError| ConsensusError::Storage(Box::new(error));
     let last = log.get_log_state().await.map_err(failed)?.last_log_id;
@@ -173,8 +193,11 @@ fn only_master(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, Str
         .filter(|node| lost(node))
         .map(|node| (node.id.clone(), node.name.clone()))
         .collect();
-    for (node, _) in &removed {
+    for (node, name) in &removed {
         state.nodes.remove(node);
+        // Its messages are rejected if it is switched on again.
+        let record = Removed { name: name.clone(), master: true, at: state.now };
+        state.removed.insert(node.clone(), record);
         let agent_id: AgentId = node.agent();
         let command = Command::SetReachable { agent_id, reachable: false };
         // One that was a master only is no agent, which is all that can be refused.
@@ -183,6 +206,7 @@ fn only_master(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, Str
             &command::Entry { index, now: state.now, command: command.into(), requester: None },
         );
     }
+    state.removed.remove(keep);
     if let Some(data_key) = &mut state.data_key {
         data_key.copies.retain(|node, _| node == keep);
     }

@@ -9,11 +9,15 @@
 
 use super::log_store::LogStore;
 use super::network::{self, PeerLink, RaftReply, RaftRequest};
+use super::rejoin;
+use super::space::Space;
 use super::types::{LogId, Metrics, Raft, RaftId};
+use bramble_core::command::DiskPriority;
 use bramble_core::model::NodeId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
+use openraft::error::Fatal;
 use openraft::raft::AppendEntriesResponse;
 use rand::Rng;
 use std::collections::BTreeSet;
@@ -105,6 +109,7 @@ impl Candidacy {
         let votes = seen.membership_config.voter_ids().any(|voter| voter == self.own);
         votes
             && seen.state != ServerState::Leader
+            && !self.log.disk().watermark().is_recovering()
             && !self.standing.abstains.load(Ordering::Relaxed)
     }
 
@@ -154,16 +159,26 @@ pub(super) struct Elector {
     pub standing: Arc<Standing>,
     /// As [`Timing::lease`]; `None` without other voters.
     pub lease: Option<Duration>,
+    pub space: Space,
 }
 
 impl Elector {
     /// Answer a request.
     pub async fn answer(&self, request: RaftRequest) -> RaftReply {
-        let sender = match &request {
-            RaftRequest::Append(append) => Some(append.vote),
-            RaftRequest::Snapshot(chunk) => Some(chunk.vote),
-            RaftRequest::Vote(_) | RaftRequest::PreVote(_) => None,
+        if let Some(reply) = rejoin::intercept(self.log.disk(), &request).await {
+            return reply;
+        }
+        let (sender, write) = match &request {
+            RaftRequest::Append(append) => {
+                (Some(append.vote), append.entries.first().map(|_| DiskPriority::Essential))
+            }
+            RaftRequest::Snapshot(chunk) => (Some(chunk.vote), Some(DiskPriority::Adds)),
+            _ => (None, None),
         };
+        // A failed write would stop Raft for good; a follower without room only falls behind.
+        if write.is_some_and(|priority| self.space.check(priority).is_err()) {
+            return RaftReply::Stopped(Fatal::Stopped);
+        }
         let reply = network::answer(&self.raft, request, |log| self.grants(log)).await;
         match &reply {
             RaftReply::Append(AppendEntriesResponse::HigherVote(_)) => {}

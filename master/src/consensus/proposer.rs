@@ -4,7 +4,7 @@
 //! Only one entry is written at a time. Commands that arrive meanwhile share the next entry, and so
 //! its fsync: a busy cluster has larger entries.
 
-use super::space;
+use super::space::Space;
 use super::types::{Batch, Outcomes, Proposal, Raft, RaftId, TypeConfig};
 use crate::propose::{Committed, ProposeError};
 use crate::store::Store;
@@ -12,7 +12,6 @@ use bramble_core::command::{Command, Requester};
 use bramble_protocol::codec;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -38,6 +37,7 @@ struct Waiting {
 /// The sending end of the queue.
 pub(super) struct Proposer {
     queue: mpsc::Sender<Waiting>,
+    space: Space,
 }
 
 /// The receiving end of the queue, run by one task.
@@ -45,15 +45,13 @@ pub(super) struct Batcher {
     queue: mpsc::Receiver<Waiting>,
     pub raft: Raft,
     pub store: Arc<Store>,
-    pub dir: PathBuf,
-    pub reserve_bytes: u64,
 }
 
 impl Proposer {
     /// A queue into the log of `raft`; the caller must run the batcher.
-    pub fn new(raft: Raft, store: Arc<Store>, dir: PathBuf, reserve_bytes: u64) -> (Self, Batcher) {
+    pub fn new(raft: Raft, store: Arc<Store>, space: Space) -> (Self, Batcher) {
         let (sender, queue) = mpsc::channel(COMMANDS_QUEUED_MAX);
-        (Self { queue: sender }, Batcher { queue, raft, store, dir, reserve_bytes })
+        (Self { queue: sender, space }, Batcher { queue, raft, store })
     }
 
     /// Have `command` committed and applied.
@@ -69,6 +67,8 @@ impl Proposer {
         if bytes > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES_MAX });
         }
+        let room = self.space.check(command.disk_priority());
+        room.map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         let (answer, outcome) = oneshot::channel();
         self.queue
             .send(Waiting { command, requester, bytes, answer })
@@ -136,8 +136,6 @@ impl Batcher {
         &self,
         commands: Vec<Asked>,
     ) -> Result<ClientWriteResponse<TypeConfig>, Failure> {
-        space::check(&self.dir, self.reserve_bytes)
-            .map_err(|e| Failure::Unavailable(e.to_string()))?;
         let now = self.store.now();
         let proposal = |(command, requester): Asked| Proposal {
             now,

@@ -4,13 +4,13 @@
 //! never changes the state.
 
 use super::snapshot::Snapshots;
-use super::space;
+use super::space::Space;
 use super::types::{LogId, Metrics, Raft};
 use crate::store::Store;
+use bramble_core::command::DiskPriority;
 use bramble_core::model::NodeId;
 use openraft::ServerState;
 use openraft::error::Fatal;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
@@ -39,8 +39,7 @@ pub(super) struct Supervisor {
     pub snapshots: Arc<Snapshots>,
     pub appended_bytes: Arc<AtomicU64>,
     pub snapshot_every: u64,
-    pub dir: PathBuf,
-    pub reserve_bytes: u64,
+    pub space: Space,
 }
 
 /// The data that the loop keeps between two passes.
@@ -125,7 +124,7 @@ impl Supervisor {
 
     async fn compact(&self, seen: &Metrics, memory: &mut Memory) {
         if self.snapshot_is_due(seen, memory) {
-            match space::check(&self.dir, self.reserve_bytes) {
+            match self.space.check(DiskPriority::Adds) {
                 Ok(()) => {
                     memory.asked = seen.last_applied;
                     memory.bytes_before = self.appended_bytes.load(Ordering::Relaxed);

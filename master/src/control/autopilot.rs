@@ -62,6 +62,7 @@ fn look(control: &Control, admitted: &BTreeSet<NodeId>, since: Instant) -> Vec<S
     let members: BTreeMap<NodeId, Member> =
         control.membership.members().into_iter().map(|m| (m.id.clone(), m)).collect();
     let all: BTreeSet<&NodeId> = admitted.iter().chain(members.keys()).collect();
+    let lost_logs = control.membership.lost_logs();
     let seen = |id: &NodeId| {
         let member = members.get(id);
         let silent = control.heard.of(id).unwrap_or(since).max(since).elapsed();
@@ -77,7 +78,9 @@ fn look(control: &Control, admitted: &BTreeSet<NodeId>, since: Instant) -> Vec<S
             () => Liveness::Unsure,
         };
         let standing = member.map_or(Standing::Outside, |m| m.standing);
-        Seen { id: id.clone(), standing, liveness, admitted: admitted.contains(id) }
+        // A master that has lost its log leaves Raft, and is then added as a new one.
+        let leaves = member.is_some() && lost_logs.contains(id);
+        Seen { id: id.clone(), standing, liveness, admitted: admitted.contains(id) && !leaves }
     };
     all.into_iter().map(seen).collect()
 }

@@ -32,6 +32,7 @@ impl SentAssignments {
     ) -> Option<AssignmentSet> {
         let mut tasks = BTreeMap::new();
         let mut put: Vec<Assignment> = Vec::new();
+        let mut reported = BTreeMap::new();
         for instance in state.instances.values() {
             let Some(task) = &instance.task else { continue };
             if task.agent_id != *agent_id || task.state.is_terminal() {
@@ -61,6 +62,9 @@ impl SentAssignments {
                     image.digests = state.image_digests(&image.reference);
                 }
                 put.push(assignment);
+                if task.last_sequence > 0 {
+                    reported.insert(task.id.clone(), task.last_sequence);
+                }
             }
             tasks.insert(task.id.clone(), now);
         }
@@ -73,7 +77,14 @@ impl SentAssignments {
         self.generation = Some(state.applied_index);
         self.tasks = tasks;
         let secrets = secrets(state, &put, vault);
-        Some(AssignmentSet { generation: state.applied_index, base, put, remove, secrets })
+        Some(AssignmentSet {
+            generation: state.applied_index,
+            base,
+            put,
+            remove,
+            secrets,
+            reported,
+        })
     }
 }
 

@@ -8,6 +8,7 @@ mod agent_link;
 mod assignments;
 mod certificates;
 mod holders;
+mod image_copies;
 mod lease;
 mod listening;
 mod liveness;
@@ -89,6 +90,8 @@ pub struct Dispatcher {
     propose: Arc<dyn Propose>,
     offers: Arc<OfferBook>,
     holders: HolderBook,
+    /// Images that could not be copied to a second node, with the reason.
+    single_copies: Mutex<Vec<(String, String)>>,
     vault: Arc<Vault>,
     prover: Prover,
     services: ServiceFeed,
@@ -144,6 +147,7 @@ impl Dispatcher {
             store,
             propose,
             offers,
+            single_copies: Mutex::default(),
             holders: HolderBook::default(),
             vault,
             prover: Prover::new(proof),
@@ -421,6 +425,10 @@ fn turn_out(line: &AgentLink, error: &DispatchError) {
 }
 
 impl OpenStream for Dispatcher {
+    fn single_copy_images(&self) -> Vec<(String, String)> {
+        self.single_copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_> {
         Box::pin(self.open_stream(agent.clone(), request))
     }

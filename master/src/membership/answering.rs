@@ -43,6 +43,12 @@ impl Answering {
             link.connection.close(1u32.into(), b"this node is no master of the cluster");
             return;
         }
+        // Only the leader's state is current. A cluster that was restored from a backup does not
+        // know the masters that joined after the backup.
+        if self.consensus.is_leader() && self.role(&peer).is_none() && !self.is_leaving(&peer) {
+            tracing::warn!(node_id = %peer, "rejected a master that is not a member");
+            return Dismissal::turn_away(&link.connection);
+        }
         loop {
             let accepted = tokio::select! {
                 () = stop.cancelled() => return,
@@ -98,6 +104,11 @@ impl Answering {
     /// it has yet to hear of. Raft's own messages need the certificate only, or it never would.
     fn role(&self, node: &NodeId) -> Option<NodeRole> {
         self.store.read(|state| state.nodes.get(node).map(|known| known.role))
+    }
+
+    /// Whether a removed master still has to acknowledge its removal from Raft.
+    fn is_leaving(&self, node: &NodeId) -> bool {
+        self.administration.membership.known().iter().any(|member| member.id == *node)
     }
 
     /// Whether a master has a copy of the data key of this id.

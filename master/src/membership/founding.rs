@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 /// Directories and files below the data directory.
 const IDENTITY_DIR: &str = "identity";
-pub(crate) const CA_FILE: &str = "master/ca.key";
-pub(crate) const TOKEN_FILE: &str = "master/join-token";
+pub const CA_FILE: &str = "master/ca.key";
+pub const TOKEN_FILE: &str = "master/join-token";
 
 #[derive(Debug, Error)]
 pub enum FoundingError {
@@ -129,11 +129,12 @@ impl Keys {
         key: NodeKey,
         ca: ClusterCa,
         token: JoinToken,
+        role: NodeRole,
     ) -> Result<Keys, FoundingError> {
         ca.save(&data_dir.join(CA_FILE), &key)?;
         write_private(&data_dir.join(TOKEN_FILE), token.to_string().as_bytes())
             .map_err(FoundingError::SaveToken)?;
-        let identity = own_identity(&identity_dir(data_dir), key, &ca, NodeRole::Full)?;
+        let identity = own_identity(&identity_dir(data_dir), key, &ca, role)?;
         let cluster_id = ca.cluster_id()?;
         Ok(Keys { identity, founding: Some(Founding { ca, token }), cluster_id })
     }

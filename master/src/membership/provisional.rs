@@ -130,6 +130,7 @@ impl Provisional {
             let path = self.data_dir.join(directory);
             gone(&path, fs::remove_dir_all(&path))?;
         }
+        self.remove(crate::consensus::WATERMARK_FILE)?;
         // Together these files mean "founded"; the certificate alone would mean "a master that
         // joined".
         self.remove(CA_FILE)?;

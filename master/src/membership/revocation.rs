@@ -34,6 +34,7 @@ impl Revocation {
     pub async fn run(self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         let mut verdict = self.links.endpoint().verdict();
+        let mut leadership = self.consensus.leadership();
         let mut ended: BTreeSet<NodeId> = BTreeSet::new();
         loop {
             changes.mark_unchanged();
@@ -42,6 +43,10 @@ impl Revocation {
             let told = *verdict.borrow_and_update() == Some(Dismissal::Removed);
             if removed.contains(&self.own) || told {
                 self.consensus.abstain(true);
+            }
+            // Masters that `recover` has removed can still form a quorum among themselves.
+            if told && self.consensus.is_leader() {
+                let _not_leading = self.consensus.abdicate().await;
             }
             for node in removed.difference(&ended) {
                 self.callers.end(node, Dismissal::Removed);
@@ -59,6 +64,7 @@ impl Revocation {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
                 Ok(()) = verdict.changed() => {}
+                Ok(()) = leadership.changed(), if told => {}
                 () = again => {}
             }
         }

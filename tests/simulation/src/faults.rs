@@ -28,6 +28,18 @@ pub enum Fault {
     Weather(Weather),
     /// The wall clock of a node is now wrong by so many milliseconds.
     Clock(usize, i64),
+    /// A master's disk is full, or has space again.
+    DiskFull(usize, bool),
+    /// A master restarts without the record at this position of its log, or without the log's tail.
+    CorruptLog {
+        master: usize,
+        position: usize,
+        tail: bool,
+    },
+    /// An agent reboots with an empty ledger.
+    LoseLedger(usize),
+    /// An operator removes a master while it is down. It returns with its old log.
+    RemoveMaster(usize),
 }
 
 pub struct Faults {
@@ -45,6 +57,36 @@ impl Faults {
         let pause_ms = if rng.random_bool(0.6) { ROUGH_MS } else { QUIET_MS };
         let planned = Vec::new();
         Self { rng, nodes, masters, pause_ms, planned, next_at: Duration::ZERO }
+    }
+
+    /// Plans storage faults within `period`. At most one master loses its log or its membership,
+    /// because a cluster without a quorum rightly waits for an operator.
+    pub fn plan_storage(&mut self, mut rng: StdRng, period: std::ops::Range<Duration>) {
+        let at = rng.random_range(period.clone());
+        let master = rng.random_range(0..self.masters);
+        match rng.random_range(0..4) {
+            0 | 1 => {
+                let (position, tail) = (rng.random_range(0..1000), rng.random_bool(0.5));
+                self.planned.push((at, Fault::CorruptLog { master, position, tail }));
+            }
+            2 => {
+                self.planned.push((at, Fault::RemoveMaster(master)));
+                let back = at + Duration::from_millis(rng.random_range(LASTS_MS));
+                self.planned.push((back, Fault::Restart(master)));
+            }
+            _ => {}
+        }
+        if rng.random_bool(0.5) {
+            let (at, master) =
+                (rng.random_range(period.clone()), rng.random_range(0..self.masters));
+            let until = at + Duration::from_millis(rng.random_range(LASTS_MS));
+            self.planned.push((at, Fault::DiskFull(master, true)));
+            self.planned.push((until, Fault::DiskFull(master, false)));
+        }
+        if rng.random_bool(0.5) {
+            let agent = rng.random_range(self.masters..self.nodes);
+            self.planned.push((rng.random_range(period), Fault::LoseLedger(agent)));
+        }
     }
 
     /// The faults that happen until `now`.

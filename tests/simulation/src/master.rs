@@ -126,6 +126,8 @@ impl MasterNode {
         config.snapshot_every = SNAPSHOT_EVERY;
         config.disk_reserve_bytes = 0;
         config.founds = founds;
+        // The watermark would detect the planted loss of a vote before any invariant does.
+        config.watermark = planted.is_none().then(|| self.dir.join("watermark"));
         let link = Arc::new(Wire { port: port.clone(), masters: masters.clone() });
         let apply = planted::apply(planted);
         let (consensus, store) =

@@ -54,7 +54,8 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let world = World::new(net, scratch.path(), branch(), branch(), planted);
     let faults = Faults::new(branch(), MASTERS, NODES);
     let faulty = Duration::from_millis(branch().random_range(FAULTS_MS));
-    Run { world, invariants: invariants::all(), ticks: 0 }.through(faults, faulty)
+    let storage = planted.is_none().then(branch);
+    Run { world, invariants: invariants::all(), ticks: 0 }.through(faults, faulty, storage)
 }
 
 struct Run {
@@ -64,9 +65,17 @@ struct Run {
 }
 
 impl Run {
-    fn through(mut self, mut faults: Faults, faulty: Duration) -> Result<Outcome, String> {
+    fn through(
+        mut self,
+        mut faults: Faults,
+        faulty: Duration,
+        storage: Option<StdRng>,
+    ) -> Result<Outcome, String> {
         self.until(FOUNDING_MAX, "the cluster forms", World::is_formed)?;
         let end = self.world.now + faulty;
+        if let Some(rng) = storage {
+            faults.plan_storage(rng, self.world.now..end);
+        }
         while self.world.now < end {
             for (voter, candidate) in self.world.voted() {
                 faults.voted(self.world.now, voter, candidate);
@@ -81,6 +90,10 @@ impl Run {
         let healed = self.world.now;
         self.until(LIVENESS_MAX, "a write is acknowledged after healing", |world| {
             world.client.answered_at > healed + TICK
+        })?;
+        self.until(LIVENESS_MAX, "all masters vote again", |world| {
+            world.readmit_removed();
+            world.is_formed()
         })?;
         self.converge(healed)?;
         self.look(true)?;

@@ -13,6 +13,7 @@ use bramble_core::level::LEVEL;
 use bramble_core::model::{self, Agent, Cluster, NodeId, NodeRole, Resources, Time};
 use bramble_master::consensus::Members;
 use bramble_master::consensus::simulated::Platter;
+use bramble_master::propose::Propose;
 use bramble_master::raft_members::Membership;
 use bramble_net::NodeKey;
 use rand::Rng;
@@ -74,15 +75,18 @@ fn record(place: Place) -> Agent {
     }
 }
 
-/// The commands that found the cluster and admit its nodes.
-fn founding() -> Vec<Command> {
-    let node = |place: Place| model::Node {
+fn node(place: Place) -> model::Node {
+    model::Node {
         id: node_id(place),
         name: format!("node-{place}"),
         role: if place < MASTERS { NodeRole::Master } else { NodeRole::Agent },
         public_key: vec![u8::try_from(place).expect("few places")],
         admitted_at: Time(0),
-    };
+    }
+}
+
+/// The commands that found the cluster and admit its nodes.
+fn founding() -> Vec<Command> {
     let cluster = Cluster {
         id: "simulation".into(),
         ca_certificate: Vec::new(),
@@ -200,13 +204,53 @@ impl World {
             Fault::Mend(from, to) => self.net.set_cut(from, to, false),
             Fault::Weather(weather) => self.net.set_weather(weather),
             Fault::Clock(place, offset) => self.nodes[place].wall_offset_ms = offset,
+            Fault::DiskFull(place, full) => self.masters[place].platter.set_full(full),
+            Fault::CorruptLog { master, position, tail } => {
+                self.stop(master);
+                self.masters[master].platter.corrupt(position, tail);
+                self.start(master);
+            }
+            Fault::LoseLedger(place) => {
+                self.carry_out(Fault::Reboot(place));
+                self.agents[place - MASTERS].paper = <_>::default();
+                self.start(place);
+            }
+            Fault::RemoveMaster(place) => {
+                self.stop(place);
+                let (node_id, join_secret_sha256) = (node_id(place), String::new());
+                self.propose(Command::RemoveNode { node_id, join_secret_sha256, sealed: None });
+            }
         }
         self.net.note(&[7], || format!("{fault:?}"));
+    }
+
+    /// Admits removed masters again, as an operator would. Does nothing between two attempts.
+    pub fn readmit_removed(&self) {
+        let removed = |id: &NodeId| {
+            let mut insides = self.masters.iter().filter_map(MasterNode::inside);
+            insides.any(|inside| inside.store.read(|state| state.removed.contains_key(id)))
+        };
+        if self.now.as_millis().is_multiple_of(500) {
+            let places = (0..MASTERS).filter(|place| removed(&node_id(*place)));
+            places.for_each(|place| self.propose(Command::AdmitNode { node: node(place) }));
+        }
+    }
+
+    /// Proposes a command at each master that takes itself for the leader, without waiting.
+    fn propose(&self, command: Command) {
+        for (master, node) in self.masters.iter().zip(&self.nodes) {
+            let leader = master.inside().filter(|inside| inside.consensus.is_leader());
+            if let (Some(leader), Some(runtime)) = (leader, &node.runtime) {
+                let command = command.clone();
+                runtime.spawn(async move { leader.consensus.propose(command).await });
+            }
+        }
     }
 
     /// End all faults except wrong clocks.
     pub fn heal(&mut self) {
         self.net.set_weather(Weather::CALM);
+        self.masters.iter().for_each(|master| master.platter.set_full(false));
         for from in 0..=NODES {
             for to in 0..=NODES {
                 self.net.set_cut(from, to, false);

@@ -14,7 +14,7 @@ use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::level;
-use bramble_core::model::{AgentId, App, State, whole_name};
+use bramble_core::model::{AgentId, State, whole_name};
 use bramble_net::read_frame;
 use bramble_protocol::message::{ImageSummary, LoadProgress, StreamRequest};
 use bramble_protocol::native::{ImageView, LoadLine};
@@ -127,12 +127,8 @@ async fn name(shared: &Shared, images: &[ImageView]) {
 pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
     if !call.query.flag("force", false) {
         let wanted = whole_name(name);
-        let user = call.api().store.read(|state| {
-            let apps = state.apps.values().map(|record| &record.app);
-            let mut users =
-                apps.filter(|app| names_of(app).any(|image| whole_name(image) == wanted));
-            users.find(|app| app.instances > 0).map(|app| app.id.clone())
-        });
+        let user =
+            call.api().store.read(|state| Some(state.image_users().get(&wanted)?.id.clone()));
         if let Some(app) = user {
             return Err(ApiError::ImageUsed { name: name.into(), app });
         }
@@ -159,19 +155,11 @@ pub(in crate::api) async fn prune(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &images))
 }
 
-/// Full names of the images that some version of an app or a pod runs.
+/// Full names of the images of all jobs, and of all versions of apps and pods.
 fn names_of_apps(state: &State) -> BTreeSet<String> {
     let records = state.apps.values().chain(state.leaving.values());
     let versions = records.flat_map(|record| record.versions.iter().chain([&record.app]));
-    versions.flat_map(|app| names_of(app)).map(|image| whole_name(image)).collect()
-}
-
-/// The images of an app or a pod, as its definition names them.
-fn names_of(app: &App) -> impl Iterator<Item = &String> {
-    let own = app.container.iter().flat_map(|container| &container.docker);
-    let of_pod = app.pod.iter().flat_map(|pod| &pod.containers);
-    let of_pod = of_pod.flat_map(|container| &container.image).map(|image| &image.id);
-    own.map(|docker| &docker.image).chain(of_pod)
+    versions.flat_map(|app| app.images()).chain(state.image_users().into_keys()).collect()
 }
 
 /// Remove images from every connected agent. Returns the agents that had each image.

@@ -1,4 +1,4 @@
-//! Explains to users why the cluster has no leader, what that stops, and the ways out.
+//! Alerts that only a master can raise, because they are not in the replicated state.
 
 use crate::api::call::Call;
 use bramble_protocol::native::AttentionView;
@@ -17,4 +17,27 @@ pub(super) async fn outage(call: &Call) -> Option<AttentionView> {
         },
         None => AttentionView::no_quorum(&call.api().absence().await),
     })
+}
+
+/// The leader's alerts about data that has too few copies.
+pub(super) fn data_at_risk(call: &Call) -> Vec<AttentionView> {
+    let api = call.api();
+    let lost = api.roster.iter().flat_map(|roster| roster.membership.lost_logs());
+    let names =
+        lost.filter_map(|id| api.store.read(|state| Some(state.nodes.get(&id)?.name.clone())));
+    let logs = names.map(|name| AttentionView {
+        kind: "log-damaged".into(),
+        subject: name,
+        what: "its Raft log is damaged, and it is rejoining as a learner".into(),
+        remedy: "wait a few seconds, and check its disk".into(),
+    });
+    let images =
+        api.streams.single_copy_images().into_iter().map(|(image, reason)| AttentionView {
+            kind: "image-single-copy".into(),
+            subject: image,
+            what: format!("only one node has this image, and copying it failed: {reason}"),
+            remedy: "free disk space on another node, or load the image for its architecture"
+                .into(),
+        });
+    logs.chain(images).collect()
 }

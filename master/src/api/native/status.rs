@@ -33,6 +33,7 @@ pub(in crate::api) async fn status(call: &Call) -> Result<Reply, ApiError> {
         clones: call.api().callers.cloned(|id| name_of(state, id)),
         attention: attention(state, &vitals, now).iter().map(AttentionView::from).collect(),
     });
+    answer.attention.extend(super::outage::data_at_risk(call));
     if let Some(outage) = outage {
         // The other alerts are derived from a state that is out of date.
         answer.attention = vec![outage];

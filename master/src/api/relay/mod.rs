@@ -178,7 +178,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
     }
     let api = call.api();
     let dismissal = api.dismissal();
-    let sayable = match (api.has_state, answers) {
+    let sayable = match (api.knows_cluster(), answers) {
         (_, Answers::Task) => true,
         // A leader that was replaced must not admit nodes.
         (true, answers) => answers != Answers::LeaderAlone,
@@ -201,7 +201,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
         Some(own) => own().await,
         None => State::default(),
     };
-    let known = match api.has_state {
+    let known = match api.knows_cluster() {
         true => cut_off::known(api.store.read(State::clone), own),
         false => own,
     };
@@ -209,7 +209,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
         match dispatch::perform(target, &call.answered_from(known), kept.content()).await {
             // That this node has no such task does not mean that the app does not exist.
             Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
-                if !api.has_state =>
+                if !api.knows_cluster() =>
             {
                 return Err(ApiError::NoMaster(api.absence().await));
             }
@@ -217,7 +217,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
         };
     let headers = answer.headers_mut();
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
-    let why = match (dismissal, api.has_state) {
+    let why = match (dismissal, api.knows_cluster()) {
         (Some(dismissal), _) => dismissal.told(),
         (None, false) => "no master answers: these are the tasks of this node alone".into(),
         (None, true) => "no leader: recent changes may be missing".into(),

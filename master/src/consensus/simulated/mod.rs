@@ -34,6 +34,11 @@ pub(super) fn platter(log_dir: &Path) -> Option<Arc<Platter>> {
     PLATTERS.with_borrow(|platters| platters.get(log_dir).cloned())
 }
 
+/// Whether the disk of the voter in `dir` is full.
+pub(super) fn is_full(dir: &Path) -> bool {
+    platter(&dir.join("log")).is_some_and(|platter| platter.is_full())
+}
+
 /// Whether this thread simulates: then no work may run on other threads.
 pub(super) fn is_on() -> bool {
     PLATTERS.with_borrow(|platters| !platters.is_empty())

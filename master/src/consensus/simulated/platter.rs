@@ -6,6 +6,7 @@ use super::super::types::Vote;
 use bramble_protocol::codec;
 use rand::Rng;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 pub struct Platter {
     content: Mutex<Content>,
     votes_unsynced: bool,
+    full: AtomicBool,
 }
 
 #[derive(Default)]
@@ -100,6 +102,30 @@ impl Platter {
         content.sync(upto);
         content.unsynced.clear();
         content.now = content.durable.clone();
+    }
+
+    /// Simulate damage while the master is down: the key at `position` (modulo their number) is lost,
+    /// and with `tail` all later entries too.
+    pub fn corrupt(&self, position: usize, tail: bool) {
+        let mut content = self.content();
+        let keys: Vec<Vec<u8>> = content.durable.keys().cloned().collect();
+        let from = keys.iter().skip(position % keys.len().max(1));
+        for key in from.take(if tail { usize::MAX } else { 1 }) {
+            content.durable.remove(key);
+        }
+        content.now = content.durable.clone();
+    }
+
+    pub(in super::super) fn erase(&self) {
+        *self.content() = Content::default();
+    }
+
+    pub fn set_full(&self, full: bool) {
+        self.full.store(full, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.full.load(Ordering::Relaxed)
     }
 
     /// The entries of the log after `index` as they are stored, in order.

@@ -103,18 +103,24 @@ async fn a_full_disk_refuses_and_recovers_by_itself() {
     let (voter, store) = single(config).await;
     propose(&voter, put("a", 1000)).await.expect("commits");
     let filler = disk.fill("filler");
-    // A proposal to remove an app, which frees space, is still accepted.
-    propose(&voter, put("b", 1000)).await.expect("takes what was put by");
-    let more = disk.fill("more");
+    let mut more = filler.clone();
+    // More than the headroom, while a task takes every block that becomes free.
+    for round in 0..40 {
+        let removal = Command::RemoveSecret { name: "x".repeat(100_000) };
+        let error =
+            propose(&voter, removal).await.expect_err("the test's state machine rejects it");
+        assert!(matches!(error, ProposeError::Rejected(_)), "round {round}: {error}");
+        more = disk.fill("more");
+    }
     let error = propose(&voter, put("c", 1000)).await.expect_err("full");
     assert!(matches!(&error, ProposeError::Unavailable(why) if why.contains("full")), "{error}");
-    assert_eq!(names(&store), ["a", "b"]);
+    assert_eq!(names(&store), ["a"]);
     assert!(voter.is_leader());
     for file in [filler, more] {
         std::fs::remove_file(file).expect("frees");
     }
     propose(&voter, put("c", 1000)).await.expect("commits again");
-    assert_eq!(names(&store), ["a", "b", "c"]);
+    assert_eq!(names(&store), ["a", "c"]);
     voter.shutdown().await;
 }
 

@@ -15,7 +15,7 @@ use super::*;
 use crate::propose::{Committed, ProposeError};
 use bramble_core::command::{self, Rejection};
 use bramble_core::event::Event;
-use bramble_core::model::{Node, NodeRole, Time};
+use bramble_core::model::{Node, NodeRole, State, Time};
 use std::path::Path;
 
 /// Longer than any step takes on a busy machine; a test that reaches it fails.

@@ -207,7 +207,7 @@ async fn an_image_grows_into_another_voter() {
         let enter = |state: &mut State| {
             state.nodes.insert(node_id(7), master(7));
         };
-        let removed = plant(&at, &node_id(7), image, clock, enter).await.expect("plants");
+        let removed = plant(&config(&at, 7), image, clock, enter).await.expect("plants");
         assert_eq!(removed, [(node_id(1), "pi-1".to_string())]);
         let (voter, store) = opened(config(&at, 7), Arc::new(NoPeers)).await;
         assert!(!voter.found().await.expect("asks"), "there is a log");
@@ -222,7 +222,7 @@ async fn an_image_grows_into_another_voter() {
         }
         voter.shutdown().await;
         let image = Image::decode(&image_of_nothing()).expect("decodes");
-        let again = plant(&at, &node_id(7), image, clock, |_| {}).await;
+        let again = plant(&config(&at, 7), image, clock, |_| {}).await;
         assert!(matches!(again, Err(ConsensusError::NotEmpty { .. })));
     }
 }

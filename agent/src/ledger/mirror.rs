@@ -1,0 +1,43 @@
+//! A copy of the ledger in the run directory, which is in memory.
+//!
+//! It lives as long as the running containers do, so an agent whose ledger is damaged still knows
+//! them. Each record is a file: the length of the key, the key and the value.
+
+use super::store::Records;
+use sha2::{Digest, Sha256};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+pub(super) struct Mirror(pub PathBuf);
+
+impl Mirror {
+    /// The records; `None` if there is no mirror. The caller verifies their checksum.
+    pub fn read(&self) -> Option<Records> {
+        let read = |entry: io::Result<fs::DirEntry>| {
+            let bytes = fs::read(entry.ok()?.path()).ok()?;
+            let (length, rest) = bytes.split_first_chunk()?;
+            let (key, value) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+            Some((key.to_vec(), value.to_vec()))
+        };
+        fs::read_dir(&self.0).ok()?.map(read).collect()
+    }
+
+    pub fn replace(&self, records: &Records) {
+        let _absent = fs::remove_dir_all(&self.0);
+        let _reported_by_set = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        records.iter().for_each(|(key, value)| self.set(key, Some(value)));
+    }
+
+    /// Writes or removes a record. A failure only costs the redundancy.
+    pub fn set(&self, key: &[u8], value: Option<&[u8]>) {
+        let path = self.0.join(hex::encode(Sha256::digest(key)));
+        let length = u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes();
+        match value.map(|value| fs::write(&path, [&length, key, value].concat())) {
+            Some(Err(error)) => tracing::debug!(%error, "failed to mirror a ledger record"),
+            Some(Ok(())) => {}
+            None => drop(fs::remove_file(&path)),
+        }
+    }
+}

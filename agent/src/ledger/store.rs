@@ -1,0 +1,245 @@
+//! The ledger's database: verifies it when it is opened, and repairs it if it is damaged.
+//!
+//! Before each write, a watermark file gets the checksums of the content before and after the
+//! write. An intact database has one of the two.
+
+use super::mirror::Mirror;
+use super::record::{Change, Contents, KEY_GENERATION, Reader, Written, encode, part_key};
+use super::{DAMAGED_DIR, LedgerError};
+use bramble_net::{
+    Reserve, WatermarkFile, is_read_failure, prepare_store, record_checksum, remove_derived_files,
+    set_aside,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Disk space that lets tasks be stopped on a full disk.
+const BALLAST_BYTES: u64 = 4 << 20;
+/// sled's page cache in bytes: the ledger is read once, at start.
+const CACHE_BYTES: u64 = 256 * 1024;
+
+/// The keys and values of a ledger.
+pub(super) type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+/// The last value of each key in a batch; `None` removes the key.
+type Gathered = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Watermark {
+    generation: u64,
+    checksums: [u64; 2],
+}
+
+impl Watermark {
+    fn of(records: &Records) -> Self {
+        let checksums = records.iter().map(|(key, value)| record_checksum(key, value));
+        let generation = records.get(KEY_GENERATION).map_or(0, |value| generation_in(value));
+        Self { generation, checksums: [checksums.fold(0, u64::wrapping_add); 2] }
+    }
+
+    /// A later generation means that an older release, which keeps no watermark, has run since.
+    fn accepts(&self, records: &Records) -> bool {
+        let found = Self::of(records);
+        self.checksums.contains(&found.checksums[0]) || found.generation > self.generation
+    }
+}
+
+fn generation_in(value: &[u8]) -> u64 {
+    value.try_into().map_or(0, u64::from_be_bytes)
+}
+
+/// The directories of an agent.
+pub(super) struct Location {
+    pub agent_dir: PathBuf,
+    pub run_dir: PathBuf,
+}
+
+impl Location {
+    fn database(&self) -> PathBuf {
+        self.agent_dir.join("ledger")
+    }
+
+    fn reserve(&self) -> Reserve {
+        Reserve::new(self.database().join("db"), self.database().join("ballast"), BALLAST_BYTES)
+    }
+}
+
+pub(super) struct Store {
+    db: sled::Db,
+    /// A second descriptor of sled's file, through which it is synced.
+    data: File,
+    watermark_file: WatermarkFile,
+    watermark: Watermark,
+    mirror: Mirror,
+    reserve: Reserve,
+}
+
+impl Store {
+    /// Opens the database and returns its content.
+    pub fn open(location: &Location) -> Result<(Self, Contents), LedgerError> {
+        let (directory, path) = (location.database(), location.agent_dir.join("ledger.watermark"));
+        let (watermark_file, stored) = WatermarkFile::open(&path).map_err(io_error(&path))?;
+        let mirror = Mirror(location.run_dir.join("ledger"));
+        let (db, records) = match open_verified(location, stored) {
+            Err(error) if is_damage(&error) => {
+                let records = mirror.read().filter(|r| stored.is_some_and(|s| s.accepts(r)));
+                rebuild(location, stored, records, &error)?
+            }
+            opened => opened?,
+        };
+        let mut reader = Reader::default();
+        records.iter().try_for_each(|(key, value)| reader.take(key, value))?;
+        let contents = reader.finish()?;
+        let data = File::open(directory.join("db")).map_err(io_error(&directory))?;
+        // The file's directory entry must be durable too.
+        File::open(&directory).and_then(|dir| dir.sync_all()).map_err(io_error(&directory))?;
+        let (watermark, reserve) = (Watermark::of(&records), location.reserve());
+        let mut store = Self { db, data, watermark_file, watermark, mirror, reserve };
+        store.sync()?;
+        store.mirror.replace(&records);
+        Ok((store, contents))
+    }
+
+    pub fn write<'a>(
+        &mut self,
+        changes: impl Iterator<Item = &'a Change>,
+    ) -> Result<(), LedgerError> {
+        let gathered = self.gather(changes)?;
+        let Watermark { mut generation, checksums: [before, _] } = self.watermark;
+        let (mut after, mut batch) = (before, sled::Batch::default());
+        for (key, value) in &gathered {
+            if let Some(old) = self.db.get(key).map_err(LedgerError::Read)? {
+                after = after.wrapping_sub(record_checksum(key, &old));
+            }
+            let Some(value) = value else {
+                batch.remove(key.as_slice());
+                continue;
+            };
+            after = after.wrapping_add(record_checksum(key, value));
+            if key == KEY_GENERATION {
+                generation = generation_in(value);
+            }
+            batch.insert(key.as_slice(), value.as_slice());
+        }
+        let file = &mut self.watermark_file;
+        let announced = file.write(&Watermark { generation, checksums: [before, after] });
+        announced.and_then(|()| file.sync()).map_err(LedgerError::Sync)?;
+        self.db.apply_batch(batch).map_err(LedgerError::Write)?;
+        self.watermark = Watermark { generation, checksums: [after; 2] };
+        self.sync()?;
+        gathered.iter().for_each(|(key, value)| self.mirror.set(key, value.as_deref()));
+        Ok(())
+    }
+
+    /// The watermark is left to the page cache: the one on disk already accepts this content.
+    fn sync(&mut self) -> Result<(), LedgerError> {
+        self.db.flush().map_err(LedgerError::Write)?;
+        self.reserve.refill();
+        // sled's flush only calls sync_file_range, which does not protect against a power cut.
+        self.data.sync_data().map_err(LedgerError::Sync)?;
+        self.watermark_file.write(&self.watermark).map_err(LedgerError::Sync)
+    }
+
+    fn gather<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+    ) -> Result<Gathered, LedgerError> {
+        let mut gathered = Gathered::new();
+        for change in changes {
+            match encode(change)? {
+                Written::Plain { key, value } => drop(gathered.insert(key.to_vec(), Some(value))),
+                Written::Remove { prefix } => self.remove(&mut gathered, &prefix)?,
+                Written::Put { prefix, parts } => {
+                    // Remaining parts of a longer old record must not be read as the end of the new
+                    // one.
+                    self.remove(&mut gathered, &prefix)?;
+                    for (part, value) in (0u16..).zip(parts) {
+                        gathered.insert(part_key(&prefix, part), Some(value));
+                    }
+                }
+            }
+        }
+        Ok(gathered)
+    }
+
+    /// Remove every part of a record, on disk and among the writes collected so far.
+    fn remove(&self, gathered: &mut Gathered, prefix: &[u8]) -> Result<(), LedgerError> {
+        let here = gathered.range_mut(prefix.to_vec()..);
+        for (_, value) in here.take_while(|(key, _)| key.starts_with(prefix)) {
+            *value = None;
+        }
+        for key in self.db.scan_prefix(prefix).keys() {
+            gathered.insert(key.map_err(LedgerError::Read)?.to_vec(), None);
+        }
+        Ok(())
+    }
+}
+
+fn open_verified(
+    location: &Location,
+    stored: Option<Watermark>,
+) -> Result<(sled::Db, Records), LedgerError> {
+    let (directory, reserve) = (location.database(), location.reserve());
+    // sled's periodic flush would need one more thread; every write here is flushed.
+    let settings =
+        sled::Config::new().path(&directory).cache_capacity(CACHE_BYTES).flush_every_ms(None);
+    let open =
+        || prepare_store(&directory).map_err(sled::Error::from).and_then(|()| settings.open());
+    let db = match open() {
+        Err(_) if reserve.release() => open().inspect(|_| reserve.take_free_space()),
+        db => db,
+    };
+    let db = db.map_err(|source| LedgerError::Open { path: directory.clone(), source })?;
+    let records = db.iter().map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec())));
+    let records: Records = records.collect::<Result<_, _>>().map_err(LedgerError::Read)?;
+    match stored.is_none_or(|stored| stored.accepts(&records)) {
+        true => Ok((db, records)),
+        false => Err(LedgerError::Changed),
+    }
+}
+
+/// Repairs the database from its own log, or else replaces it by the mirror or by an empty one.
+fn rebuild(
+    location: &Location,
+    stored: Option<Watermark>,
+    mirrored: Option<Records>,
+    error: &LedgerError,
+) -> Result<(sled::Db, Records), LedgerError> {
+    let (directory, aside) = (location.database(), location.agent_dir.join(DAMAGED_DIR));
+    let cause: &dyn std::error::Error = error;
+    if matches!(error, LedgerError::Open { .. }) && stored.is_some() {
+        tracing::warn!(error = cause, "rebuilding the index of the ledger");
+        remove_derived_files(&directory).map_err(io_error(&directory))?;
+        if let Ok(opened) = open_verified(location, stored) {
+            return Ok(opened);
+        }
+    }
+    let source = if mirrored.is_some() { "its copy in memory" } else { "the leader" };
+    tracing::error!(error = cause, kept_in = %aside.display(), "the ledger is damaged; rebuilding it from {source}");
+    let _absent = std::fs::remove_dir_all(&aside);
+    set_aside(&directory, &aside).map_err(io_error(&directory))?;
+    let _absent = std::fs::remove_file(aside.join("ballast"));
+    let (db, _) = open_verified(location, None)?;
+    let records = mirrored.unwrap_or_default();
+    for (key, value) in &records {
+        db.insert(key, value.as_slice()).map_err(LedgerError::Write)?;
+    }
+    Ok((db, records))
+}
+
+fn is_damage(error: &LedgerError) -> bool {
+    match error {
+        LedgerError::Open { source, .. } | LedgerError::Read(source) => match source {
+            sled::Error::Io(error) => is_read_failure(error),
+            _ => true,
+        },
+        _ => matches!(error, LedgerError::Changed),
+    }
+}
+
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> LedgerError + use<> {
+    let path = path.to_path_buf();
+    move |source| LedgerError::File { path, source }
+}

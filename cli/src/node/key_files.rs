@@ -1,0 +1,34 @@
+//! Keeps spare copies of the files that identify a node, and restores them if they are damaged.
+
+use bramble_master::membership::founding::{CA_FILE, TOKEN_FILE, identity_dir};
+use bramble_net::{ClusterCa, Identity, JoinToken, SpareCopy};
+use std::path::Path;
+
+const IDENTITY_FILES: [&str; 3] = ["identity/node.key", "identity/node.crt", "identity/ca.crt"];
+/// It has no checksum or signature that would show damage.
+const NAME_FILE: &str = "identity/name";
+
+/// Restores the files that do not load.
+pub fn repair(data_dir: &Path) {
+    let spare = |file: &str| SpareCopy::of(data_dir.join(file));
+    if Identity::load(&identity_dir(data_dir)).is_err() {
+        IDENTITY_FILES.iter().for_each(|file| spare(file).restore());
+    }
+    if let Ok(Some(identity)) = Identity::load(&identity_dir(data_dir))
+        && ClusterCa::load(&data_dir.join(CA_FILE), &identity.key).is_err()
+    {
+        spare(CA_FILE).restore();
+    }
+    let token = std::fs::read_to_string(data_dir.join(TOKEN_FILE)).unwrap_or_default();
+    if token.trim().parse::<JoinToken>().is_err() {
+        spare(TOKEN_FILE).restore();
+    }
+    spare(NAME_FILE).repair();
+}
+
+/// Updates the copies, after the files have been loaded.
+pub fn save(data_dir: &Path) {
+    for file in IDENTITY_FILES.into_iter().chain([CA_FILE, TOKEN_FILE, NAME_FILE]) {
+        SpareCopy::of(data_dir.join(file)).save();
+    }
+}

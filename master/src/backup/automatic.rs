@@ -1,0 +1,125 @@
+//! Automatic backups on a master's own disk, from which an operator restores a damaged log.
+//!
+//! They are sealed with a key that is derived from the node's, so they are of no use elsewhere.
+
+use super::{Backup, BackupError, Backups, file};
+use crate::consensus::Image;
+use crate::store::Store;
+use bramble_core::model::Sealed;
+use bramble_net::{NodeKey, SealingKey, write_private};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+const DIRECTORY: &str = "master/backups";
+const EXTENSION: &str = "backup";
+const KEY_PURPOSE: &str = "automatic backups";
+const BACKUPS_KEPT: usize = 3;
+/// A backup is written once the state has not changed for `QUIET`, or after `DELAY_MAX`.
+const QUIET: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(60);
+/// Limits the wear of an SD card: after a burst of backups, one is written for each interval.
+const BURST: u32 = 20;
+const INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// The automatic backups of one node.
+pub struct AutomaticBackups {
+    directory: PathBuf,
+    key: SealingKey,
+}
+
+impl AutomaticBackups {
+    pub fn of(data_dir: &Path, key: &NodeKey) -> Self {
+        Self { directory: data_dir.join(DIRECTORY), key: key.sealing_key(KEY_PURPOSE) }
+    }
+
+    /// The newest backup that is intact.
+    pub fn newest(&self) -> Option<Backup> {
+        self.files().iter().rev().find_map(|path| self.read(path).ok())
+    }
+
+    /// Writes a backup after changes of the state, and a last one at `stop`.
+    pub async fn run(self, backups: Arc<Backups>, store: Arc<Store>, stop: CancellationToken) {
+        let this = Arc::new(self);
+        let mut changes = store.watch();
+        let mut saved = this.files().last().and_then(|path| index_of(path)).unwrap_or(0);
+        // The time at which the whole burst is available again.
+        let mut refilled = Instant::now();
+        while !stop.is_cancelled() {
+            let due = async {
+                // Fails only without the store, which this task holds.
+                let _ = changes.wait_for(|index| *index > saved).await.map(drop);
+                let earliest = refilled.checked_sub(INTERVAL * BURST);
+                sleep_until(earliest.unwrap_or_else(Instant::now)).await;
+                let quiet = async { while timeout(QUIET, changes.changed()).await.is_ok() {} };
+                let _busy = timeout(DELAY_MAX, quiet).await;
+            };
+            stop.run_until_cancelled(due).await;
+            let index = *changes.borrow_and_update();
+            if index <= saved {
+                continue;
+            }
+            // A failed attempt is repeated after the next change.
+            saved = index;
+            refilled = refilled.max(Instant::now()) + INTERVAL;
+            let (this, backups) = (this.clone(), backups.clone());
+            let written = tokio::task::spawn_blocking(move || this.write(index, &backups.make()?));
+            if let Ok(Err(error)) = written.await {
+                let error: &dyn std::error::Error = &error;
+                tracing::warn!(error, "failed to write an automatic backup");
+            }
+        }
+    }
+
+    /// Older backups are removed only after the new one has been read back.
+    fn write(&self, index: u64, backup: &[u8]) -> Result<(), BackupError> {
+        let path = self.directory.join(format!("{index:020}.{EXTENSION}"));
+        let Sealed(sealed) = self.key.seal(&[], backup).map_err(BackupError::Seal)?;
+        write_private(&path, &sealed).map_err(BackupError::Write)?;
+        self.read(&path).inspect_err(|_| drop(fs::remove_file(&path)))?;
+        for old in self.files().iter().rev().skip(BACKUPS_KEPT) {
+            let _removed_next_time = fs::remove_file(old);
+        }
+        Ok(())
+    }
+
+    fn read(&self, path: &Path) -> Result<Backup, BackupError> {
+        let sealed = Sealed(read_from_disk(path).map_err(BackupError::Read)?);
+        let bytes = self.key.open(&[], &sealed).map_err(|_| BackupError::Damaged)?;
+        let backup = file::open(bytes.expose(), None)?;
+        Image::decode(&backup.snapshot)?;
+        Ok(backup)
+    }
+
+    /// Oldest first.
+    fn files(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        let mut files: Vec<_> =
+            entries.map(|e| e.path()).filter(|p| index_of(p).is_some()).collect();
+        files.sort();
+        files
+    }
+}
+
+fn index_of(path: &Path) -> Option<u64> {
+    path.file_stem()
+        .filter(|_| path.extension() == Some(EXTENSION.as_ref()))?
+        .to_str()?
+        .parse()
+        .ok()
+}
+
+/// Bypasses the page cache, which would hide what a failing disk has stored.
+fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    let _only_a_hint =
+        posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+    file.read_to_end(&mut bytes)?;
+    Ok(bytes)
+}

@@ -1,0 +1,93 @@
+//! Takes a master that has lost its log back into the cluster.
+//!
+//! Such a master has forgotten its vote and its acknowledgements, so it must not count towards any
+//! quorum:
+//!
+//! 1. It responds to every Raft request with [`RaftReply::LogLost`].
+//! 2. The leader removes it from the membership. That needs a quorum without it.
+//! 3. The leader sends [`RaftRequest::Readmit`] with the entry of the removal, and adds it as a
+//!    learner.
+//! 4. It neither votes nor campaigns until its log contains that entry.
+//!
+//! A new leader that finds the sequence interrupted starts again at step 2.
+
+use super::disk::Disk;
+use super::network::{PeerFuture, PeerLink, RaftReply, RaftRequest};
+use super::types::LogId;
+use bramble_core::model::NodeId;
+use openraft::error::Fatal;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Longest wait for the response to a readmission.
+const READMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The response of a master that must not pass `request` to Raft; `None` if it may.
+pub(super) async fn intercept(disk: &Arc<Disk>, request: &RaftRequest) -> Option<RaftReply> {
+    let watermark = disk.watermark();
+    let term = match request {
+        RaftRequest::Readmit(removal) => return Some(readmitted(disk, *removal).await),
+        _ if watermark.lost.is_some() => return Some(RaftReply::LogLost),
+        RaftRequest::Vote(_) | RaftRequest::PreVote(_) => {
+            return watermark.is_recovering().then_some(RaftReply::Stopped(Fatal::Stopped));
+        }
+        RaftRequest::Append(append) => append.vote.leader_id.term,
+        RaftRequest::Snapshot(chunk) => chunk.vote.leader_id.term,
+    };
+    // A deposed leader still counts this master as a voter.
+    let deposed = watermark.floor.is_some_and(|floor| term < floor.leader_id.term);
+    (deposed && watermark.is_recovering()).then_some(RaftReply::Stopped(Fatal::Stopped))
+}
+
+async fn readmitted(disk: &Arc<Disk>, removal: LogId) -> RaftReply {
+    disk.mark(|watermark| {
+        if watermark.lost.take().is_some() {
+            tracing::warn!(index = removal.index, "rejoining the cluster as a learner");
+            watermark.floor = Some(removal);
+        }
+    });
+    match disk.sync().await {
+        Ok(()) => RaftReply::Readmitted,
+        Err(_) => RaftReply::Stopped(Fatal::Stopped),
+    }
+}
+
+/// A link to the other masters that remembers which of them have lost their logs.
+pub(super) struct WatchedLink {
+    link: Arc<dyn PeerLink>,
+    lost: Mutex<BTreeSet<NodeId>>,
+}
+
+impl WatchedLink {
+    pub fn new(link: Arc<dyn PeerLink>) -> Self {
+        Self { link, lost: Mutex::default() }
+    }
+
+    pub fn lost(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notifies a master that lost its log of its committed removal. If the message is lost, the
+    /// master is removed again after it has been added.
+    pub async fn readmit(&self, peer: &NodeId, removal: LogId) {
+        if self.lost().remove(peer) {
+            let call = self.link.call(peer, RaftRequest::Readmit(removal));
+            let _repeated = tokio::time::timeout(READMIT_TIMEOUT, call).await;
+        }
+    }
+}
+
+impl PeerLink for WatchedLink {
+    fn call<'a>(&'a self, peer: &'a NodeId, request: RaftRequest) -> PeerFuture<'a> {
+        Box::pin(async move {
+            let reply = self.link.call(peer, request).await?;
+            if !matches!(reply, RaftReply::LogLost) {
+                self.lost().remove(peer);
+            } else if self.lost().insert(peer.clone()) {
+                tracing::warn!(node_id = %peer, "a master has lost its Raft log");
+            }
+            Ok(reply)
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! Opens a master's log and snapshots, and sets them aside if they are damaged.
+
+use super::ConsensusConfig;
+use super::disk::Disk;
+use super::error::ConsensusError;
+use super::log_store::LogStore;
+use super::snapshot::{Contents, Snapshots};
+use super::state_machine::{Apply, Position, StateMachine};
+use super::watermark::{self, Watermark};
+use crate::store::Store;
+use bramble_core::model::State;
+use bramble_net::{WatermarkFile, remove_derived_files, set_aside};
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+pub(super) const LOG_DIR: &str = "log";
+pub(super) const SNAPSHOTS_DIR: &str = "snapshots";
+/// Holds the most recent damaged log for inspection.
+pub(super) const DAMAGED_DIR: &str = "damaged";
+
+pub(super) struct Stores {
+    pub disk: Arc<Disk>,
+    pub snapshots: Arc<Snapshots>,
+    pub store: Arc<Store>,
+    pub machine: StateMachine,
+}
+
+/// Opens the stores. With a watermark file, damaged ones are replaced by empty ones that are marked
+/// as lost; without one, damage is an error.
+pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, ConsensusError> {
+    let Some(path) = &config.watermark else { return open_verified(config, apply, None) };
+    let (mut file, stored) = WatermarkFile::open::<Watermark>(path).map_err(io_error(path))?;
+    let stores = match stored {
+        Some(lost @ Watermark { lost: Some(_), .. }) => start_empty(config, apply, lost)?,
+        stored => match open_or_rebuild(config, apply, stored) {
+            Err(error) if error.is_damage() => {
+                let cause = std::iter::successors(Some(&error as &dyn Error), |&e| e.source());
+                let reason = cause.last().map(ToString::to_string);
+                let lost = Watermark { lost: reason, ..Watermark::default() };
+                // The previous damaged log makes room for this one.
+                let _absent = std::fs::remove_dir_all(config.dir.join(DAMAGED_DIR));
+                // Written to both slots, because nothing else shows that the log was lost.
+                let marked = file.write(&lost).and_then(|()| file.write(&lost));
+                marked.and_then(|()| file.sync()).map_err(io_error(path))?;
+                start_empty(config, apply, lost)?
+            }
+            stores => stores?,
+        },
+    };
+    stores.disk.record_in(file).map_err(io_error(path))?;
+    Ok(stores)
+}
+
+/// sled's settings and its own snapshots can be rebuilt from its log, if a watermark verifies the result.
+fn open_or_rebuild(
+    config: &ConsensusConfig,
+    apply: Apply,
+    stored: Option<Watermark>,
+) -> Result<Stores, ConsensusError> {
+    match open_verified(config, apply, stored.clone()) {
+        Err(error @ ConsensusError::OpenLog(_)) if error.is_damage() && stored.is_some() => {
+            tracing::warn!(error = &error as &dyn Error, "rebuilding the index of the Raft log");
+            let log = config.dir.join(LOG_DIR);
+            remove_derived_files(&log).map_err(io_error(&log))?;
+            open_verified(config, apply, stored)
+        }
+        stores => stores,
+    }
+}
+
+fn start_empty(
+    config: &ConsensusConfig,
+    apply: Apply,
+    lost: Watermark,
+) -> Result<Stores, ConsensusError> {
+    let aside = config.dir.join(DAMAGED_DIR);
+    tracing::error!(
+        reason = lost.lost,
+        kept_in = %aside.display(),
+        "the Raft log is damaged; this master rejoins when the others have a quorum, and otherwise \
+         waits for `bramble restore`"
+    );
+    for name in [LOG_DIR, SNAPSHOTS_DIR] {
+        let path = config.dir.join(name);
+        set_aside(&path, &aside.join(name)).map_err(io_error(&path))?;
+    }
+    #[cfg(feature = "simulation")]
+    super::simulated::platter(&config.dir.join(LOG_DIR)).inspect(|platter| platter.erase());
+    open_verified(config, apply, Some(lost))
+}
+
+fn open_verified(
+    config: &ConsensusConfig,
+    apply: Apply,
+    stored: Option<Watermark>,
+) -> Result<Stores, ConsensusError> {
+    let disk = Disk::open(&config.dir.join(LOG_DIR), config.reserve());
+    let disk = Arc::new(disk.map_err(ConsensusError::OpenLog)?);
+    let dir = config.dir.join(SNAPSHOTS_DIR);
+    let (snapshots, newest) = Snapshots::open(&dir).map_err(ConsensusError::OpenSnapshots)?;
+    let snapshots = Arc::new(snapshots);
+    let last = newest.as_ref().and_then(|contents| contents.last_applied);
+    let verified =
+        watermark::verify(&LogStore::new(disk.clone()), last, stored.unwrap_or_default());
+    let verified = verified.map_err(ConsensusError::ReadLog)?;
+    if let Some(purged) = verified.purged.filter(|purged| last < Some(*purged)) {
+        let (purged, snapshot) = (purged.index, last.map(|id| id.index));
+        return Err(ConsensusError::SnapshotMissing { dir, purged, snapshot });
+    }
+    disk.mark(|watermark| *watermark = verified);
+    let (state, position) = match newest {
+        Some(Contents { last_applied, membership, state }) => {
+            (state, Position { last_applied, membership })
+        }
+        None => (State::default(), Position::default()),
+    };
+    let store = Arc::new(Store::with_wall_clock(state, config.wall.clone()));
+    let machine = StateMachine::new(store.clone(), snapshots.clone(), apply, position);
+    Ok(Stores { disk, snapshots, store, machine })
+}
+
+pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> ConsensusError + use<> {
+    let path = path.to_path_buf();
+    move |source| ConsensusError::Write { path, source }
+}

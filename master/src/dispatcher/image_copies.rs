@@ -1,0 +1,85 @@
+//! Keeps each loaded image that is in use on two nodes, because no registry has it.
+
+use super::Dispatcher;
+use crate::streams::{OpenStream, StreamError};
+use bramble_core::model::{AgentId, State};
+use bramble_protocol::message::StreamRequest;
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+const PASS_INTERVAL: Duration = Duration::from_secs(5);
+/// Pause before an agent that failed to fetch an image is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+impl Dispatcher {
+    /// Copies one image at a time, until `stop`.
+    pub async fn copy_images(self: Arc<Self>, stop: CancellationToken) {
+        let mut failures = BTreeMap::new();
+        let passes = async {
+            loop {
+                sleep(PASS_INTERVAL).await;
+                failures.retain(|_, (at, _): &mut (Instant, String)| at.elapsed() < RETRY_INTERVAL);
+                let single = self.copy_pass(&mut failures).await;
+                *self.single_copies.lock().unwrap_or_else(PoisonError::into_inner) = single;
+            }
+        };
+        stop.run_until_cancelled(passes).await;
+    }
+
+    /// Returns the images that still have one copy, with the last error.
+    async fn copy_pass(
+        &self,
+        failures: &mut BTreeMap<(String, AgentId), (Instant, String)>,
+    ) -> Vec<(String, String)> {
+        let agents = self.connected();
+        let mut single = Vec::new();
+        for (reference, digests) in self.store.read(|state| loaded_images(state, agents.len())) {
+            let [holder] = &self.holders.of_digests(&reference, &digests)[..] else { continue };
+            let mut error = None;
+            for agent in agents.iter().filter(|agent| *agent != holder) {
+                let attempt = (reference.clone(), agent.clone());
+                if !failures.contains_key(&attempt)
+                    && let Err(failed) = self.fetch_image(agent, &reference, &digests).await
+                {
+                    failures.insert(attempt.clone(), (Instant::now(), failed.to_string()));
+                }
+                error = failures.get(&attempt).map(|(_, error)| error.clone());
+                if error.is_none() {
+                    break;
+                }
+            }
+            single.extend(error.map(|error| (reference, error)));
+        }
+        single
+    }
+
+    async fn fetch_image(
+        &self,
+        agent: &AgentId,
+        reference: &str,
+        digests: &[String],
+    ) -> Result<(), StreamError> {
+        tracing::info!(agent_id = %agent, image = reference, "copying an image to a second node");
+        let request =
+            StreamRequest::FetchImage { reference: reference.into(), digests: digests.to_vec() };
+        let fetched = timeout(COPY_TIMEOUT, self.open(agent, request)).await;
+        fetched.map_err(|elapsed| StreamError::silent(agent, &elapsed))?.map(drop)
+    }
+}
+
+/// The loaded images that apps or jobs use, with their digests.
+fn loaded_images(state: &State, agents: usize) -> Vec<(String, Vec<String>)> {
+    if agents < 2 || state.image_names.is_empty() {
+        return Vec::new();
+    }
+    let with_digests = |name: String| (state.image_digests(&name), name);
+    let images = state.image_users().into_keys().map(with_digests);
+    images
+        .filter(|(digests, _)| !digests.is_empty())
+        .map(|(digests, name)| (name, digests))
+        .collect()
+}

@@ -1,0 +1,97 @@
+//! Disk space that a store keeps for itself, because removing an app from a full disk is a write too.
+//!
+//! Most of it is a ballast file. The rest is headroom: blocks that are allocated beyond the end of
+//! the store's own file. When the disk is full, the ballast becomes headroom in one step, so a task
+//! that keeps writing has no time to take the space.
+
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statvfs::statvfs;
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+/// Headroom while the disk has space: more than the writes between two refills.
+const HEADROOM_BYTES: u64 = 2 << 20;
+/// The ballast is created when the free space is this multiple of its size.
+const PLENTY: u64 = 4;
+/// The smallest allocation that is tried.
+const ALLOCATION_BYTES_MIN: u64 = 64 << 10;
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+/// The reserve of one sled store.
+#[derive(Clone, Debug)]
+pub struct Reserve {
+    store_file: PathBuf,
+    ballast: PathBuf,
+    ballast_bytes: u64,
+}
+
+impl Reserve {
+    pub fn new(store_file: PathBuf, ballast: PathBuf, ballast_bytes: u64) -> Self {
+        Self { store_file, ballast, ballast_bytes }
+    }
+
+    /// The bytes that the store can still write on a full disk.
+    pub fn available(&self) -> u64 {
+        self.headroom() + fs::metadata(&self.ballast).map_or(0, |ballast| ballast.len())
+    }
+
+    /// The free bytes of the file system; `None` if it cannot be queried.
+    #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
+    pub fn free(&self) -> Option<u64> {
+        let disk = statvfs(self.ballast.parent()?).ok()?;
+        Some((disk.blocks_available() as u64).saturating_mul(disk.fragment_size() as u64))
+    }
+
+    /// Tops up the headroom, from the ballast if the disk is full, and recreates the ballast.
+    pub fn refill(&self) {
+        if self.headroom() < HEADROOM_BYTES / 2 && !self.allocate(HEADROOM_BYTES) && self.release()
+        {
+            self.take_free_space();
+        }
+        let plenty = || self.free().is_some_and(|free| free / PLENTY > self.ballast_bytes);
+        if !self.ballast.exists() && plenty() {
+            // On a file system that cannot reserve space, the file stays empty.
+            let created = File::create(&self.ballast);
+            let _empty =
+                created.map(|file| reserve(&file, FallocateFlags::empty(), self.ballast_bytes));
+        }
+    }
+
+    /// Deletes the ballast if the disk is full, and returns whether it did.
+    pub fn release(&self) -> bool {
+        let full = self.free().is_some_and(|free| free < HEADROOM_BYTES);
+        let released = full && fs::remove_file(&self.ballast).is_ok();
+        if released {
+            tracing::warn!(path = %self.ballast.display(), "the disk is full; using reserved space");
+        }
+        released
+    }
+
+    /// Turns the space of a released ballast into headroom.
+    pub fn take_free_space(&self) {
+        let mut more = self.ballast_bytes.min(self.free().unwrap_or(0));
+        while more >= ALLOCATION_BYTES_MIN && !self.allocate(self.headroom() + more) {
+            more /= 2;
+        }
+    }
+
+    fn headroom(&self) -> u64 {
+        let file = fs::metadata(&self.store_file);
+        file.map_or(0, |file| (file.blocks() * BLOCK_BYTES).saturating_sub(file.len()))
+    }
+
+    /// Allocates the holes of the store's file and `headroom` bytes beyond its end.
+    fn allocate(&self, headroom: u64) -> bool {
+        let Ok(file) = File::options().write(true).open(&self.store_file) else { return false };
+        let length = file.metadata().map_or(0, |file| file.len());
+        reserve(&file, FallocateFlags::FALLOC_FL_KEEP_SIZE, length + headroom)
+    }
+}
+
+fn reserve(file: &File, mode: FallocateFlags, bytes: u64) -> bool {
+    libc::off_t::try_from(bytes)
+        .is_ok_and(|bytes| fallocate(file.as_raw_fd(), mode, 0, bytes).is_ok())
+}

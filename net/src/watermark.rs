@@ -1,0 +1,116 @@
+//! A small file beside a store that records how much the store has acknowledged.
+//!
+//! sled treats a damaged end of its file as an interrupted write and drops it without an error.
+//! Only a record outside that file can tell the two apart.
+//!
+//! The file has two slots that are overwritten in turn. A torn write therefore leaves the previous
+//! record, and a full disk does not prevent a write.
+
+use super::durable::write_private;
+use bramble_protocol::codec;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// One file system block for each slot: a checksum, a sequence number, a length and the record.
+const SLOT_BYTES: usize = 4096;
+const SLOTS: usize = 2;
+const HEAD_BYTES: usize = 8 + 8 + 2;
+
+/// A checksum of one key and value. Those of a store's records are added up, so that the sum can
+/// follow single changes.
+pub fn record_checksum(key: &[u8], value: &[u8]) -> u64 {
+    let length = (key.len() as u64).to_be_bytes();
+    let digest = Sha256::new().chain_update(length).chain_update(key).chain_update(value);
+    u64::from_be_bytes(digest.finalize().first_chunk().copied().unwrap_or_default())
+}
+
+/// An open watermark file.
+#[derive(Debug)]
+pub struct WatermarkFile {
+    file: File,
+    sequence: u64,
+}
+
+impl WatermarkFile {
+    /// Opens or creates the file, and returns its latest intact record.
+    ///
+    /// # Errors
+    /// The file cannot be read or created.
+    pub fn open<T: DeserializeOwned>(path: &Path) -> io::Result<(Self, Option<T>)> {
+        let mut bytes = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            bytes => bytes?,
+        };
+        if bytes.len() != SLOTS * SLOT_BYTES {
+            bytes.resize(SLOTS * SLOT_BYTES, 0);
+            write_private(path, &bytes).map_err(io::Error::other)?;
+        }
+        let latest =
+            bytes.chunks(SLOT_BYTES).filter_map(read_slot).max_by_key(|(number, _)| *number);
+        let (sequence, record) = latest.unzip();
+        let record = record.and_then(|record| codec::from_bytes(record).ok());
+        let file = File::options().write(true).open(path)?;
+        Ok((Self { file, sequence: sequence.unwrap_or(0) }, record))
+    }
+
+    /// Replaces the record. It is durable after [`WatermarkFile::sync`].
+    ///
+    /// # Errors
+    /// The record exceeds a slot, or the disk fails.
+    pub fn write(&mut self, record: &impl Serialize) -> io::Result<()> {
+        let record = codec::to_bytes(record).map_err(io::Error::other)?;
+        let length = u16::try_from(record.len()).ok();
+        let length = length.filter(|_| record.len() <= SLOT_BYTES - HEAD_BYTES);
+        let length = length.ok_or(io::ErrorKind::InvalidInput)?.to_be_bytes();
+        let sequence = self.sequence + 1;
+        let number = sequence.to_be_bytes();
+        let checksum = record_checksum(&number, &record).to_be_bytes();
+        let slot = [&checksum[..], &number, &length, &record].concat();
+        self.file.write_all_at(&slot, sequence % SLOTS as u64 * SLOT_BYTES as u64)?;
+        self.sequence = sequence;
+        Ok(())
+    }
+
+    /// # Errors
+    /// The disk fails.
+    pub fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+}
+
+fn read_slot(slot: &[u8]) -> Option<(u64, &[u8])> {
+    let (checksum, rest) = slot.split_first_chunk()?;
+    let (number, rest) = rest.split_first_chunk()?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let record = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
+    let intact = u64::from_be_bytes(*checksum) == record_checksum(number, record);
+    intact.then_some((u64::from_be_bytes(*number), record))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_slot_yields_the_previous_record() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("watermark");
+        let read = || WatermarkFile::open::<String>(&path).unwrap().1;
+        assert_eq!(read(), None);
+        for record in ["one", "two", "three"] {
+            WatermarkFile::open::<String>(&path).unwrap().0.write(&record).unwrap();
+            assert_eq!(read().as_deref(), Some(record));
+        }
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[SLOT_BYTES + HEAD_BYTES + 1] ^= 1;
+        fs::write(&path, &bytes).unwrap();
+        assert_eq!(read().as_deref(), Some("two"));
+        fs::write(&path, &bytes[..5]).unwrap();
+        assert_eq!(read(), None);
+    }
+}

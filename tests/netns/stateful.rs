@@ -1,0 +1,156 @@
+//! Apps with persistent volumes keep running without a master, and never start on empty data.
+
+use crate::cluster::{Cluster, hosts, sleeping};
+use bramble_tests::lab::can_set_up;
+use bramble_tests::{BusyboxImage, eventually, throughout};
+use nix::sys::signal::Signal;
+use serde_json::json;
+use std::time::Duration;
+
+const LONGER_THAN_A_LEASE: Duration = Duration::from_secs(12);
+
+/// An app on `host` that appends a line to its volume at each start, and fails if another task
+/// holds the volume.
+pub fn database(host: &str, mark: &str) -> String {
+    let cmd = format!("flock -n data/lock sh -c 'echo started >> data/starts; exec sleep {mark}'");
+    json!({"id": "db", "cmd": cmd, "cpus": 0.1, "mem": 16, "taskKillGracePeriodSeconds": 1,
+        "constraints": [["hostname", "CLUSTER", host]],
+        "container": {"type": "MESOS", "volumes": [
+            {"containerPath": "data", "mode": "RW", "persistent": {"size": 5}}]}})
+    .to_string()
+}
+
+/// Two nodes: the first has the only vote, and the second runs the database.
+fn two_nodes(mark: &str) -> Cluster {
+    let cluster = Cluster::form_of(hosts(2, 0), 1);
+    cluster.write(&[0], "POST", "/v2/apps", &database("master2", mark));
+    cluster.lab.node(0).running("db", 1);
+    cluster
+}
+
+#[test]
+fn a_database_runs_and_boots_without_a_quorum() {
+    const MARK: &str = "77101";
+    if !can_set_up("a database without a quorum") {
+        return;
+    }
+    let mut cluster = two_nodes(MARK);
+    let before = cluster.until_sleep(MARK, 1);
+    cluster.lab.power_off(0);
+    throughout(LONGER_THAN_A_LEASE, "the database runs", || cluster.sleepers(MARK) == before);
+    let node = cluster.lab.node(1);
+    let report = node.doctor_reports("no quorum");
+    assert!(report.contains("bramble recover") && !report.contains("switched on"), "{report}");
+    for command in [&["status"][..], &["why", "db"]] {
+        let text = node.succeeds(command);
+        assert!(text.contains("no quorum") && text.contains("bramble recover"), "{text}");
+        assert!(!text.contains("(leads)") && !text.contains("nothing is wrong"), "{text}");
+    }
+    cluster.lab.power_off(1);
+    cluster.lab.power_on(1);
+    let after_boot = cluster.until_sleep(MARK, 1);
+    cluster.lab.power_on(0);
+    cluster.until_whole();
+    cluster.lab.node(1).doctor_passes();
+    assert_eq!(cluster.sleepers(MARK), after_boot);
+    assert!(cluster.lab.node(0).get("/v2/apps/db")["app"]["lastTaskFailure"].is_null());
+
+    // The leader hears of a clean shutdown, and is gone when the node boots.
+    assert!(cluster.lab.node_mut(1).down().status.success());
+    cluster.lab.power_off(0);
+    cluster.lab.power_off(1);
+    cluster.lab.power_on(1);
+    cluster.until_sleep(MARK, 1);
+    cluster.lab.power_on(0);
+    cluster.until_whole();
+    let node = cluster.lab.node(0);
+    node.running("db", 1);
+    assert!(node.get("/v2/apps/db")["app"]["lastTaskFailure"].is_null());
+
+    let unconfirmed = node.bramble(&["rm-node", "master2"]);
+    let warning = String::from_utf8_lossy(&unconfirmed.stderr);
+    assert!(!unconfirmed.status.success() && warning.contains("db#data#"), "{warning}");
+}
+
+#[test]
+fn a_missing_volume_is_not_replaced_by_an_empty_one() {
+    const MARK: &str = "77102";
+    if !can_set_up("a missing volume") {
+        return;
+    }
+    let mut cluster = two_nodes(MARK);
+    cluster.until_sleep(MARK, 1);
+    cluster.lab.power_off(1);
+    let volumes = cluster.lab.node(1).data_dir().join("volumes");
+    let unmounted = volumes.with_extension("unmounted");
+    std::fs::rename(&volumes, &unmounted).unwrap();
+    cluster.lab.power_on(1);
+    let node = cluster.lab.node(0);
+    node.doctor_reports("the data of volume db#data#");
+    eventually("why names the volume", || {
+        node.succeeds(&["why", "db"]).contains("is missing from this node").then_some(())
+    });
+    assert_eq!(std::fs::read_dir(&volumes).unwrap().count(), 0);
+    std::fs::rename(&unmounted, &volumes).unwrap();
+    cluster.until_sleep(MARK, 1);
+    assert_eq!(node.succeeds(&["exec", "db", "--", "cat", "data/starts"]), "started\nstarted\n");
+    node.doctor_passes();
+}
+
+#[test]
+fn a_loaded_image_survives_its_node() {
+    const IMAGE: &str = "shop/menu:1";
+    if !can_set_up("copies of images") {
+        return;
+    }
+    let mut cluster = Cluster::form(1, 2);
+    let node = cluster.lab.node(0);
+    let archive = BusyboxImage::new(IMAGE, &["sleep", "77103"]).save(node.root());
+    let id = node.get("/v1/bramble/agents/agent1")["id"].as_str().unwrap().to_string();
+    let digest = node.succeeds(&["load", "--agent", &id, &archive.display().to_string()]);
+    let app = json!({"id": "menu", "cpus": 0.1, "mem": 16, "container": {"docker": {"image": IMAGE}},
+        "constraints": [["hostname", "CLUSTER", "agent1"]]});
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    node.deployed();
+    eventually(&format!("a second copy of {digest}"), || {
+        (node.get("/v1/bramble/images")[0]["agents"].as_array()?.len() == 2).then_some(())
+    });
+    cluster.lab.power_off(1);
+    cluster.write(&[0], "PUT", "/v2/apps/menu?force=true", r#"{"constraints": []}"#);
+    cluster.until_sleep("77103", 1);
+}
+
+#[test]
+fn masters_that_recover_has_removed_stop_when_they_return() {
+    const MARK: &str = "77104";
+    if !can_set_up("returning masters") {
+        return;
+    }
+    let mut cluster = Cluster::form(3, 0);
+    cluster.write(&[0], "POST", "/v2/apps", &sleeping("old", MARK, 3));
+    cluster.until_sleep(MARK, 3);
+    cluster.lab.power_off(0);
+    cluster.lab.power_off(1);
+    cluster.lab.node_mut(2).stop(Signal::SIGTERM);
+    cluster.lab.node(2).offline(&["recover", "--yes"]);
+    cluster.lab.start([2]);
+    cluster.write(&[2], "POST", "/v2/apps", &sleeping("new", "77105", 0));
+    // The old masters elect a leader among themselves before they meet the recovered one.
+    cluster.lab.cut(2);
+    cluster.lab.power_on(0);
+    cluster.lab.power_on(1);
+    cluster.leader_among(&[0, 1]);
+    cluster.lab.mend(2);
+    for old in [0, 1] {
+        cluster.lab.node(old).doctor_reports("was removed from the cluster");
+    }
+    cluster.awaited("only the recovered node runs tasks", || {
+        let running = cluster.sleepers(MARK);
+        (running.keys().eq([&2]) && running[&2].len() == 3).then_some(())
+    });
+    assert!(cluster.lab.node_mut(2).is_up());
+    cluster.write(&[2], "PUT", "/v2/apps/new", r#"{"mem": 20}"#);
+    for old in [0, 1] {
+        assert_eq!(cluster.lab.node(old).api("DELETE", "/v2/apps/old", None).status, 503);
+    }
+}
