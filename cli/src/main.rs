@@ -1,5 +1,8 @@
 //! The one binary: node (`up`, `agent`), executors (hidden), and the client verbs.
 
+// `output` escapes control characters.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod client;
 mod cluster;
 mod config;
@@ -15,7 +18,7 @@ use bramble_core::model::NodeRole;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use config::NodeArgs;
-use output::{print, print_json};
+use output::{note, print, print_json};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -164,7 +167,7 @@ fn main() -> ExitCode {
     match run(cli) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            eprintln!("bramble: {error:#}");
+            note!("bramble: {error:#}");
             let client = error.downcast_ref::<client::ClientError>();
             ExitCode::from(client.map_or(client::EXIT_REFUSED, client::ClientError::exit_code))
         }

@@ -7,12 +7,49 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use std::io::{self, ErrorKind, Write, stderr, stdout};
 
-/// Print `text` without changes.
+/// Print `text`, with control characters escaped.
 ///
 /// # Errors
 /// Standard output cannot be written, for another reason than a closed reader.
 pub fn print(text: &str) -> Result<()> {
-    write(text.as_bytes()).map(|_| ())
+    write(escape(text).as_bytes()).map(|_| ())
+}
+
+/// Print a line to standard error, with control characters escaped. Takes the arguments of `format!`.
+macro_rules! note {
+    ($($format:tt)*) => {
+        $crate::output::print_note(&format!($($format)*))
+    };
+}
+pub(crate) use note;
+
+/// The implementation of [`note`]. A message that cannot be written is dropped.
+pub fn print_note(text: &str) {
+    let _ = write_to(Stream::Err, format!("{}\n", escape(text)).as_bytes());
+}
+
+/// Escape control characters except newlines and tabs, so that text from users and tasks cannot
+/// control the terminal. The notation is JSON's, so JSON output stays valid.
+pub fn escape(text: &str) -> String {
+    escape_except(text, &['\n', '\t'])
+}
+
+/// Like [`escape`], for text that must stay on one line.
+pub fn escape_line(text: &str) -> String {
+    escape_except(text, &[])
+}
+
+fn escape_except(text: &str, allowed: &[char]) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            c if !c.is_control() || allowed.contains(&c) => out.push(c),
+            '\n' => out.push_str("\\n"),
+            '\t' => out.push_str("\\t"),
+            c => out.push_str(&format!("\\u{:04x}", u32::from(c))),
+        }
+    }
+    out
 }
 
 /// Print an answer of the API.

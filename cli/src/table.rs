@@ -1,5 +1,7 @@
 //! Short output: aligned columns without a frame, as `docker ps` prints them.
 
+use crate::output::escape_line;
+
 /// Rows below a header; each column is as wide as its widest cell.
 pub struct Table {
     rows: Vec<Vec<String>>,
@@ -11,7 +13,7 @@ impl Table {
     }
 
     pub fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells);
+        self.rows.push(cells.iter().map(|cell| escape_line(cell)).collect());
     }
 
     /// The table as text, with a newline at its end.

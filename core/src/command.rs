@@ -195,10 +195,26 @@ pub enum DiskPriority {
 }
 
 impl Command {
+    /// The definitions that this command adds to the state.
+    pub fn definitions(&self) -> Vec<&App> {
+        match self {
+            Command::ChangeApps { changes: apps, .. } | Command::ChangeGroup { apps, .. } => apps
+                .iter()
+                .filter_map(|change| match change {
+                    AppChange::Create(app) | AppChange::Update(app) => Some(app),
+                    _ => None,
+                })
+                .collect(),
+            Command::PutJob { job, .. } => vec![&job.app],
+            _ => Vec::new(),
+        }
+    }
+
     pub fn disk_priority(&self) -> DiskPriority {
         let stops = |change: &AppChange| match change {
             AppChange::Remove(_) => true,
             AppChange::Update(app) => app.instances == 0,
+            AppChange::Reuse { instances, .. } => *instances == 0,
             AppChange::Create(_) | AppChange::Restart(_) => false,
         };
         let removes = |change: &GroupChange| matches!(change, GroupChange::Remove(_));
@@ -277,13 +293,31 @@ pub enum AppChange {
     Update(App),
     Restart(AppId),
     Remove(AppId),
+    /// Create or replace an app with a definition that the state already has, so that scaling or
+    /// rolling back a large group is a small command. From [`crate::level::LARGE_INPUT`] on.
+    Reuse {
+        id: AppId,
+        version: Time,
+        instances: u32,
+    },
 }
 
 impl AppChange {
+    /// The same change as [`AppChange::Reuse`], if the state has its definition.
+    pub fn compact(self, state: &State) -> AppChange {
+        let (AppChange::Create(app) | AppChange::Update(app)) = &self else { return self };
+        let stored = state.definition(&app.id, app.version);
+        let same = |stored: &App| App { instances: app.instances, ..stored.clone() } == *app;
+        if state.level < crate::level::LARGE_INPUT || !stored.is_some_and(same) {
+            return self;
+        }
+        AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }
+    }
+
     pub fn app_id(&self) -> &AppId {
         match self {
             AppChange::Create(app) | AppChange::Update(app) => &app.id,
-            AppChange::Restart(id) | AppChange::Remove(id) => id,
+            AppChange::Restart(id) | AppChange::Remove(id) | AppChange::Reuse { id, .. } => id,
         }
     }
 }

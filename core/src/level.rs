@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::model::{AgentId, State};
 
 /// The highest level that this program supports.
-pub const LEVEL: u32 = 4;
+pub const LEVEL: u32 = 5;
 
 /// Data of removed apps is kept for a while.
 pub(crate) const KEPT_DATA: u32 = 1;
@@ -32,6 +32,9 @@ pub(crate) const NOTES: u32 = 2;
 pub const SCALING: u32 = 3;
 /// There are jobs, and apps whose labels for scaling change without new tasks.
 pub const JOBS: u32 = 4;
+/// Retained versions are limited in bytes, group changes refer to stored definitions, long plans
+/// skip empty steps, and `\w` in constraints is ASCII.
+pub const LARGE_INPUT: u32 = 5;
 
 /// Every master supports this level from now on. A level is never lowered: a master without it
 /// could not read the log.

@@ -21,7 +21,7 @@ pub mod level;
 pub mod machine;
 mod missing;
 pub mod model;
-mod pattern;
+pub mod pattern;
 pub mod place;
 mod readiness;
 mod resizing;

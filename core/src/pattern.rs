@@ -7,6 +7,8 @@ use fancy_regex::{Regex, RegexBuilder};
 const STEPS_MAX: usize = 100_000;
 /// Bytes that the parts without look-around may use when compiled.
 const BYTES_MAX: usize = 256 * 1024;
+/// The error for a valid pattern that exceeds [`BYTES_MAX`].
+pub(crate) const TOO_LARGE: &str = "the pattern is too large; use fewer or shorter repetitions";
 
 /// A pattern that a whole value has to match.
 #[derive(Debug)]
@@ -18,19 +20,45 @@ impl Pattern {
     /// # Errors
     /// Why the pattern is invalid, in one line.
     pub fn new(pattern: &str) -> Result<Self, String> {
-        let whole = format!(r"\A(?:{})\z", without_quotes(pattern));
-        let mut builder = RegexBuilder::new(&whole);
-        builder.backtrack_limit(STEPS_MAX).delegate_size_limit(BYTES_MAX);
-        builder.build().map(Self).map_err(|error| {
-            let text = error.to_string();
-            text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default().trim().into()
-        })
+        compile(&ascii_classes(&without_quotes(pattern))).map(Self)
     }
 
     /// `None`: the pattern needs too many steps for this value.
     pub fn matches(&self, value: &str) -> Option<bool> {
         self.0.is_match(value).ok()
     }
+}
+
+/// Whether masters below [`crate::level::LARGE_INPUT`] cannot compile a valid pattern.
+pub fn needs_ascii_classes(pattern: &str) -> bool {
+    compile(&without_quotes(pattern)).is_err() && Pattern::new(pattern).is_ok()
+}
+
+fn compile(pattern: &str) -> Result<Regex, String> {
+    let mut builder = RegexBuilder::new(&format!(r"\A(?:{pattern})\z"));
+    builder.backtrack_limit(STEPS_MAX).delegate_size_limit(BYTES_MAX);
+    builder.build().map_err(|error| {
+        let text = error.to_string();
+        if text.contains("error building NFA") {
+            return TOO_LARGE.into();
+        }
+        text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default().trim().into()
+    })
+}
+
+/// Replace the classes that are ASCII in Java. Their Unicode forms compile to about 50 kB each.
+fn ascii_classes(pattern: &str) -> String {
+    let (mut out, mut characters) = (String::new(), pattern.chars());
+    while let Some(character) = characters.next() {
+        match (character == '\\').then(|| characters.next()).flatten() {
+            Some('w') => out.push_str("[0-9A-Za-z_]"),
+            Some('W') => out.push_str("[^0-9A-Za-z_]"),
+            Some('d') => out.push_str("[0-9]"),
+            Some('D') => out.push_str("[^0-9]"),
+            escaped => out.extend([character].into_iter().chain(escaped)),
+        }
+    }
+    out
 }
 
 /// Escape the text between `\Q` and `\E`, so that it is matched literally.
@@ -50,6 +78,21 @@ fn without_quotes(pattern: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn word_and_digit_classes_are_ascii() {
+        for (pattern, value, matches) in [
+            (r"\w{8}-\w{4}", "abcd_123-beef", true),
+            (r"[\w.]{63}", &"a.b".repeat(21), true),
+            (r"[^\d]\D\W", "ab-", true),
+            (r"\w", "é", false),
+            (r"\\w", r"\w", true),
+        ] {
+            assert_eq!(Pattern::new(pattern).expect(pattern).matches(value), Some(matches));
+        }
+        assert!(needs_ascii_classes(r"\w{6}") && !needs_ascii_classes(r"\w+"));
+        assert_eq!(Pattern::new("(a{1000}){1000}").expect_err("too large"), TOO_LARGE);
+    }
 
     #[test]
     fn patterns_of_java_are_understood() {

@@ -24,6 +24,10 @@ const ANY_PORT_BEGIN: u16 = 31_000;
 const LABEL_KEY_CHARS_MAX: usize = 492;
 /// The same for values.
 const LABEL_VALUE_CHARS_MAX: usize = 511;
+/// The variable that lists the names of an app's labels.
+const LABEL_LIST: &str = "MARATHON_APP_LABELS";
+/// Longest argument, or variable with its name, that Linux accepts with 4 KiB pages.
+pub(crate) const EXEC_STRING_BYTES_MAX: usize = 128 * 1024 - 1;
 
 /// Build a task's environment, by name: Marathon's variables (section 6.1 of its contract), then
 /// the user's, which override them. Secrets are left out ([`App::task_secrets`] has them): their
@@ -63,10 +67,21 @@ fn common(app: &App, task: &Task, id: &TaskId) -> BTreeMap<String, String> {
         (ENFORCES_ROLE.into(), "FALSE".into()),
     ]);
     let labels = label_variables(&app.labels);
-    let names: Vec<&str> = labels.iter().map(|(name, _)| name.as_str()).collect();
-    env.insert("MARATHON_APP_LABELS".into(), names.join(" "));
+    // The list is cut off where the task could not start with it.
+    let mut bytes = LABEL_LIST.len();
+    let names = labels.iter().map(|(name, _)| name.as_str()).take_while(|name| {
+        bytes += name.len() + 1;
+        bytes <= EXEC_STRING_BYTES_MAX
+    });
+    env.insert(LABEL_LIST.into(), names.collect::<Vec<_>>().join(" "));
     env.extend(labels.into_iter().map(|(k, v)| (format!("MARATHON_APP_LABEL_{k}"), v)));
     env
+}
+
+/// The bytes that an app's labels add to the environment of its tasks.
+pub(crate) fn label_bytes(app: &App) -> usize {
+    let variables = label_variables(&app.labels).into_iter();
+    variables.map(|(name, value)| "MARATHON_APP_LABEL_= ".len() + name.len() + value.len()).sum()
 }
 
 fn resource_variables(prefix: &str, resources: &Resources) -> [(String, String); 4] {

@@ -1,7 +1,8 @@
 //! Reads and writes complete frames on a byte stream, by the codec's rules.
 
 use bramble_protocol::codec::{
-    CodecError, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, body_length, from_bytes, to_frame,
+    CodecError, FRAME_BYTES_MAX, FRAME_CONTINUED, FRAME_HEAD_BYTES, FRAME_VERSION, body_length,
+    frame_head, from_bytes, to_bytes, to_frame,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,6 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// Bytes reserved before a body arrives. More memory is used only for bytes that were received, so
 /// a header that announces megabytes costs nothing.
 const RESERVE_BYTES_MAX: usize = 16 * 1024;
+/// Size of the chunks of a message that does not fit into one frame.
+const CHUNK_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug, Error)]
 pub enum FrameError {
@@ -47,6 +50,37 @@ pub async fn read_frame_within<T: DeserializeOwned>(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
     limit: usize,
 ) -> Result<Option<T>, FrameError> {
+    let Some(head) = read_head(reader).await? else { return Ok(None) };
+    let mut body = Vec::new();
+    read_body(reader, &head, limit, &mut body).await?;
+    from_bytes(&body).map(Some).map_err(FrameError::Codec)
+}
+
+/// Read a message of any size that [`write_chunked`] wrote. The peer must be trusted.
+///
+/// # Errors
+/// As [`read_frame`].
+pub async fn read_chunked<T: DeserializeOwned>(
+    reader: &mut (impl AsyncRead + Unpin + ?Sized),
+) -> Result<Option<T>, FrameError> {
+    let mut body = Vec::new();
+    while let Some([a, b, c, d, version]) = read_head(reader).await? {
+        let continued = version == FRAME_CONTINUED;
+        let head = [a, b, c, d, if continued { FRAME_VERSION } else { version }];
+        read_body(reader, &head, FRAME_BYTES_MAX, &mut body).await?;
+        if !continued {
+            return from_bytes(&body).map(Some).map_err(FrameError::Codec);
+        }
+    }
+    match body.len() {
+        0 => Ok(None),
+        got => Err(FrameError::Truncated { got, want: got + FRAME_HEAD_BYTES }),
+    }
+}
+
+async fn read_head(
+    reader: &mut (impl AsyncRead + Unpin + ?Sized),
+) -> Result<Option<[u8; FRAME_HEAD_BYTES]>, FrameError> {
     let mut head = [0; FRAME_HEAD_BYTES];
     let mut got = 0;
     while got < head.len() {
@@ -56,16 +90,48 @@ pub async fn read_frame_within<T: DeserializeOwned>(
             more => got += more,
         }
     }
-    let length = body_length(&head).map_err(FrameError::Codec)?;
+    Ok(Some(head))
+}
+
+/// Append the body of the frame with this header to `body`.
+async fn read_body(
+    reader: &mut (impl AsyncRead + Unpin + ?Sized),
+    head: &[u8; FRAME_HEAD_BYTES],
+    limit: usize,
+    body: &mut Vec<u8>,
+) -> Result<(), FrameError> {
+    let length = body_length(head).map_err(FrameError::Codec)?;
     if length > limit {
         return Err(FrameError::OverLimit { bytes: length, limit });
     }
-    let mut body = Vec::with_capacity(length.min(RESERVE_BYTES_MAX));
-    reader.take(length as u64).read_to_end(&mut body).await.map_err(FrameError::Read)?;
-    if body.len() < length {
-        return Err(FrameError::Truncated { got: body.len(), want: length });
+    body.reserve(length.min(RESERVE_BYTES_MAX));
+    let got = reader.take(length as u64).read_to_end(body).await.map_err(FrameError::Read)?;
+    if got < length {
+        return Err(FrameError::Truncated { got, want: length });
     }
-    from_bytes(&body).map(Some).map_err(FrameError::Codec)
+    Ok(())
+}
+
+/// Write a value of any size. A value that fits is one ordinary frame, which older nodes can read.
+///
+/// # Errors
+/// The stream fails.
+pub async fn write_chunked<T: Serialize>(
+    writer: &mut (impl AsyncWrite + Unpin + ?Sized),
+    value: &T,
+) -> Result<(), FrameError> {
+    let body = to_bytes(value).map_err(FrameError::Codec)?;
+    let fits = body.len() <= FRAME_BYTES_MAX;
+    if !fits {
+        tracing::info!(bytes = body.len(), "sending a large message in chunks");
+    }
+    let mut chunks = body.chunks(if fits { FRAME_BYTES_MAX } else { CHUNK_BYTES }).peekable();
+    while let Some(chunk) = chunks.next() {
+        let version = if chunks.peek().is_some() { FRAME_CONTINUED } else { FRAME_VERSION };
+        let frame = [&frame_head(chunk.len(), version), chunk].concat();
+        writer.write_all(&frame).await.map_err(FrameError::Write)?;
+    }
+    Ok(())
 }
 
 /// Write one value as one frame.
@@ -84,6 +150,21 @@ pub async fn write_frame<T: Serialize + ?Sized>(
 mod tests {
     use super::*;
     use bramble_protocol::codec::FRAME_VERSION;
+
+    #[tokio::test]
+    async fn a_message_over_the_frame_limit_arrives_in_chunks() {
+        let (large, mut wire) = ("x".repeat(FRAME_BYTES_MAX + 7), Vec::new());
+        write_chunked(&mut wire, &"small").await.expect("written");
+        write_chunked(&mut wire, &large).await.expect("written");
+        let mut reader = wire.as_slice();
+        // Older nodes read a small message as an ordinary frame.
+        assert_eq!(read_frame(&mut reader).await.expect("read"), Some("small".to_string()));
+        let mut cut = &reader[..FRAME_HEAD_BYTES + CHUNK_BYTES];
+        let partial = read_chunked::<String>(&mut cut).await;
+        assert!(matches!(partial, Err(FrameError::Truncated { .. })), "{partial:?}");
+        assert!(read_chunked(&mut reader).await.expect("read") == Some(large));
+        assert_eq!(read_chunked::<String>(&mut reader).await.expect("ended"), None);
+    }
 
     #[tokio::test]
     async fn frames_follow_each_other_to_a_clean_end() {

@@ -56,7 +56,9 @@ pub use flows::{forget_datagrams, forget_flows};
 pub use forward::{AnsweringSocket, forward_tcp, forward_udp, listen_at};
 pub use forwarding::{restore_forwarding, turn_on_forwarding};
 pub use founding::{FoundingFile, FoundingFileError};
-pub use frame::{FrameError, read_frame, read_frame_within, write_frame};
+pub use frame::{
+    FrameError, read_chunked, read_frame, read_frame_within, write_chunked, write_frame,
+};
 pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use identity::{Identity, IdentityError, NodeKey, node_id_of};
 pub use join::{

@@ -10,6 +10,9 @@ use thiserror::Error;
 
 /// Version byte of every frame. A reader refuses any other.
 pub const FRAME_VERSION: u8 = 1;
+/// Version byte of a frame that is a chunk of a larger message. The last chunk has
+/// [`FRAME_VERSION`].
+pub const FRAME_CONTINUED: u8 = 2;
 /// Largest frame body in bytes.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bytes before the body: length and version.
@@ -62,11 +65,13 @@ pub fn to_frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     if body.len() > FRAME_BYTES_MAX {
         return Err(CodecError::TooLarge { bytes: body.len() });
     }
-    let mut frame = Vec::with_capacity(FRAME_HEAD_BYTES + body.len());
-    frame.extend_from_slice(&(body.len() as u32).to_be_bytes());
-    frame.push(FRAME_VERSION);
-    frame.extend_from_slice(&body);
-    Ok(frame)
+    Ok([&frame_head(body.len(), FRAME_VERSION), body.as_slice()].concat())
+}
+
+/// The header of a frame whose body has `length` bytes, at most [`FRAME_BYTES_MAX`].
+pub fn frame_head(length: usize, version: u8) -> [u8; FRAME_HEAD_BYTES] {
+    let [a, b, c, d] = (length as u32).to_be_bytes();
+    [a, b, c, d, version]
 }
 
 /// Check a frame's head; returns the length of the body that follows.

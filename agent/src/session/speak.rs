@@ -9,7 +9,7 @@ use crate::offers::{Offers, Withheld};
 use crate::reconciler::{Followed, Reconciling};
 use bramble_core::lease::{LEASE_MS, LEASE_RENEW_MS};
 use bramble_core::model::{Agent, Reach, VolumeId};
-use bramble_net::{Directory, Endpoint, FrameError, read_frame, write_frame};
+use bramble_net::{Directory, Endpoint, FrameError, read_chunked, read_frame, write_frame};
 use bramble_protocol::message::{HeldImage, ToAgent, ToMaster};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,7 +97,7 @@ async fn listen(
     resync: mpsc::Sender<()>,
 ) -> Result<(), SessionError> {
     let Heard { reconciling, directory, images, endpoint, gateway, .. } = heard;
-    while let Some(said) = read_frame(&mut receive).await? {
+    while let Some(said) = read_chunked(&mut receive).await? {
         match said {
             ToAgent::Welcome | ToAgent::NotLeading { .. } => return Err(SessionError::OutOfTurn),
             ToAgent::Masters(masters) => masters.iter().for_each(|seen| directory.hear(seen)),

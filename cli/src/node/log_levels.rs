@@ -1,5 +1,6 @@
 //! The log levels of this process, set at start and changed through the API.
 
+use crate::output::escape_line;
 use anyhow::{Context, Result};
 use bramble_master::log_levels::{LOGGERS_MAX, LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
 use std::collections::BTreeMap;
@@ -7,7 +8,9 @@ use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::task::AbortHandle;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
@@ -36,6 +39,21 @@ struct Temporary {
     timer: AbortHandle,
 }
 
+/// Formats fields on one line, so that user text can neither forge log lines nor control a terminal.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'w>,
+        fields: R,
+    ) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_line(&text))
+    }
+}
+
 impl Levels {
     /// Start to log to standard error.
     pub fn begin() -> Result<Arc<Levels>> {
@@ -44,6 +62,7 @@ impl Levels {
             wanted.parse().with_context(|| format!("BRAMBLE_LOG is {wanted:?}"))?;
         let (filter, handle) = reload::Layer::new(targets.clone());
         let lines = tracing_subscriber::fmt::layer()
+            .fmt_fields(EscapedFields)
             .with_writer(std::io::stderr)
             .with_ansi(std::io::stderr().is_terminal());
         tracing_subscriber::registry().with(lines.with_filter(filter)).init();

@@ -2,7 +2,7 @@
 
 use super::{Common, passphrase};
 use crate::client::{Client, refusal, whole};
-use crate::output::{print, print_json};
+use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_master::backup::{BACKUP_BYTES_MAX, Header, is_sealed, seal};
 use bramble_net::write_private;
@@ -80,7 +80,7 @@ fn told(
         header.index
     ))?;
     if !sealed {
-        eprintln!(
+        note!(
             "bramble: warning: whoever reads this file owns the cluster and all its secrets: it is \
              not encrypted"
         );

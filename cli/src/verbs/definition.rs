@@ -3,6 +3,7 @@
 
 use super::{app_path, docker, number};
 use crate::client::{Client, ClientError};
+use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_core::{labels, text};
 use bramble_protocol::json;
@@ -48,13 +49,13 @@ pub async fn read(client: &Client, file: &str) -> Result<Definition> {
     };
     let mut definition = understand(unwrapped(value)).with_context(|| shown.to_string())?;
     for key in definition.unread() {
-        eprintln!("warning: {shown}: {key} is no key that bramble knows; it does nothing");
+        note!("warning: {shown}: {key} is no key that bramble knows; it does nothing");
     }
     for (id, app) in definition.apps() {
         let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
         for (name, value) in labels {
             if let Some(doubt) = labels::doubt(name, value.as_str().unwrap_or_default()) {
-                eprintln!("warning: {shown}: {id}: {doubt}");
+                note!("warning: {shown}: {id}: {doubt}");
             }
         }
     }

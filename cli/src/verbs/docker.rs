@@ -2,7 +2,7 @@
 
 use super::{Common, app_path, deploy, list, runs, text};
 use crate::client::Client;
-use crate::output::print_json;
+use crate::output::{note, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_master::translate::{self, RunWords, Translation};
 use bramble_protocol::native::RunStarted;
@@ -68,7 +68,7 @@ async fn tell_of_others(client: &Client, made: &Translation) {
         !group.is_empty() && parent == Some(group) && !ids.contains(id)
     };
     for id in list(&apps, "apps").iter().map(|app| text(app, "id")).filter(beside) {
-        eprintln!("note: {id} is not in the file, and goes on: `bramble rm {id}` ends it");
+        note!("note: {id} is not in the file, and goes on: `bramble rm {id}` ends it");
     }
 }
 
@@ -95,7 +95,7 @@ async fn definition(client: &Client, made: Translation) -> Value {
         }
     }
     for note in translate::clashes(&made.apps, &taken).iter().chain(&made.notes) {
-        eprintln!("note: {note}");
+        note!("note: {note}");
     }
     Translation::definition(made.apps)
 }
@@ -105,20 +105,20 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
     let RunWords { options, words } = match translate::split_run(&args.words) {
         Ok(read) => read,
         Err(error) => {
-            eprintln!("bramble: {error:#}");
+            note!("bramble: {error:#}");
             return Ok(runs::EXIT_NO_RUN);
         }
     };
     let has = |name: &str| options.iter().any(|(own, value)| own == name && value == "true");
     if !has("detach") {
         if has("interactive") || has("tty") {
-            eprintln!(
+            note!(
                 "note: a run has no keyboard: for a shell, start it with -d, then `bramble exec -t`"
             );
         }
         return once(client, common, &words, has("rm")).await.or_else(|error| {
             // Any other code could be that of the command.
-            eprintln!("bramble: {error:#}");
+            note!("bramble: {error:#}");
             Ok(runs::EXIT_NO_RUN)
         });
     }

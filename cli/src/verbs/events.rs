@@ -2,7 +2,7 @@
 
 use super::{Common, text};
 use crate::client::{Client, ClientError, again, refusal, whole};
-use crate::output::write;
+use crate::output::{escape_line, note, write};
 use anyhow::Result;
 use clap::Args;
 use http::{Method, Response};
@@ -27,7 +27,7 @@ pub async fn run(client: &Client, common: &Common, args: EventsArgs) -> Result<u
             return Ok(0);
         }
         // The leader has changed, or the node starts anew.
-        eprintln!("the connection broke off: events may be missing here");
+        note!("the connection broke off: events may be missing here");
         answer = again(|| open(client)).await?;
     }
 }
@@ -51,7 +51,7 @@ async fn copy(answer: Response<Incoming>, common: &Common, args: &EventsArgs) ->
             let line: Vec<u8> = open.drain(..=end).collect();
             let Some(event) = event(&line, args.app.as_deref()) else { continue };
             let line = if common.json { event.to_string() } else { told(&event) };
-            if !write(format!("{line}\n").as_bytes())? {
+            if !write(format!("{}\n", escape_line(&line)).as_bytes())? {
                 return Ok(false);
             }
         }

@@ -2,7 +2,7 @@
 
 use super::{Common, encode};
 use crate::client::{Body, Client, refusal};
-use crate::output::{print, print_json};
+use crate::output::{note, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{ImageView, LoadLine};
@@ -68,7 +68,7 @@ pub async fn load(client: &Client, common: &Common, args: LoadArgs) -> Result<u8
     for turn in 1.. {
         match load_once(client, common, &args).await {
             Err(error) if error.is::<Lost>() && turn < TRIES_MAX && args.file.is_file() => {
-                eprintln!("bramble: {error}; trying again");
+                note!("bramble: {error}; trying again");
                 tokio::time::sleep(TRY_PAUSE).await;
             }
             done => return done,
@@ -170,7 +170,7 @@ pub(super) async fn follow(
             match serde_json::from_slice(&line).context("reading a line of progress")? {
                 LoadLine::Read(bytes) => bar.set_position(bytes),
                 LoadLine::Note(note) if note.starts_with(WARNING) => {
-                    bar.suspend(|| eprintln!("bramble: {note}"));
+                    bar.suspend(|| note!("bramble: {note}"));
                 }
                 LoadLine::Note(note) => bar.set_message(note),
                 LoadLine::Done(images) => return Ok(images),

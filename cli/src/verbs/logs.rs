@@ -2,7 +2,7 @@
 
 use super::{app_path, encode, list, text};
 use crate::client::{Client, ClientError, again, refusal, whole};
-use crate::output::{Stream, write_to};
+use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
 use bramble_protocol::lines::Lines;
 use clap::Args;
@@ -153,7 +153,7 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
             // The leader has changed, or the node starts anew.
             Err(_) => {
                 if args.tail.is_some() {
-                    eprintln!("the log of {} broke off: lines may be missing here", source.task);
+                    note!("the log of {} broke off: lines may be missing here", source.task);
                 }
                 body = again(|| open(&client, &later)).await?;
                 known = if args.tail.is_some() { 0 } else { printed };

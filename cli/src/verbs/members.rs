@@ -2,7 +2,7 @@
 
 use super::{Common, encode, volumes};
 use crate::client::Client;
-use crate::output::{print, print_json};
+use crate::output::{note, print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{MasterView, RemovedNode, Token};
@@ -81,10 +81,11 @@ fn told(masters: &[MasterView]) -> String {
 pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Result<u8> {
     let volumes = volumes::on_node(client, &args.node).await?;
     if !volumes.is_empty() {
-        eprint!(
+        note!(
             "These volumes are on {}. Their data stays on its disk, but their apps restart on other \
-             nodes with empty volumes:\n{volumes}",
-            args.node
+             nodes with empty volumes:\n{}",
+            args.node,
+            volumes.trim_end()
         );
     }
     if !args.yes && !agreed(&args.node)? {

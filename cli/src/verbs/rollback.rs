@@ -3,6 +3,7 @@
 use super::deploy::{self, WaitArgs};
 use super::{Common, app_path, list, why};
 use crate::client::Client;
+use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::{WayBackView, Why};
 use clap::Args;
@@ -30,7 +31,7 @@ pub async fn run(client: &Client, common: &Common, args: RollbackArgs) -> Result
     let path = format!("{}?force={}", app_path(&args.app), args.force);
     let body = json!({ "version": back.version }).to_string();
     let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    eprintln!("{}", told(&args.app, &back));
+    note!("{}", told(&args.app, &back));
     deploy::report(client, common, &answer, &[&args.app], &args.wait).await
 }
 

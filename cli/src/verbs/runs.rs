@@ -2,6 +2,7 @@
 
 use super::{encode, logs};
 use crate::client::{Client, again};
+use crate::output::note;
 use crate::signals::EndSignals;
 use anyhow::{Context, Result};
 use bramble_core::model::EXITED_WITH;
@@ -36,7 +37,7 @@ pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
         () = ends.received() => {
             let own = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
             client.call(Method::DELETE, &own, None).await?;
-            eprintln!("the run is stopped");
+            note!("the run is stopped");
             Ok(EXIT_INTERRUPTED)
         }
     }
@@ -51,7 +52,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         let answer = again(|| client.get(&path)).await?;
         let details: JobDetails = serde_json::from_value(answer).context("reading the answer")?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
-            eprintln!("the run is not known any more");
+            note!("the run is not known any more");
             return Ok(EXIT_NO_RUN);
         };
         let ended = run.ended.is_some();
@@ -74,7 +75,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         let news = waits(&run);
         let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
         if fact != told && !news.is_empty() {
-            eprintln!("{news}");
+            note!("{news}");
         }
         told = fact;
         tokio::time::sleep(LOOK_EVERY).await;
@@ -98,12 +99,12 @@ fn code(run: &RunView) -> u8 {
             Some(code) => {
                 // The command has said the rest itself.
                 if !run.message.starts_with(EXITED_WITH) {
-                    eprintln!("{}", run.message);
+                    note!("{}", run.message);
                 }
                 code
             }
             None => {
-                eprintln!("{}", run.message);
+                note!("{}", run.message);
                 EXIT_NO_RUN
             }
         },

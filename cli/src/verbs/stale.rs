@@ -1,6 +1,7 @@
 //! Handles answers of a node that reaches no master: they are marked as its own, not the cluster's.
 
 use crate::client::{Client, ClientError};
+use crate::output::note;
 use anyhow::Error;
 use bramble_protocol::native::AttentionView;
 use http::header::WARNING;
@@ -20,7 +21,7 @@ pub fn reason(headers: &HeaderMap) -> Option<String> {
 
 /// Print the reason on standard error, where it does not disturb programs that read the output.
 pub fn warn(reason: &str) {
-    eprintln!("bramble: warning: {reason}");
+    note!("bramble: warning: {reason}");
 }
 
 /// If a verb failed because no master answers, add what this node can still show.

@@ -51,7 +51,10 @@ pub async fn run(client: &Client, common: &Common, args: TopArgs) -> Result<u8> 
             return Ok(0);
         }
         let text = told(&before, &now, seconds);
-        print(&if once { text } else { format!("{CLEAR}{text}") })?;
+        if !once {
+            crate::output::write(CLEAR.as_bytes())?;
+        }
+        print(&text)?;
         if once {
             return Ok(0);
         }

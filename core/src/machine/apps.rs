@@ -8,8 +8,8 @@ use crate::deploy;
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    APP_VERSIONS_MAX, App, AppId, AppRecord, Deployment, DeploymentId, Goal, Group, InstanceId,
-    LaunchDelay, Plan, State, Time, Undo,
+    APP_VERSIONS_BYTES_MAX, APP_VERSIONS_MAX, App, AppId, AppRecord, Deployment, DeploymentId,
+    Goal, Group, InstanceId, LaunchDelay, Plan, State, Time, Undo,
 };
 use crate::scaling::gives_way;
 use std::collections::{BTreeMap, BTreeSet};
@@ -301,6 +301,20 @@ fn prune_versions(state: &mut State, id: &AppId) {
         position += 1;
         position > surplus || used.contains(&app.version)
     });
+    if state.level >= level::LARGE_INPUT {
+        let previous = record.versions.last().map(|app| app.version);
+        let needed = [previous, record.way_back().map(|app| app.version)];
+        let mut bytes: usize = record.versions.iter().map(|app| app.size_bytes()).sum();
+        record.versions.retain(|app| {
+            let keep = bytes <= APP_VERSIONS_BYTES_MAX
+                || used.contains(&app.version)
+                || needed.contains(&Some(app.version));
+            if !keep {
+                bytes -= app.size_bytes();
+            }
+            keep
+        });
+    }
     let AppRecord { app, versions, worked, .. } = record;
     worked.retain(|at| {
         app.last_config_change == *at || versions.iter().any(|v| v.last_config_change == *at)

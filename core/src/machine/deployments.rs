@@ -4,24 +4,30 @@ use super::rollouts;
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
-use crate::model::{ActionKind, AppId, DeploymentId, LaunchDelay, State};
+use crate::model::{
+    ActionKind, AppId, Deployment, DeploymentAction, DeploymentId, LaunchDelay, State,
+};
 use std::sync::Arc;
 
 /// Deployments that may run at once (Marathon's `max_running_deployments`).
 pub const DEPLOYMENTS_MAX: u32 = 100;
+/// Longer plans skip the steps that have nothing to do.
+const REPORTED_STEPS_MAX: usize = 100;
 
 pub(super) fn advance(
     state: &mut State,
     id: &DeploymentId,
     from_step: u32,
 ) -> Result<Vec<Event>, Rejection> {
+    let skipped = state.deployments.get(id).map_or(0, |deployment| empty_steps(state, deployment));
     let deployment =
         state.deployments.get_mut(id).ok_or_else(|| Rejection::DeploymentUnknown(id.clone()))?;
     let at = deployment.current_step;
     if at != from_step {
         return Err(Rejection::StepMismatch { id: id.clone(), at, from: from_step });
     }
-    if at as usize + 1 >= deployment.plan.steps.len() {
+    let next = at + 1 + skipped;
+    if next as usize >= deployment.plan.steps.len() {
         let deployment = deployment.clone();
         state.deployments.remove(id);
         if state.level >= level::HISTORY {
@@ -31,7 +37,7 @@ pub(super) fn advance(
     }
     let changed = Arc::make_mut(deployment);
     rollouts::leave_step(changed, state.now);
-    changed.current_step = at + 1;
+    changed.current_step = next;
     rollouts::enter_step(changed, state.now);
     let shown = deployment.clone();
     let restarts: Vec<AppId> = deployment
@@ -47,7 +53,24 @@ pub(super) fn advance(
             record.delay = LaunchDelay::default();
         }
     }
-    Ok(vec![Event::DeploymentStep { id: id.clone(), step: at + 1, deployment: shown }])
+    Ok(vec![Event::DeploymentStep { id: id.clone(), step: next, deployment: shown }])
+}
+
+/// The number of steps after the current one that only scale apps without instances to zero.
+///
+/// Each step costs a pass over the whole plan, so a long chain of dependencies would take quadratic
+/// time. Short plans keep all steps, because clients follow their events.
+fn empty_steps(state: &State, deployment: &Deployment) -> u32 {
+    if state.level < level::LARGE_INPUT || deployment.plan.steps.len() <= REPORTED_STEPS_MAX {
+        return 0;
+    }
+    let is_empty = |action: &DeploymentAction| {
+        action.kind == ActionKind::Scale
+            && state.apps.get(&action.app_id).is_some_and(|record| record.app.instances == 0)
+            && state.instances_of(&action.app_id).next().is_none()
+    };
+    let later = deployment.plan.steps.iter().skip(deployment.current_step as usize + 1);
+    later.take_while(|step| step.actions.iter().all(is_empty)).count() as u32
 }
 
 /// Record that the configurations of a finished deployment have worked.

@@ -38,17 +38,22 @@ pub(super) fn draft(
             }
             AppChange::Restart(id) => (id, current(state, &apps, id).cloned()),
             AppChange::Remove(id) => (id, None),
+            AppChange::Reuse { id, version, instances } => {
+                let stored = state.definition(id, *version);
+                let stored = stored.ok_or_else(|| Rejection::AppUnknown(id.clone()))?;
+                (id, Some(Arc::new(App { instances: *instances, ..stored.clone() })))
+            }
         };
         match (change, current(state, &apps, id)) {
             (AppChange::Create(_), Some(known)) => return Err(exists(known)),
-            (AppChange::Create(_), None) | (_, Some(_)) => {}
+            (AppChange::Create(_) | AppChange::Reuse { .. }, None) | (_, Some(_)) => {}
             (_, None) => return Err(Rejection::AppUnknown(id.clone())),
         }
         match change {
             AppChange::Restart(_) => restarts.insert(id.clone()),
             // A replaced or removed app needs no separate restart.
             AppChange::Create(_) | AppChange::Remove(_) => restarts.remove(id),
-            AppChange::Update(_) => false,
+            AppChange::Update(_) | AppChange::Reuse { .. } => false,
         };
         apps.insert(id.clone(), app);
     }

@@ -4,9 +4,10 @@ use super::apps::{self, Request};
 use super::draft::{Draft, current};
 use crate::command::{GroupChange, Rejection};
 use crate::event::Event;
+use crate::level;
 use crate::model::{
-    App, AppId, GROUP_HISTORY_APPS_MAX, GROUP_VERSIONS_MAX, Group, GroupChangeRecord, GroupId,
-    GroupRecord, State,
+    App, AppId, GROUP_HISTORY_APPS_MAX, GROUP_HISTORY_BYTES_MAX, GROUP_VERSIONS_MAX, Group,
+    GroupChangeRecord, GroupId, GroupRecord, State,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -197,6 +198,15 @@ pub(super) fn remember(state: &mut State, draft: &Draft, changed: &BTreeSet<AppI
         dropped += 1;
     }
     state.group_history.drain(..dropped);
+    if state.level >= level::LARGE_INPUT {
+        let mut bytes = 0;
+        let fitting = state.group_history.iter().rev().take_while(|change| {
+            bytes += change.apps.values().flatten().map(|app| app.size_bytes()).sum::<usize>();
+            bytes <= GROUP_HISTORY_BYTES_MAX
+        });
+        let dropped = state.group_history.len() - fitting.count().max(1);
+        state.group_history.drain(..dropped);
+    }
 }
 
 /// Write the groups of a draft.

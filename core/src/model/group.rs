@@ -14,6 +14,8 @@ pub const GROUP_VERSIONS_MAX: u32 = 50;
 /// Replaced app definitions kept in all these changes together: a group of a thousand apps changed
 /// again and again must not fill the memory. The latest change is kept whatever its size.
 pub const GROUP_HISTORY_APPS_MAX: u32 = 4096;
+/// Total size of these definitions, with the same exception.
+pub const GROUP_HISTORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The data of a group besides its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +95,14 @@ impl State {
         let prefix = group.prefix();
         let from = AppId::new(prefix.clone());
         self.apps.range(from..).take_while(move |(id, _)| id.0.starts_with(&prefix))
+    }
+
+    /// An app's definition at a version, from its own history or that of the groups.
+    pub fn definition(&self, id: &AppId, version: Time) -> Option<&App> {
+        let replaced =
+            self.group_history.iter().filter_map(|change| change.apps.get(id)?.as_deref());
+        let own = self.apps.get(id).and_then(|record| record.at_version(version));
+        own.into_iter().chain(replaced).find(|app| app.version == version)
     }
 
     /// The known versions of a group, newest first; empty if the group does not exist now.

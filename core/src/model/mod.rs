@@ -30,6 +30,7 @@ mod resize;
 mod resources;
 mod rollout;
 mod secret;
+mod size;
 mod standing;
 mod state;
 mod subnet;

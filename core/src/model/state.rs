@@ -12,6 +12,9 @@ use std::sync::Arc;
 
 /// Versions kept for each app besides those that tasks still run (Marathon's `zk_max_versions`).
 pub const APP_VERSIONS_MAX: u32 = 50;
+/// Total size of an app's earlier versions. The previous version, versions in use and the last one
+/// that worked are retained whatever their size.
+pub const APP_VERSIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {

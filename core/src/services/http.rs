@@ -73,7 +73,7 @@ impl HttpRoute {
         };
         let is = |name| get(name).is_some_and(is_true);
         let text = |name| get(name).map(str::to_string);
-        let hosts = get("VHOST")?.split(',').map(|host| host.trim().to_ascii_lowercase());
+        let hosts = get("VHOST")?.split(',').map(|host| ascii_host(host.trim()));
         let hosts: Vec<String> = hosts.filter(|host| !host.is_empty()).collect();
         if hosts.is_empty() || get("ENABLED").is_some_and(|value| !is_true(value)) {
             return None;
@@ -115,6 +115,15 @@ impl HttpRoute {
             false => self.paths.iter().filter(begins).map(String::len).max(),
         }
     }
+}
+
+/// A host name as clients send it: in lower case, and with Punycode for other than ASCII.
+fn ascii_host(host: &str) -> String {
+    let encode = |label: &str| match idna::punycode::encode_str(label) {
+        Some(encoded) if !label.is_ascii() => format!("xn--{encoded}"),
+        _ => label.to_string(),
+    };
+    host.to_lowercase().split('.').map(encode).collect::<Vec<_>>().join(".")
 }
 
 /// marathon-lb's word for yes.

@@ -1,11 +1,13 @@
 //! The service table: where the tasks of each app can be reached. Every node has a copy, from which it answers
 //! names. Without IO.
 
+mod cidr;
 mod http;
 mod names;
 mod ports;
 mod trial;
 
+pub use cidr::Cidr;
 pub use http::{HostProof, HttpRoute, HttpRoutes, HttpUser, Routed};
 pub use names::{Names, SrvTarget, ZONE, fingerprint, label_of, name_of};
 pub use ports::{Balance, OpenTo, PortOptions, Vip};

@@ -2,7 +2,7 @@
 
 use super::Violations;
 use crate::model::{App, Constraint, Operator};
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, TOO_LARGE};
 
 pub(super) fn check(app: &App, found: &mut Violations) {
     for (i, constraint) in app.constraints.iter().enumerate() {
@@ -33,8 +33,13 @@ pub(super) fn one(constraint: &Constraint, path: &str, found: &mut Violations) {
             None => found.add(path, "A regular expression value must be provided"),
             Some(pattern) => {
                 if let Err(problem) = Pattern::new(pattern) {
-                    let message = format!("'{pattern}' is not a valid regular expression");
-                    found.add(path, format!("{message}: {problem}"));
+                    let message = match problem == TOO_LARGE {
+                        true => problem,
+                        false => {
+                            format!("'{pattern}' is not a valid regular expression: {problem}")
+                        }
+                    };
+                    found.add(path, message);
                 }
             }
         },

@@ -9,6 +9,7 @@ mod command;
 mod constraints;
 mod container;
 mod device;
+mod exec_size;
 mod id;
 mod network;
 mod partition;
@@ -75,6 +76,8 @@ pub fn validate_change(old: &App, new: &App) -> Vec<Violation> {
 pub fn validate_new(old: Option<&App>, new: &App) -> Vec<Violation> {
     let mut found = Violations::default();
     container::new_options(old, new, &mut found);
+    exec_size::check(old, new, &mut found);
+    service::new_routes(old, new, &mut found);
     found.0
 }
 

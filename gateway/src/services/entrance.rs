@@ -2,7 +2,8 @@
 //! bound to the ports themselves if nft is unusable or a firewall filters incoming traffic.
 
 use super::plan::{Plan, Server, Transport};
-use super::relay::{Network, Relay};
+use super::relay::Relay;
+use bramble_core::services::Cidr;
 use super::ruleset::{Relays, Ruleset};
 use bramble_core::model::HostAlert;
 use bramble_net::{
@@ -76,7 +77,7 @@ impl Entrance {
         &mut self,
         table: &str,
         plan: &Plan,
-        inside: &[Network],
+        inside: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Option<BTreeSet<u16>> {
         if !plan.ports.is_empty() && !self.firewall.is_known() {
@@ -127,7 +128,7 @@ impl Entrance {
         &mut self,
         table: &str,
         plan: &Plan,
-        inside: &[Network],
+        inside: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Result<(), NftError> {
         if plan.ports.is_empty() {

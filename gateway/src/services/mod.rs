@@ -12,13 +12,14 @@ mod wake;
 pub use ruleset::self_test;
 
 use bramble_core::model::HostAlert;
+use bramble_core::services::Cidr;
 use bramble_core::services::ServiceTable;
 use bramble_net::{forget_flows, ports_in_use_of, remove_table};
 use bramble_protocol::gateway::{Machine, Traffic};
 use bramble_protocol::secret::Secret;
 use entrance::Entrance;
 use plan::{Plan, Seen};
-use relay::{Known, Network, Relay};
+use relay::{Known, Relay};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -234,11 +235,11 @@ fn forget_machine(ip: IpAddr) {
 }
 
 /// The addresses of the cluster: its nodes, and the containers of this one.
-fn inside(sources: &Sources) -> Vec<Network> {
-    let whole = |ip: IpAddr| Network { ip, bits: if ip.is_ipv4() { 32 } else { 128 } };
+fn inside(sources: &Sources) -> Vec<Cidr> {
+    let whole = |ip: IpAddr| Cidr { ip, bits: if ip.is_ipv4() { 32 } else { 128 } };
     let nodes = sources.table.nodes.iter().map(|node| whole(node.ip));
     let own = sources.machine.reach.map(whole);
-    let bridge = sources.machine.bridge.map(|(ip, bits)| Network { ip: ip.into(), bits });
-    let all: BTreeSet<Network> = nodes.chain(own).chain(bridge).collect();
+    let bridge = sources.machine.bridge.map(|(ip, bits)| Cidr { ip: ip.into(), bits });
+    let all: BTreeSet<Cidr> = nodes.chain(own).chain(bridge).collect();
     all.into_iter().collect()
 }

@@ -4,7 +4,7 @@ use super::choice::Connections;
 use super::http::{Visit, Web};
 use super::plan::{Kind, Plan, Target, Transport};
 use super::wake::{LISTENS_AFTER, TRY_EVERY, Waker};
-use bramble_core::services::OpenTo;
+use bramble_core::services::{Cidr, OpenTo};
 use bramble_net::forward_tcp;
 use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
@@ -47,40 +47,7 @@ pub(crate) struct Relay {
 pub(super) struct Known {
     pub plan: Plan,
     /// Addresses of the cluster.
-    pub inside: Vec<Network>,
-}
-
-/// The addresses that begin with the same bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Network {
-    pub ip: IpAddr,
-    pub bits: u8,
-}
-
-impl Network {
-    /// `10.0.0.0/8`, or a single address.
-    pub fn parse(text: &str) -> Option<Network> {
-        let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
-        let ip: IpAddr = ip.parse().ok()?;
-        let all = if ip.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Some(all), |bits| bits.parse().ok()).filter(|bits| *bits <= all)?;
-        Some(Network { ip, bits })
-    }
-
-    pub fn holds(self, ip: IpAddr) -> bool {
-        let shift = |length: u8| u32::from(length.saturating_sub(self.bits));
-        match (self.ip, ip) {
-            (IpAddr::V4(own), IpAddr::V4(ip)) => {
-                let differs = own.to_bits() ^ ip.to_bits();
-                differs.checked_shr(shift(32)).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(own), IpAddr::V6(ip)) => {
-                let differs = own.to_bits() ^ ip.to_bits();
-                differs.checked_shr(shift(128)).unwrap_or(0) == 0
-            }
-            _ => false,
-        }
-    }
+    pub inside: Vec<Cidr>,
 }
 
 impl Known {
@@ -289,13 +256,13 @@ mod tests {
     #[test]
     fn networks_hold_the_addresses_that_begin_alike() {
         let holds = |net: &str, bits: u8, ip: &str| {
-            let network = Network::parse(&format!("{net}/{bits}")).expect("a network");
+            let network = Cidr::parse(&format!("{net}/{bits}")).expect("a network");
             network.holds(ip.parse().expect("an address"))
         };
         assert!(holds("10.228.0.1", 22, "10.228.3.255") && !holds("10.228.0.1", 22, "10.228.4.0"));
         assert!(holds("10.0.0.1", 32, "10.0.0.1") && !holds("10.0.0.1", 32, "10.0.0.2"));
         assert!(holds("10.0.0.1", 0, "192.0.2.1") && !holds("10.0.0.1", 0, "::1"));
-        assert!(["10.0.0.1/33", "10.0/8", "a", ""].iter().all(|bad| Network::parse(bad).is_none()));
+        assert!(["10.0.0.1/33", "10.0/8", "a", ""].iter().all(|bad| Cidr::parse(bad).is_none()));
         assert!(holds("fd00::1", 128, "fd00::1") && !holds("fd00::1", 128, "fd00::2"));
     }
 

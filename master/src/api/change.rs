@@ -5,7 +5,7 @@ use super::call::Call;
 use super::error::ApiError;
 use super::limits::PROPOSE_TIME_MAX;
 use super::reply::{self, DEPLOYMENT_HEADER, Reply};
-use super::rights;
+use super::{admission, rights};
 use crate::events::group_of;
 use crate::propose::Committed;
 use bramble_core::command::{AppChange, Command, Requester};
@@ -39,6 +39,7 @@ async fn commit_for(
     of_one_app: bool,
 ) -> Result<Committed, ApiError> {
     rights::permit(call, &command)?;
+    call.api().store.read(|state| admission::check(state, &command))?;
     let requester = Requester {
         client_ip: call.client_ip(),
         uri: call.path.clone(),

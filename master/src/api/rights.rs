@@ -230,14 +230,14 @@ fn broken(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
 
 /// The app, and the secrets that its tasks can read, or that are shown for it, as opposed to before.
 fn of_change(state: &State, change: &AppChange) -> Vec<String> {
-    let own = match change {
-        AppChange::Create(app) | AppChange::Update(app) => {
-            let known = state.apps.get(&app.id).map(|record| secrets(&record.app));
-            let known = known.unwrap_or_default();
-            secrets(app).into_iter().filter(|secret| !known.contains(secret)).collect()
-        }
-        AppChange::Restart(_) | AppChange::Remove(_) => Vec::new(),
+    let definition = match change {
+        AppChange::Create(app) | AppChange::Update(app) => Some(app),
+        AppChange::Reuse { id, version, .. } => state.definition(id, *version),
+        AppChange::Restart(_) | AppChange::Remove(_) => None,
     };
+    let known = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
+    let known = known.unwrap_or_default();
+    let own = definition.into_iter().flat_map(secrets).filter(|secret| !known.contains(secret));
     [change.app_id().0.clone()].into_iter().chain(own).collect()
 }
 

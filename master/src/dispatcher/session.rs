@@ -105,7 +105,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     let register = Command::RegisterAgent { agent: agent.clone() };
     let floor = dispatcher.propose.propose(register).await?.index;
     dispatcher.offers.open(agent_id, floor);
-    frame::write_frame(&mut send, &ToAgent::Welcome).await?;
+    frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
     let issuer = issuer(dispatcher, line);
     let _followed = (gateway == GatewayKind::Serves).then(|| {
         dispatcher.followed.send_modify(|followed| _ = followed.insert(agent_id.clone(), 0));
@@ -200,19 +200,19 @@ async fn tell(
         addresses.mark_unchanged();
         let masters = dispatcher.directory.gossip_of_masters(&own);
         if masters != told_masters {
-            frame::write_frame(&mut send, &ToAgent::Masters(masters.clone())).await?;
+            frame::write_chunked(&mut send, &ToAgent::Masters(masters.clone())).await?;
             told_masters = masters;
         }
         let members = dispatcher.store.read(members);
         if told_members.as_ref() != Some(&members) {
-            frame::write_frame(&mut send, &members).await?;
+            frame::write_chunked(&mut send, &members).await?;
             told_members = Some(members);
         }
         if dispatcher.present_ca().is_some_and(|ca| ca != issuer) {
             match dispatcher.certify(agent_id) {
                 Ok((certificate, ca)) => {
                     issuer.clone_from(&ca);
-                    frame::write_frame(&mut send, &ToAgent::Identity { certificate, ca }).await?;
+                    frame::write_chunked(&mut send, &ToAgent::Identity { certificate, ca }).await?;
                 }
                 // This master does not have the authority's key yet; it tries again after the next
                 // change.
@@ -244,7 +244,7 @@ async fn tell(
         if let Some(set) = set {
             tracing::debug!(%agent_id, generation = set.generation, put = set.put.len(),
                 remove = set.remove.len(), "assignments go down");
-            frame::write_frame(&mut send, &ToAgent::Assignments(set)).await?;
+            frame::write_chunked(&mut send, &ToAgent::Assignments(set)).await?;
         }
         // Sent after the assignments: then the agent knows that the tasks which used these volumes
         // have ended.
@@ -252,7 +252,7 @@ async fn tell(
         if given_up != told_given_up {
             if !given_up.is_empty() {
                 tracing::info!(%agent_id, volumes = ?given_up, "volumes are given up");
-                frame::write_frame(&mut send, &ToAgent::RemoveVolumes(given_up.clone())).await?;
+                frame::write_chunked(&mut send, &ToAgent::RemoveVolumes(given_up.clone())).await?;
             }
             told_given_up = given_up;
         }
@@ -264,7 +264,7 @@ async fn tell(
             };
             news.iter_mut().for_each(|one| one.number = present.number);
             for news in news {
-                frame::write_frame(&mut send, &ToAgent::Services(news)).await?;
+                frame::write_chunked(&mut send, &ToAgent::Services(news)).await?;
             }
             told_services = Some(present.table.clone());
         }
@@ -272,7 +272,7 @@ async fn tell(
             let now = dispatcher.certificates.of(dispatcher, &present.table).await;
             if told_certificates.as_ref().is_none_or(|told| !Arc::ptr_eq(told, &now)) {
                 for news in CertificateNews::between(told_certificates.as_deref(), &now) {
-                    frame::write_frame(&mut send, &ToAgent::Certificates(news)).await?;
+                    frame::write_chunked(&mut send, &ToAgent::Certificates(news)).await?;
                 }
                 told_certificates = Some(now);
             }
@@ -285,7 +285,7 @@ async fn tell(
             changed = addresses.changed() => if changed.is_err() { return Ok(()) },
             Ok(()) = proof.changed() => {}
             down = inbox.recv() => match down {
-                Some(Down::Say(frame)) => frame::write_frame(&mut send, &frame).await?,
+                Some(Down::Say(frame)) => frame::write_chunked(&mut send, &frame).await?,
                 Some(Down::Resync) => told.forget(),
                 None => return Ok(()),
             },

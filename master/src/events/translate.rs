@@ -379,7 +379,7 @@ fn requested(by: &Requester, change: &AppChange, deployment: &Deployment) -> Opt
         AppChange::Remove(id) if deployment.original.apps.get(id)?.pod.is_some() => {
             EventBody::PodDeleted { client_ip, uri }
         }
-        AppChange::Restart(_) | AppChange::Remove(_) => return None,
+        AppChange::Restart(_) | AppChange::Remove(_) | AppChange::Reuse { .. } => return None,
     })
 }
 

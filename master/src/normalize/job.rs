@@ -362,6 +362,8 @@ impl<'a> Reader<'a> {
             self.refuse("name", "is missing");
         } else if !name.chars().all(fits) {
             self.refuse("name", "the job's name is invalid. Allowed names: '([\\w\\.-]+)'");
+        } else if matches!(name.as_str(), "." | "..") {
+            self.refuse("name", "must not be '.' or '..', which cannot be part of a URL");
         } else if name.len() > NAME_CHARS_MAX {
             self.refuse("name", format!("must have at most {NAME_CHARS_MAX} characters"));
         }

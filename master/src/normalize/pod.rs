@@ -52,6 +52,7 @@ fn with_host_ports(mut pod: Pod, networks: &[Network]) -> Pod {
 /// All rules that a pod breaks, including those for changes of an existing pod.
 pub fn pod_violations(app: &App, old: Option<&App>) -> Vec<Violation> {
     let mut broken = validate::validate(app);
+    broken.extend(validate::validate_new(old, app));
     if let Some(old) = old.filter(|old| old.is_pod()) {
         broken.extend(validate::validate_change(old, app));
     }

@@ -4,7 +4,7 @@ use super::file::{UpdateFile, hold};
 use super::node::{Node, Stage};
 use super::{INSIST_MAX, LOOK_EVERY, answered, guard, insist, read};
 use crate::client::{Client, EXIT_REFUSED};
-use crate::output::{print_json, tell};
+use crate::output::{note, print_json, tell};
 use crate::signals::EndSignals;
 use crate::verbs::Common;
 use anyhow::{Context, Result, bail};
@@ -12,7 +12,6 @@ use bramble_protocol::native::{OsView, OwnNode, Status};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -184,8 +183,7 @@ async fn see_through(node: &Node<'_>, signals: &mut EndSignals) -> Result<()> {
         ends = true;
         let host = &node.host;
         let text = format!("{host} is waited for; Ctrl-C once more leaves it to itself");
-        // Unlike `eprintln!`, this does not panic without a terminal.
-        let _untold = writeln!(std::io::stderr(), "{text}");
+        note!("{text}");
     }
 }
 

@@ -3,13 +3,12 @@
 use super::body::Answer;
 use super::{Visit, Web, pages};
 use crate::services::plan::{Target, Transport};
-use crate::services::relay::{Known, Network};
-use bramble_core::services::HttpRoute;
+use crate::services::relay::Known;
+use bramble_core::services::{Cidr, HttpRoute};
 use http::header::ACCEPT;
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 /// For an app without a route, at whose service port others have routes.
@@ -105,7 +104,7 @@ fn refuse(
     visit: Visit,
 ) -> Option<Response<Answer>> {
     let client = visit.client.ip().to_canonical();
-    if !known.accepts(target, client) || !is_among(&route.clients, client) {
+    if !known.accepts(target, client) || !Cidr::list_admits(&route.clients, client) {
         let text = "your address may not use this app";
         return Some(pages::page(StatusCode::FORBIDDEN, parts.headers.get(ACCEPT), text));
     }
@@ -114,10 +113,4 @@ fn refuse(
         return pages::redirect(&format!("https://{host}{path}"));
     }
     None
-}
-
-/// Whether a client belongs to one of these networks. What is no network has no clients.
-fn is_among(networks: &[String], client: IpAddr) -> bool {
-    networks.is_empty()
-        || networks.iter().filter_map(|text| Network::parse(text)).any(|net| net.holds(client))
 }

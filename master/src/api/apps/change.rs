@@ -185,6 +185,7 @@ fn many(
         // change.
         let drafted = latest.get(&id).and_then(|at: &usize| match &changes[*at] {
             AppChange::Create(app) | AppChange::Update(app) => Some(app),
+            AppChange::Reuse { .. } => None,
             _ => None,
         });
         let current = drafted.or(record.as_ref().map(|record| record.app.as_ref()));

@@ -134,14 +134,19 @@ fn work(call: &Call, update: &GroupUpdate, id: &GroupId) -> Result<GroupWork, Ap
     let not_valid = |details| ApiError::NotValid { details };
     check_alone(update).map_err(not_valid)?;
     let store = &call.api().store;
+    let compact = |work: GroupWork| {
+        let apps = work.apps.into_iter();
+        let apps = store.read(|state| apps.map(|change| change.compact(state)).collect());
+        GroupWork { apps, groups: work.groups }
+    };
     if let Some(version) = update.version.given() {
         let (now, then) = store.read(|state| (state.root(), state.root_at(*version)));
         let then = earlier(&then, id, *version).map_err(|e| ApiError::Argument(e.to_string()))?;
-        return Ok(restore(&now, id, &then));
+        return Ok(compact(restore(&now, id, &then)));
     }
     if let Some(factor) = update.scale_by_ppm.given() {
         let root = store.read(|state| existing(state, id))?;
-        return scale(&root, id, *factor).map_err(not_valid);
+        return scale(&root, id, *factor).map(compact).map_err(not_valid);
     }
     let root = store.read(|state| state.root());
     define(update, id, &root, store.now()).map_err(not_valid)

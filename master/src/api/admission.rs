@@ -1,0 +1,59 @@
+//! Limits on new definitions that depend on the whole cluster. The leader checks them before it
+//! proposes a change.
+
+use super::error::ApiError;
+use bramble_core::command::Command;
+use bramble_core::level;
+use bramble_core::model::{App, Operator, State};
+use bramble_core::pattern::needs_ascii_classes;
+use bramble_protocol::rest::error::FieldError;
+
+/// Total size of all current app, pod and job definitions. Every master holds them in memory.
+const DEFINITIONS_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Changes that add less are not counted: the sum takes time, and small fixes must stay possible.
+const GROWTH_BYTES_MIN: usize = 8 * 1024;
+
+/// # Errors
+/// The definitions would be too large together, or not every master can evaluate them.
+pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
+    let definitions = command.definitions();
+    let refuse = |path: &str, message: String| {
+        Err(ApiError::NotValid { details: vec![FieldError::new(path, message)] })
+    };
+    if state.level < level::LARGE_INPUT && definitions.iter().any(|app| has_new_pattern(app)) {
+        let message = "this pattern requires all masters to be upgraded; until then, write \
+                       [a-zA-Z0-9_] for \\w";
+        return refuse("/constraints", message.into());
+    }
+    let replaced = definitions.iter().filter_map(|app| state.apps.get(&app.id)).map(|r| &*r.app);
+    let replaced = match command {
+        Command::PutJob { job, .. } => size(state.jobs.get(&job.name).map(|r| &*r.job.app)),
+        _ => size(replaced),
+    };
+    let growth = size(definitions).saturating_sub(replaced);
+    if growth < GROWTH_BYTES_MIN {
+        return Ok(());
+    }
+    let jobs = state.jobs.values().map(|record| &*record.job.app);
+    if size(state.apps.values().map(|record| &*record.app).chain(jobs)) + growth
+        > DEFINITIONS_BYTES_MAX
+    {
+        let limit = DEFINITIONS_BYTES_MAX >> 20;
+        let message = format!(
+            "all definitions together would exceed {limit} MiB. Remove apps or jobs, or move large \
+             values from env and labels into files"
+        );
+        return refuse("/", message);
+    }
+    Ok(())
+}
+
+fn size<'a>(definitions: impl IntoIterator<Item = &'a App>) -> usize {
+    definitions.into_iter().map(App::size_bytes).sum()
+}
+
+fn has_new_pattern(app: &App) -> bool {
+    let patterns = app.constraints.iter();
+    let patterns = patterns.filter(|one| matches!(one.operator, Operator::Like | Operator::Unlike));
+    patterns.filter_map(|one| one.value.as_deref()).any(needs_ascii_classes)
+}
