@@ -35,6 +35,8 @@ pub const JOBS: u32 = 4;
 /// Retained versions are limited in bytes, group changes refer to stored definitions, long plans
 /// skip empty steps, and `\w` in constraints is ASCII.
 pub const LARGE_INPUT: u32 = 5;
+/// Logins end with a change of the password, and a new login replaces the oldest.
+pub const LOGINS: u32 = 5;
 
 /// Every master supports this level from now on. A level is never lowered: a master without it
 /// could not read the log.

@@ -11,6 +11,7 @@ use crate::vault::{Vault, VaultError};
 use bramble_core::model::Time;
 use bramble_core::services::HostProof;
 use bramble_net::validity;
+use bramble_protocol::ACME_ACCOUNT;
 use bramble_protocol::native::HostCertificate;
 use bramble_protocol::secret::Secret;
 use bramble_protocol::{API_HOST, ordered_certificate, timestamp};
@@ -28,8 +29,6 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The secret with the account.
-const ACCOUNT: &str = "acme-account";
 /// Longest time for one order.
 const ORDER_MAX: Duration = Duration::from_secs(120);
 /// Pause after the first failure for a host; each further one in a row makes it five times as long. Public servers
@@ -232,7 +231,7 @@ impl Acme {
     /// The cluster's account at this server, made at first need.
     async fn account(&self, server: &AcmeServer) -> Result<Account, OrderError> {
         let client = || Client::new(server.authority.as_deref()).map(Box::new);
-        let known = self.store.read(|state| self.vault.open(state, ACCOUNT))?;
+        let known = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
         if let Some(known) = known {
             let kept: Kept = serde_json::from_slice(known.expose())?;
             if kept.server == server.directory {
@@ -251,7 +250,7 @@ impl Acme {
         let builder = Account::builder_with_http(client()?);
         let (account, credentials) = builder.create(&new, server.directory.clone(), None).await?;
         let kept = Kept { server: server.directory.clone(), account: credentials };
-        self.vault.put(ACCOUNT, &Secret::new(serde_json::to_vec(&kept)?)).await?;
+        self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&kept)?)).await?;
         Ok(account)
     }
 }

@@ -25,6 +25,14 @@ pub const FIRST_USER_CODE: &str = "first-user-code";
 /// Stands for a host where the certificate for the API of all nodes is meant.
 pub const API_HOST: &str = "";
 
+/// Name of the secret with the key of the ACME account.
+pub const ACME_ACCOUNT: &str = "acme-account";
+
+/// Whether a secret belongs to the cluster itself. Only administrators may change or mount one.
+pub fn is_cluster_secret(name: &str) -> bool {
+    [HTTPS_AUTHORITY, FIRST_USER_CODE, ACME_ACCOUNT].contains(&name)
+}
+
 /// The secret with the certificate of a host that a server for ACME gave.
 pub fn ordered_certificate(host: &str) -> String {
     format!("acme-certificate/{host}")

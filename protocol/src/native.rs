@@ -516,6 +516,12 @@ pub struct SecretView {
     pub changed_at: String,
     /// Apps whose definition uses it.
     pub apps: Vec<String>,
+    /// Jobs whose definition uses it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<String>,
+    /// Whether the cluster itself uses it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster: bool,
 }
 
 /// One item of `GET /v1/bramble/deployments`: data that Marathon's list does not have.

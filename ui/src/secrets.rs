@@ -3,6 +3,7 @@
 use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, add};
 use crate::{Request, Seen, View};
 use bramble_core::model::Grade;
+use bramble_protocol::is_cluster_secret;
 
 pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
@@ -14,14 +15,18 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
             Text(name),
             Since(record.changed_at)
         );
-        for record in seen.state.apps.values() {
-            if record.app.task_secrets().iter().any(|secret| secret.source == *name) {
-                let id = record.app.id.as_str();
-                add!(html, "<a href=\"/ui/apps{}\">{}</a> ", Part(id), Text(id));
-            }
+        let (apps, jobs) = seen.state.secret_users(name);
+        for id in apps.iter().map(|id| id.as_str()) {
+            add!(html, "<a href=\"/ui/apps{}\">{}</a> ", Part(id), Text(id));
+        }
+        for job in jobs.iter().map(|job| job.as_str()) {
+            add!(html, "<a href=\"/ui/jobs/{}\">{}</a> ", Part(job), Text(job));
+        }
+        if is_cluster_secret(name) {
+            add!(html, "{}", Text(texts.cluster_secret));
         }
         html += "</td><td>";
-        if request.may(Grade::Operate, name) {
+        if request.may(Grade::Operate, name) && !is_cluster_secret(name) {
             let remove = Action {
                 label: texts.remove,
                 method: "DELETE",

@@ -6,12 +6,13 @@ use bramble_core::model::{Grade, User};
 
 const NEW_PASSWORD: &str =
     "type=\"password\" minlength=\"8\" autocomplete=\"new-password\" required";
+const CURRENT_PASSWORD: &str = "type=\"password\" autocomplete=\"current-password\" required";
 
 pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = String::new();
     if let Some((name, _)) = request.user {
-        html += &own(request, name);
+        html += &own(seen, request, name);
     }
     if request.may(Grade::Admin, "/") {
         html += &users(seen, request);
@@ -35,15 +36,15 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
     View::new(texts.settings, html)
 }
 
-fn own(request: Request<'_>, name: &str) -> String {
+fn own(seen: Seen<'_>, request: Request<'_>, name: &str) -> String {
     let texts = request.texts;
+    let current = |more| Field { label: texts.current_password, name: "current", more };
     let password = Form {
         label: texts.change_password,
         method: "PUT",
         path: "/v1/bramble/whoami".into(),
-        body: r#"{"password":"{password}"}"#,
-        fields: Field { label: texts.new_password, name: "password", more: NEW_PASSWORD }
-            .to_string(),
+        body: r#"{"password":"{password}","currentPassword":"{current}"}"#,
+        fields: format!("{}{}", current(CURRENT_PASSWORD), new_password(request)),
         shows: "",
     };
     let named = Field { label: texts.name, name: "token", more: "required placeholder=\"ci\"" };
@@ -53,11 +54,38 @@ fn own(request: Request<'_>, name: &str) -> String {
         label: texts.make_token,
         method: "PUT",
         path: "/v1/bramble/whoami/tokens/{token}".into(),
-        body: r#"{"days":"{+days}"}"#,
-        fields: format!("{named}{days}"),
+        body: r#"{"days":"{+days}","currentPassword":"{current}"}"#,
+        fields: format!("{named}{days}{}", current(CURRENT_PASSWORD.trim_end_matches(" required"))),
         shows: "token",
     };
-    format!("<section><h2>{}</h2>{password}{token}</section>", Text(name))
+    let user = seen.state.users.get(name);
+    let tokens = user.map(|user| tokens(request, "/v1/bramble/whoami", user)).unwrap_or_default();
+    format!(
+        "<section><h2>{}</h2>{password}<h3>{}</h3><p>{tokens}</p>{token}<p>{}</p></section>",
+        Text(name),
+        Text(texts.tokens),
+        Text(texts.token_hint)
+    )
+}
+
+fn new_password(request: Request<'_>) -> Field<'_> {
+    Field { label: request.texts.new_password, name: "password", more: NEW_PASSWORD }
+}
+
+/// A user's tokens, each with a button that removes it below the API path `owner`.
+fn tokens(request: Request<'_>, owner: &str, user: &User) -> String {
+    let mut html = String::new();
+    for (token, record) in &user.tokens {
+        let remove = remove(request, format!("{owner}/tokens/{}", Part(token)), token);
+        add!(html, "{} ({}) {remove}<br>", Text(token), Since(record.created_at));
+    }
+    html
+}
+
+fn remove(request: Request<'_>, path: String, what: &str) -> String {
+    let label = request.texts.remove;
+    let confirm = Some(format!("{what}: {label}?"));
+    Action { label, method: "DELETE", path, body: String::new(), confirm }.to_string()
 }
 
 fn users(seen: Seen<'_>, request: Request<'_>) -> String {
@@ -72,24 +100,27 @@ fn users(seen: Seen<'_>, request: Request<'_>) -> String {
         .iter()
         .map(|(grade, word)| format!("<option value=\"{grade}\">{}</option>", Text(word)))
         .collect();
-    // Who is known already keeps an unchanged password.
-    let password = NEW_PASSWORD.trim_end_matches(" required");
-    let fields = format!(
-        "{}{}{}<label>{} <select name=\"grade\">{grades}</select></label>",
-        Field { label: texts.name, name: "name", more: "required" },
-        Field { label: texts.new_password, name: "password", more: password },
+    let name = Field { label: texts.name, name: "name", more: "required" };
+    let role = format!(
+        "{}<label>{} <select name=\"grade\">{grades}</select></label>",
         Field { label: texts.group, name: "group", more: "required value=\"/\"" },
         Text(texts.rights)
     );
-    let put = Form {
-        label: texts.add_user,
-        method: "PUT",
-        path: "/v1/bramble/users/{name}".into(),
-        body: r#"{"password":"{password}","grant":{"{group}":"{grade}"}}"#,
-        fields,
-        shows: "",
-    };
-    add!(html, "{put}</section>");
+    let password = new_password(request);
+    // Separate forms, so that a new password never changes a role.
+    for (label, body, fields) in [
+        (
+            texts.add_user,
+            r#"{"create":true,"password":"{password}","grant":{"{group}":"{grade}"}}"#,
+            format!("{name}{password}{role}"),
+        ),
+        (texts.set_role, r#"{"grant":{"{group}":"{grade}"}}"#, format!("{name}{role}")),
+        (texts.change_password, r#"{"password":"{password}"}"#, format!("{name}{password}")),
+    ] {
+        let path = "/v1/bramble/users/{name}".into();
+        add!(html, "{}", Form { label, method: "PUT", path, body, fields, shows: "" });
+    }
+    html += "</section>";
     html
 }
 
@@ -104,19 +135,8 @@ fn row(request: Request<'_>, name: &str, user: &User) -> String {
         };
         add!(html, "{}: {}<br>", Text(group.as_str()), Text(grade));
     }
-    html += "</td><td>";
-    let remove = |path: String, what: &str| Action {
-        label: texts.remove,
-        method: "DELETE",
-        path,
-        body: String::new(),
-        confirm: Some(format!("{what}: {}?", texts.remove)),
-    };
-    for (token, record) in &user.tokens {
-        let path = format!("/v1/bramble/users/{}/tokens/{}", Part(name), Part(token));
-        add!(html, "{} ({}) {}<br>", Text(token), Since(record.created_at), remove(path, token));
-    }
     let path = format!("/v1/bramble/users/{}", Part(name));
-    add!(html, "</td><td>{}</td></tr>", remove(path, name));
+    let tokens = tokens(request, &path, user);
+    add!(html, "</td><td>{tokens}</td><td>{}</td></tr>", remove(request, path, name));
     html
 }

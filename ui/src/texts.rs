@@ -81,7 +81,7 @@ texts! {
     user: "User", "사용자", "用户", "ユーザー";
     password: "Password", "비밀번호", "密码", "パスワード";
     wrong_login: "The name or the password is wrong.", "이름이나 비밀번호가 틀렸습니다.", "用户名或密码错误。", "名前またはパスワードが違います。";
-    no_user_yet: "No user yet? On a node, as root: bramble user add NAME", "아직 사용자가 없나요? 노드에서 root로: bramble user add NAME", "还没有用户？在节点上以 root 运行：bramble user add NAME", "ユーザーがまだない場合は、ノードで root として: bramble user add NAME";
+    no_user_yet: "No user yet? On a node, as root: bramble user add NAME admin", "아직 사용자가 없나요? 노드에서 root로: bramble user add NAME admin", "还没有用户？在节点上以 root 运行：bramble user add NAME admin", "ユーザーがまだない場合は、ノードで root として: bramble user add NAME admin";
     first_user: "Add the first user", "첫 사용자 추가", "添加第一个用户", "最初のユーザーを追加";
     code: "Code", "코드", "验证码", "コード";
     code_hint: "A machine that runs from an image shows it on its screen, and in status.txt on its card. On others, root adds the first user: bramble user add NAME admin", "이미지로 시작한 머신은 화면과 카드의 status.txt에 표시합니다. 그 밖의 머신에서는 root로 첫 사용자를 추가하세요: bramble user add NAME admin", "由镜像启动的机器会在屏幕上和存储卡的 status.txt 中显示它。在其他机器上，请以 root 添加第一个用户：bramble user add NAME admin", "イメージから起動したマシンは、画面とカードの status.txt に表示します。それ以外では、root で最初のユーザーを追加します: bramble user add NAME admin";
@@ -161,7 +161,11 @@ texts! {
     environment: "Environment", "환경 변수", "环境变量", "環境変数";
     labels: "Labels", "레이블", "标签", "ラベル";
     add_machine: "Add a machine", "머신 추가", "添加机器", "マシンを追加";
-    add_user: "Add or change", "추가 또는 변경", "添加或修改", "追加または変更";
+    add_user: "Add user", "사용자 추가", "添加用户", "ユーザーを追加";
+    set_role: "Set role", "역할 설정", "设置角色", "ロールを設定";
+    current_password: "Current password", "현재 비밀번호", "当前密码", "現在のパスワード";
+    token_hint: "Without your password, the token expires with this login.", "비밀번호를 입력하지 않으면 토큰은 이 로그인과 함께 만료됩니다.", "如果不输入密码，令牌将随本次登录一起过期。", "パスワードを入力しない場合、トークンはこのログインと同時に期限切れになります。";
+    cluster_secret: "Used by the cluster", "클러스터에서 사용", "由集群使用", "クラスターが使用";
     admin: "everything", "모두 가능", "全部权限", "すべての操作";
     again: "Open again", "다시 열기", "重新打开", "もう一度開く";
     age: "Age", "경과", "启动于", "経過";

@@ -31,7 +31,7 @@ enum SecretVerb {
     /// List secrets by name, never their values
     Ls,
     /// Remove a secret; running tasks keep their value, new ones wait until it is put again
-    Rm(NameArgs),
+    Rm(RemoveArgs),
 }
 
 #[derive(Args, Debug)]
@@ -43,16 +43,19 @@ struct PutArgs {
 }
 
 #[derive(Args, Debug)]
-struct NameArgs {
+struct RemoveArgs {
     /// Name of the secret
     name: String,
+    /// Also remove the cluster's CA for HTTPS, which ends all logins
+    #[arg(long)]
+    force: bool,
 }
 
 pub async fn run(client: &Client, common: &Common, args: SecretArgs) -> Result<u8> {
     match args.verb {
         SecretVerb::Put(args) => put(client, common, args).await,
         SecretVerb::Ls => list(client, common).await,
-        SecretVerb::Rm(args) => remove(client, common, &args.name).await,
+        SecretVerb::Rm(args) => remove(client, common, &args).await,
     }
 }
 
@@ -117,20 +120,29 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
     let all: Secrets = serde_json::from_value(answer).context("reading the secrets")?;
     let mut table = Table::new(&["NAME", "VERSION", "CHANGED", "APPS"]);
     for view in all.secrets {
-        let apps = view.apps.join(",");
+        let jobs = view.jobs.iter().map(|job| format!("job:{job}"));
+        let cluster = view.cluster.then(|| "(cluster)".to_string());
+        let apps = view.apps.into_iter().chain(jobs).chain(cluster).collect::<Vec<_>>().join(",");
         table.row(vec![view.name, view.version.to_string(), view.changed_at, apps]);
     }
     print(&table.render())?;
     Ok(0)
 }
 
-async fn remove(client: &Client, common: &Common, name: &str) -> Result<u8> {
-    let answer = client.call(Method::DELETE, &path(name), None).await?;
+async fn remove(client: &Client, common: &Common, args: &RemoveArgs) -> Result<u8> {
+    let path = path(&args.name) + if args.force { "?force=true" } else { "" };
+    let answer = client.call(Method::DELETE, &path, None).await?;
     if let Some(view) = shown(common, answer)? {
         print(&format!("{} is removed\n", view.name))?;
         if !view.apps.is_empty() {
             let apps = view.apps.join(", ");
             print(&format!("running tasks of {apps} keep it; new ones wait for it\n"))?;
+        }
+        if !view.jobs.is_empty() {
+            print(&format!(
+                "new runs of these jobs cannot start without it: {}\n",
+                view.jobs.join(", ")
+            ))?;
         }
     }
     Ok(0)

@@ -4,16 +4,20 @@
 use super::terminal::ask_hidden;
 use super::{Common, encode};
 use crate::client::Client;
-use crate::output::{print, print_json};
+use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::{Grade, GroupId, is_user_name};
-use bramble_protocol::native::{NewToken, UserView, Users};
+use bramble_protocol::native::{NewToken, UserView, Users, WhoAmI};
+use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Read, stdin};
+use std::io::{BufRead, IsTerminal, Read, stdin};
+use std::time::SystemTime;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
 
 #[derive(Args, Debug)]
 pub struct UserArgs {
@@ -28,9 +32,12 @@ enum UserVerb {
     /// After `bramble user add ann`, ann may see everything; after `bramble user add joe operate:/shop view`, joe may
     /// change the apps below /shop, and see the others.
     Add(AddArgs),
-    /// List users, what they may do, and their tokens
+    /// List users with their roles and tokens; without the admin role, only yourself
     Ls,
-    /// Change a password
+    /// Change a password, which ends the user's logins
+    ///
+    /// Changing your own requires the current one. From a pipe, the first line is the new password and the
+    /// second the current one.
     Passwd(PasswdArgs),
     /// Remove a user with all tokens
     Rm(NameArgs),
@@ -77,6 +84,9 @@ struct TokenArgs {
     /// Days for which it is valid [default: until it is removed]
     #[arg(long)]
     days: Option<u32>,
+    /// Ask for your password, so that the token can outlast your login
+    #[arg(long)]
+    confirm_password: bool,
 }
 
 #[derive(Args, Debug)]
@@ -100,7 +110,7 @@ pub async fn run(client: &Client, common: &Common, args: UserArgs) -> Result<u8>
         }
         UserVerb::Token(args) => token(client, common, args).await,
         UserVerb::RmToken(args) => {
-            let path = format!("{}/tokens/{}", path(&args.user), encode(&args.name));
+            let path = token_path(client, &args.user, &args.name).await?;
             client.call(Method::DELETE, &path, None).await?;
             done(common, &format!("the token {} of {} is removed\n", args.name, args.user))
         }
@@ -109,6 +119,26 @@ pub async fn run(client: &Client, common: &Common, args: UserArgs) -> Result<u8>
 
 fn path(name: &str) -> String {
     format!("/v1/bramble/users/{}", encode(name))
+}
+
+async fn whoami(client: &Client) -> Result<WhoAmI> {
+    serde_json::from_value(client.get("/v1/bramble/whoami").await?).context("reading the response")
+}
+
+/// Users manage their own tokens without the admin role.
+async fn token_path(client: &Client, user: &str, token: &str) -> Result<String> {
+    let own = whoami(client).await?.user.as_deref() == Some(user);
+    let owner = if own { "/v1/bramble/whoami".into() } else { path(user) };
+    Ok(format!("{owner}/tokens/{}", encode(token)))
+}
+
+/// The users that the client may see.
+async fn users(client: &Client) -> Result<Value> {
+    let WhoAmI { user, rights } = whoami(client).await?;
+    if user.is_none() || rights.get(&GroupId::root()) == Some(&Grade::Admin) {
+        return Ok(client.get("/v1/bramble/users").await?);
+    }
+    Ok(json!({ "users": [client.get("/v1/bramble/whoami/tokens").await?] }))
 }
 
 fn done(common: &Common, text: &str) -> Result<u8> {
@@ -149,7 +179,7 @@ async fn add(client: &Client, common: &Common, args: AddArgs) -> Result<u8> {
 }
 
 async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
-    let users = client.get("/v1/bramble/users").await?;
+    let users = users(client).await?;
     let users: Users = serde_json::from_value(users).context("reading the users")?;
     Ok(users.users.into_iter().find(|user| user.name == name))
 }
@@ -188,10 +218,13 @@ fn told(user: &UserView) -> String {
 }
 
 async fn passwd(client: &Client, common: &Common, name: Option<String>) -> Result<u8> {
-    let Some(name) = name else {
-        let body = serde_json::to_vec(&json!({ "password": password("yourself").await? }))?;
-        client.call(Method::PUT, "/v1/bramble/whoami", Some(&body)).await?;
-        return done(common, "you have a new password\n");
+    let own = whoami(client).await?.user;
+    let Some(name) = name.filter(|name| Some(name) != own.as_ref()) else {
+        let Some(own) = own else { bail!("you are not logged in; name the user") };
+        let mut change = json!({ "password": password(&own).await? });
+        change["currentPassword"] = current_password().await?.into();
+        client.call(Method::PUT, "/v1/bramble/whoami", Some(&serde_json::to_vec(&change)?)).await?;
+        return done(common, "password changed; run `bramble login` again\n");
     };
     if user(client, &name).await?.is_none() {
         bail!("user '{name}' does not exist; `bramble user add` makes one");
@@ -204,15 +237,23 @@ async fn passwd(client: &Client, common: &Common, name: Option<String>) -> Resul
 /// Ask for a new password twice, or read one line from a pipe.
 async fn password(name: &str) -> Result<String> {
     if !stdin().is_terminal() {
-        let mut text = String::new();
-        stdin().take(4096).read_to_string(&mut text).context("reading the password")?;
-        return Ok(text.trim_end_matches(['\r', '\n']).to_string());
+        return piped_line();
     }
     let typed = ask_hidden(&format!("password of {name}: ")).await?;
     if ask_hidden("once more: ").await? != typed {
         bail!("the two differ; nothing was changed");
     }
     Ok(typed)
+}
+
+async fn current_password() -> Result<String> {
+    if stdin().is_terminal() { ask_hidden("your current password: ").await } else { piped_line() }
+}
+
+fn piped_line() -> Result<String> {
+    let mut line = String::new();
+    stdin().lock().take(4096).read_line(&mut line).context("reading the password")?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_string())
 }
 
 async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> {
@@ -224,9 +265,20 @@ async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> 
             args.name
         );
     }
-    let path = format!("{}/tokens/{}", path(&args.user), encode(&args.name));
-    let body = args.days.map(|days| json!({ "days": days }).to_string());
-    let answer = client.call(Method::PUT, &path, body.as_ref().map(String::as_bytes)).await?;
+    let path = token_path(client, &args.user, &args.name).await?;
+    let mut body = json!({ "days": args.days });
+    if args.confirm_password {
+        body["currentPassword"] = current_password().await?.into();
+    }
+    let answer = client.call(Method::PUT, &path, Some(&serde_json::to_vec(&body)?)).await?;
+    let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
+    if let Some(end) = answer["expiresAt"].as_str()
+        && lifetime.is_none_or(|lifetime| expires_sooner(end, lifetime))
+    {
+        note!(
+            "note: the token expires with your login, at {end}. Use --confirm-password to avoid that"
+        );
+    }
     if common.json {
         print_json(&answer)?;
         return Ok(0);
@@ -236,8 +288,14 @@ async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> 
     Ok(0)
 }
 
+/// Whether a token that expires at `end` got much less than the requested lifetime.
+fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
+    timestamp::parse(end).is_some_and(|end| end.0 + DAY_MS / 2 < now + lifetime_ms)
+}
+
 async fn list(client: &Client, common: &Common) -> Result<u8> {
-    let answer: Value = client.get("/v1/bramble/users").await?;
+    let answer = users(client).await?;
     if common.json {
         print_json(&answer)?;
         return Ok(0);

@@ -2,9 +2,10 @@
 
 use crate::command::{Rejection, UserChange};
 use crate::event::Event;
-use crate::model::{State, User};
+use crate::level;
+use crate::model::{State, User, is_login};
 
-/// Largest number of users, and of tokens of each.
+/// Largest number of users, and of API tokens and of logins of each.
 const USERS_MAX: u32 = 1000;
 const TOKENS_MAX: u32 = 100;
 
@@ -14,6 +15,7 @@ pub(super) fn change(
     change: &UserChange,
 ) -> Result<Vec<Event>, Rejection> {
     let (now, full) = (state.now, state.users.len() >= USERS_MAX as usize);
+    let has_logins = state.level >= level::LOGINS;
     let unknown = || Rejection::UserUnknown(name.to_string());
     let user = match change {
         UserChange::Remove => {
@@ -28,6 +30,7 @@ pub(super) fn change(
             let user = state.users.entry(name.to_string()).or_insert_with(new);
             if let Some(password) = password {
                 user.password = Some(password.clone()).filter(|password| !password.is_empty());
+                user.tokens.retain(|name, token| !(has_logins && is_login(name, token)));
             }
             if let Some(rights) = rights {
                 user.rights.clone_from(rights);
@@ -36,9 +39,15 @@ pub(super) fn change(
         }
         UserChange::PutToken { name: token_name, token } => {
             let user = state.users.get_mut(name).ok_or_else(unknown)?;
-            user.tokens.retain(|_, token| token.expires_at.is_none_or(|end| end > now));
-            if user.tokens.len() >= TOKENS_MAX as usize && !user.tokens.contains_key(token_name) {
-                return Err(Rejection::TokensFull { max: TOKENS_MAX });
+            user.tokens.retain(|_, token| token.is_valid_at(now));
+            let login = has_logins && is_login(token_name, token);
+            let alike = user.tokens.iter().filter(|(name, other)| {
+                *name != token_name && login == (has_logins && is_login(name, other))
+            });
+            if alike.clone().count() >= TOKENS_MAX as usize {
+                let oldest = alike.min_by_key(|(_, other)| other.created_at).filter(|_| login);
+                let oldest = oldest.ok_or(Rejection::TokensFull { max: TOKENS_MAX })?.0.clone();
+                user.tokens.remove(&oldest);
             }
             user.tokens.insert(token_name.clone(), token.clone());
             user

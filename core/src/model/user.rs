@@ -44,6 +44,20 @@ pub struct UserToken {
     pub expires_at: Option<Time>,
 }
 
+/// Whether a token was created by `bramble login` or the web UI, as opposed to a named API token.
+pub fn is_login(name: &str, token: &UserToken) -> bool {
+    let id = name.strip_prefix("login-").or_else(|| name.strip_prefix("page-"));
+    let id = id.and_then(|rest| rest.split('-').next());
+    token.expires_at.is_some()
+        && id.is_some_and(|id| id.len() == 8 && id.bytes().all(|c| c.is_ascii_hexdigit()))
+}
+
+impl UserToken {
+    pub fn is_valid_at(&self, now: Time) -> bool {
+        self.expires_at.is_none_or(|end| end > now)
+    }
+}
+
 impl User {
     /// Stands for the user as it is now; another one of the same name has another.
     pub fn edition(&self) -> (Time, u64) {
@@ -70,6 +84,13 @@ pub fn grade_at(rights: &Rights, path: &str) -> Option<Grade> {
 }
 
 impl State {
+    /// Like [`State::seen_with`], and with the user's own record.
+    pub fn seen_by(&self, name: &str, rights: &Rights) -> State {
+        let mut seen = self.seen_with(rights);
+        seen.users.extend(self.users.get(name).map(|user| (name.to_string(), user.clone())));
+        seen
+    }
+
     /// What a user with these rights may see of the cluster: their apps, and no secrets of others.
     pub fn seen_with(&self, rights: &Rights) -> State {
         let sees = |path: &str| grade_at(rights, path).is_some();

@@ -67,15 +67,12 @@ pub struct HttpUser {
 impl HttpRoute {
     /// The route of the port with this index; `None`: it has none.
     pub fn of(labels: &BTreeMap<String, String>, index: usize) -> Option<HttpRoute> {
-        let get = |name: &str| {
-            let value = labels.get(&format!("HAPROXY_{index}_{name}"))?.trim();
-            (!value.is_empty()).then_some(value)
-        };
+        let get = |name| label(labels, index, name);
         let is = |name| get(name).is_some_and(is_true);
         let text = |name| get(name).map(str::to_string);
         let hosts = get("VHOST")?.split(',').map(|host| ascii_host(host.trim()));
         let hosts: Vec<String> = hosts.filter(|host| !host.is_empty()).collect();
-        if hosts.is_empty() || get("ENABLED").is_some_and(|value| !is_true(value)) {
+        if hosts.is_empty() || is_disabled(labels, index) {
             return None;
         }
         let mut words = get("PATH").unwrap_or_default().split_whitespace().peekable();
@@ -96,9 +93,7 @@ impl HttpRoute {
             location: text("HTTP_BACKEND_REVPROXY_PATH"),
             start: text("HTTP_BACKEND_REDIR"),
             certificate: labels.get(LABEL_CERTIFICATE).map(|name| name.trim().to_string()),
-            clients: get("BACKEND_NETWORK_ALLOWED_ACL")
-                .map(|all| all.split_whitespace().map(str::to_string).collect())
-                .unwrap_or_default(),
+            clients: allowed_networks(labels, index),
         })
     }
 
@@ -115,6 +110,21 @@ impl HttpRoute {
             false => self.paths.iter().filter(begins).map(String::len).max(),
         }
     }
+}
+
+fn label<'a>(labels: &'a BTreeMap<String, String>, index: usize, name: &str) -> Option<&'a str> {
+    Some(labels.get(&format!("HAPROXY_{index}_{name}"))?.trim()).filter(|value| !value.is_empty())
+}
+
+/// Whether the load balancer must not publish the port with this index.
+pub(super) fn is_disabled(labels: &BTreeMap<String, String>, index: usize) -> bool {
+    label(labels, index, "ENABLED").is_some_and(|value| !is_true(value))
+}
+
+/// The allow-list of the port with this index, as written.
+pub(super) fn allowed_networks(labels: &BTreeMap<String, String>, index: usize) -> Vec<String> {
+    let list = label(labels, index, "BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
+    list.split_whitespace().map(str::to_string).collect()
 }
 
 /// A host name as clients send it: in lower case, and with Punycode for other than ASCII.

@@ -66,6 +66,9 @@ pub struct ServicePort {
     pub options: PortOptions,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<Arc<HttpRoute>>,
+    /// The networks outside the cluster that may connect; empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clients: Vec<String>,
     /// Its numbers that an older app has, with that app.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub taken: BTreeMap<u16, AppId>,

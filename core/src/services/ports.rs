@@ -1,6 +1,6 @@
 //! The ports of a service, and what its labels say about them.
 
-use super::{HttpRoute, ServicePort};
+use super::{HttpRoute, ServicePort, http};
 use crate::labels::{
     BadLabel, LABEL_AUTOSCALE_IDLE, LABEL_BALANCE, LABEL_PROXY_PROTOCOL, LABEL_SERVICE,
 };
@@ -29,6 +29,9 @@ pub struct PortOptions {
     /// They also wait until it is ready: the app has checks that tell it.
     #[serde(skip_serializing_if = "is_false")]
     pub awaits_checks: bool,
+    /// Clients outside the cluster can use only the HTTP route, not the service port.
+    #[serde(skip_serializing_if = "is_false")]
+    pub route_only: bool,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -96,6 +99,7 @@ impl ServicePort {
             vips: Vec::new(),
             options: PortOptions::default(),
             http: None,
+            clients: Vec::new(),
             taken: BTreeMap::new(),
         }
     }
@@ -103,10 +107,16 @@ impl ServicePort {
     /// What the labels of its app, and its own, ask for the port with this index.
     fn with_labels(self, index: usize, app: &Labels, own: &Labels) -> ServicePort {
         let vips = own.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
+        let (mut options, route) = (options(app, own).0, HttpRoute::of(app, index));
+        // A plain TCP port would bypass the route's password, so it is open only on request.
+        let explicit = own.contains_key(LABEL_SERVICE) || app.contains_key(LABEL_SERVICE);
+        let guarded = route.as_ref().is_some_and(|route| route.user.is_some());
+        options.route_only |= (guarded && !explicit) || http::is_disabled(app, index);
         ServicePort {
             vips: vips.filter_map(|(_, value)| Vip::parse(value)).collect(),
-            options: options(app, own).0,
-            http: HttpRoute::of(app, index).map(Arc::new),
+            options,
+            http: route.map(Arc::new),
+            clients: http::allowed_networks(app, index),
             ..self
         }
     }
@@ -130,8 +140,9 @@ pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel
             bad.push(BadLabel { label, message: format!("must be {expected}") });
         }
     };
-    read(LABEL_SERVICE, "network, cluster or off", &mut |value| {
-        value.parse().map(|open_to| options.open_to = open_to).is_ok()
+    read(LABEL_SERVICE, "network, route, cluster or off", &mut |value| {
+        options.route_only = value == "route";
+        options.route_only || value.parse().map(|open_to| options.open_to = open_to).is_ok()
     });
     read(LABEL_BALANCE, "random, leastconn or source", &mut |value| {
         options.balance = match value {

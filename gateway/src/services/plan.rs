@@ -43,6 +43,8 @@ pub(crate) struct Target {
     /// The tasks, in the order of the table.
     pub servers: Vec<Server>,
     pub kind: Kind,
+    /// The networks outside the cluster that may connect; empty: all.
+    pub clients: Vec<String>,
 }
 
 impl Target {
@@ -98,15 +100,17 @@ impl Plan {
                 if open_to == OpenTo::Nobody {
                     continue;
                 }
-                let options = PortOptions { open_to, ..port.options };
+                let port_open_to = if port.options.route_only { OpenTo::Cluster } else { open_to };
                 let target = |transport| Target {
                     app: Some(app.clone()),
-                    options,
+                    options: PortOptions { open_to: port_open_to, ..port.options },
                     servers: node.servers(service, at, transport),
                     kind: Kind::Any,
+                    clients: port.clients.clone(),
                 };
                 if let Some(route) = &port.http {
-                    let target = target(Transport::Tcp).into();
+                    let options = PortOptions { open_to, ..port.options };
+                    let target = Target { options, ..target(Transport::Tcp) }.into();
                     plan.web.add(&Routed { route: route.clone(), app: app.clone(), target });
                 }
                 for number in port.numbers().filter(|number| !port.taken.contains_key(number)) {
@@ -139,6 +143,7 @@ impl Plan {
                 options: PortOptions::default(),
                 servers: Vec::new(),
                 kind,
+                clients: Vec::new(),
             });
             target.kind = kind;
         }

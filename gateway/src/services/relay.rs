@@ -53,7 +53,8 @@ pub(super) struct Known {
 impl Known {
     pub fn accepts(&self, target: &Target, client: IpAddr) -> bool {
         let inside = || client.is_loopback() || self.inside.iter().any(|net| net.holds(client));
-        target.options.open_to == OpenTo::Network || inside()
+        let open = target.options.open_to == OpenTo::Network;
+        (open && Cidr::list_admits(&target.clients, client.to_canonical())) || inside()
     }
 }
 

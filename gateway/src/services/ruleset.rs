@@ -156,7 +156,8 @@ pub async fn self_test() -> Result<(), NftError> {
     for (port, options) in (80..).zip(variants) {
         for transport in [Transport::Tcp, Transport::Udp] {
             let servers = vec![server(1), server(3)];
-            let target = Target { app: None, options, servers, kind: Kind::Any };
+            let target =
+                Target { app: None, options, servers, kind: Kind::Any, clients: Vec::new() };
             plan.ports.insert((transport, port), target.into());
         }
         relays.udp.insert(port, 4000 + port);
@@ -177,7 +178,8 @@ fn in_kernel(target: &Target) -> Option<Vec<Led>> {
     let options = target.options;
     // Who may go to zero has its connections counted.
     let plain = options.balance == Balance::Random && !options.tells_client && !options.wakes;
-    if !plain || target.kind != Kind::Any {
+    // The relay enforces allow-lists.
+    if !plain || target.kind != Kind::Any || !target.clients.is_empty() {
         return None;
     }
     let v4 = |server: &Server| match server.address.ip() {

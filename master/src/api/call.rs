@@ -4,6 +4,7 @@ use super::access::Peer;
 use super::defaults::name_networks;
 use super::editing::Editing;
 use super::limits::REQUESTS_MAX;
+use super::login::revocation::Access;
 use super::login::{Logins, Who};
 use super::page::Views;
 use super::query::Query;
@@ -121,6 +122,7 @@ pub(crate) struct Call {
     pub(crate) query: Query,
     /// Cancelling this token ends the client's connection at once.
     pub(crate) hangup: CancellationToken,
+    pub(crate) access: Access,
 }
 
 impl Call {

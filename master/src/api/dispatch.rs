@@ -5,6 +5,7 @@ use super::editing::Editing;
 use super::endpoint::{self, Form, Matched, Special};
 use super::error::ApiError;
 use super::limits::{REQUESTS_MAX, STREAMS_MAX, VIEWS_MAX};
+use super::login::revocation::{self, Access};
 use super::login::{self, Who};
 use super::query::Query;
 use super::relay::{self, Origin, Passed, Quiet};
@@ -142,10 +143,13 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         path: parts.uri.path().to_string(),
         uri: origin_form(parts.uri),
         hangup: hangup.0,
+        access: Access::new(&shared.shutdown),
         method: parts.method,
         headers: parts.headers,
     };
-    relay::settle(target, &call, Content { body, upgrade }).await
+    revocation::watch(&call);
+    let reply = relay::settle(target, &call, Content { body, upgrade }).await?;
+    Ok(call.access.attach(reply))
 }
 
 /// A URI without scheme and host: a proxy request contains those of this node.
@@ -166,6 +170,7 @@ pub(crate) async fn perform(
                 // Only a node that has no state answers such a request itself.
                 Who::Unchecked => {
                     asked = Call { who: login::ask(call).await?, ..call.clone() };
+                    revocation::watch(&asked);
                     &asked
                 }
                 _ => call,

@@ -230,6 +230,7 @@ resources! {
         GET View => |call, _, _| native::whoami(call),
         PUT Own => |call, _, content| native::put_own_password(call, content.body).await,
     }
+    "/v1/bramble/whoami/tokens", Leader { GET Own => |call, _, _| native::own_tokens(call) }
     "/v1/bramble/whoami/tokens/{token}", Leader {
         PUT Own => |call, at, content| native::put_own_token(call, at.text(0), content.body).await,
         DELETE Own => |call, at, _| native::remove_own_token(call, at.text(0)).await,

@@ -138,6 +138,8 @@ pub(crate) enum ApiError {
     TooManyLogins { seconds: u64 },
     #[error("{user} may not do this: it needs the right '{needed}' for {place}")]
     NoRight { user: String, needed: &'static str, place: String },
+    #[error("{0}")]
+    Forbidden(&'static str),
     #[error(
         "not all masters have a version with users yet: `bramble status` shows them, and update-grace how \
          long an update can be taken back"
@@ -241,6 +243,7 @@ impl ApiError {
             }
             E::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
             E::NoRight { .. }
+            | E::Forbidden(_)
             | E::NodeOnly
             | E::SocketOnly
             | E::ForeignOrigin { .. }

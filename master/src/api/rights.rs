@@ -12,6 +12,7 @@ use bramble_core::labels::LABEL_CERTIFICATE;
 use bramble_core::model::{
     App, AppId, DeploymentId, Grade, GroupId, InstanceId, JobName, Rights, State, TaskId, grade_at,
 };
+use bramble_protocol::is_cluster_secret;
 
 /// Where something belongs that has no group.
 const WHOLE: &str = "/";
@@ -41,7 +42,7 @@ pub(super) fn check(right: Right, target: &Matched, call: &Call) -> Result<Optio
     match judge(right, target, &login.rights) {
         Verdict::Whole | Verdict::ByCommand => Ok(None),
         Verdict::Part => {
-            let seen = call.api().store.read(|state| state.seen_with(&login.rights));
+            let seen = call.api().store.read(|state| state.seen_by(&login.name, &login.rights));
             Ok(Some(call.answered_from(seen)))
         }
         Verdict::Proven if login::proves(call, &login.name) => Ok(None),
@@ -103,11 +104,27 @@ pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
             false => need(login, Grade::Admin, WHOLE),
         };
     }
-    if grade_at(&login.rights, WHOLE) >= Some(Grade::Operate) {
+    if grade_at(&login.rights, WHOLE) >= Some(Grade::Admin) {
         return Ok(());
     }
     let touched = call.api().store.read(|state| touched(state, command));
-    touched.iter().try_for_each(|path| need(login, Grade::Operate, path))
+    touched.iter().try_for_each(|path| permit_path(login, path))
+}
+
+/// Check that the client of a call may change a secret.
+///
+/// # Errors
+/// The user lacks the right.
+pub(super) fn permit_secret(call: &Call, name: &str) -> Result<(), ApiError> {
+    call.who.user().map_or(Ok(()), |login| permit_path(login, name))
+}
+
+/// `path` is an app's or group's id, which begins with a slash, or the name of a secret.
+fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
+    match is_cluster_secret(path) {
+        true => need(login, Grade::Admin, WHOLE),
+        false => need(login, Grade::Operate, path),
+    }
 }
 
 /// Check that the client of a call may change the task that its request turned out to be about.
@@ -138,7 +155,9 @@ fn refusal(login: &Login, grade: Grade, path: &str) -> ApiError {
         Grade::Operate => "operate",
         Grade::Admin => "admin",
     };
-    ApiError::NoRight { user: login.name.clone(), needed, place: path.to_string() }
+    // Jobs belong to no group, so only a permission for the whole cluster covers them.
+    let place = if AppId::new(path).is_job() { WHOLE } else { path };
+    ApiError::NoRight { user: login.name.clone(), needed, place: place.to_string() }
 }
 
 /// Whether a request names a task by its whole id.

@@ -25,6 +25,7 @@ mod run;
 mod service;
 mod service_ports;
 mod take;
+mod traefik;
 mod variables;
 mod weigh;
 mod words;

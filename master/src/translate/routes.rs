@@ -4,16 +4,16 @@
 use crate::translate::app::{Door, Draft, Setting};
 use crate::translate::notes::Topic;
 use crate::translate::ports::exposed;
+use crate::translate::traefik::{self, Restrictions};
+
+const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
 
 impl Draft {
     /// Write the host names into labels that bramble knows.
     pub(crate) fn add_routes(&mut self) {
-        let rule = self
-            .labels
-            .iter()
-            .find(|(key, _)| key.starts_with("traefik.http.routers.") && key.ends_with(".rule"));
-        let (hosts, path) = match rule {
-            Some((_, rule)) => (arguments(rule, "Host("), arguments(rule, "PathPrefix(")),
+        let traefik = traefik::Labels::of(&self.labels);
+        let (hosts, path) = match traefik.rule() {
+            Some(rule) => (arguments(rule, "Host("), arguments(rule, "PathPrefix(")),
             None => match self.env.get("VIRTUAL_HOST") {
                 Some(Setting::Text(hosts)) => {
                     (hosts.split(',').map(str::to_string).collect(), vec![])
@@ -24,6 +24,17 @@ impl Draft {
         if hosts.is_empty() || self.host_network {
             return;
         }
+        let restrictions = match traefik.rule() {
+            Some(_) => traefik.restrictions(),
+            None => Ok(self.nginx_restrictions()),
+        };
+        let Restrictions { auth, networks } = match restrictions {
+            Ok(restrictions) => restrictions,
+            Err(reason) => {
+                let (name, hosts) = (&self.name, hosts.join(","));
+                return self.notes.add(format!("{name}: {hosts} is not published: {reason}"));
+            }
+        };
         let port = self.labels.iter().find(|(key, _)| key.ends_with(".loadbalancer.server.port"));
         let port = port.map(|(_, port)| port.as_str()).or(match self.env.get("VIRTUAL_PORT") {
             Some(Setting::Text(port)) => Some(port),
@@ -34,9 +45,19 @@ impl Draft {
         let hosts = hosts.join(",");
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
-        if !path.is_empty() {
-            self.labels.insert(format!("HAPROXY_{at}_PATH"), path.join(" "));
+        let path = (!path.is_empty()).then(|| path.join(" "));
+        for (name, value) in
+            [("PATH", path), ("AUTH", auth), ("BACKEND_NETWORK_ALLOWED_ACL", networks)]
+        {
+            self.labels.extend(value.map(|value| (format!("HAPROXY_{at}_{name}"), value)));
         }
+    }
+
+    /// nginx-proxy limits a host to private networks if `NETWORK_ACCESS` is `internal`.
+    fn nginx_restrictions(&self) -> Restrictions {
+        let access = self.env.get("NETWORK_ACCESS");
+        let internal = matches!(access, Some(Setting::Text(access)) if access == "internal");
+        Restrictions { auth: None, networks: internal.then(|| PRIVATE_NETWORKS.into()) }
     }
 
     /// The place of a door to a port, else to the first one, else to port 80, as with nginx-proxy. Doors for the

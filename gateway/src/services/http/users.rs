@@ -32,6 +32,10 @@ impl Users {
             return true;
         }
         let _turn = self.checking.lock().await;
+        // A request that waited ahead of this one may have had the same credentials.
+        if self.known().contains(&login) {
+            return true;
+        }
         let checked = spawn_blocking(move || {
             let (user, password) = &login;
             is_right(&user.password, password).then_some(login)
@@ -41,7 +45,8 @@ impl Users {
         if known.len() >= KNOWN_MAX {
             known.clear();
         }
-        known.insert(login)
+        known.insert(login);
+        true
     }
 
     fn known(&self) -> MutexGuard<'_, HashSet<(HttpUser, Vec<u8>)>> {

@@ -6,11 +6,14 @@ use bramble_core::model::State;
 use bramble_protocol::secret::Secret;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, COOKIE};
+use sha2::{Digest, Sha256};
 
 /// Name of the cookie with the token of the page.
 pub(crate) const SESSION_COOKIE: &str = "bramble-session";
+/// The prefix of tokens, by which people and secret scanners recognise them.
+pub(super) const TOKEN_BEGIN: &str = "bramble-";
 
-/// See the module.
+/// The credentials in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Credentials {
     /// A name, and its password or one of its tokens.
@@ -32,6 +35,16 @@ impl Credentials {
         match self {
             Credentials::Password { name, .. } => state.users.contains_key(name),
             Credentials::Token(_) => !state.users.is_empty(),
+        }
+    }
+
+    /// The hash of the token, also of one that is sent in place of a password.
+    pub fn token_hash(&self) -> Option<String> {
+        match self {
+            Credentials::Token(token) => Some(token_hash(token)),
+            Credentials::Password { password, .. } => {
+                password.expose().starts_with(TOKEN_BEGIN.as_bytes()).then(|| token_hash(password))
+            }
         }
     }
 
@@ -69,6 +82,11 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut all = all.flat_map(|value| value.split(';'));
     all.find_map(|one| one.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
+}
+
+/// What the cluster keeps of a token. It is random, so a fast hash is enough.
+pub(crate) fn token_hash(token: &Secret) -> String {
+    Sha256::digest(token.expose()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn secret(text: &str) -> Secret {

@@ -23,7 +23,7 @@ const CODE_SIGNS: usize = 8;
 /// The cluster has users, or cannot keep the code.
 pub(crate) async fn code(call: &Call) -> Result<String, ApiError> {
     let api = call.api();
-    let _one = call.shared.logins.first.lock().await;
+    let _one = call.shared.logins.editing.lock().await;
     if !api.store.read(|state| state.users.is_empty()) {
         return Err(ApiError::HasUsers);
     }

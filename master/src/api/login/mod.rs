@@ -6,21 +6,26 @@
 mod credentials;
 pub(crate) mod first;
 mod passwords;
+pub(crate) mod revocation;
 mod tries;
 
-pub(crate) use credentials::{SESSION_COOKIE, cookie};
-pub(crate) use passwords::{hash, new_token, token_hash};
+pub(crate) use credentials::{SESSION_COOKIE, cookie, token_hash};
+pub(crate) use passwords::{hash, new_token};
 
 use super::access::{self, Peer};
 use super::call::{Content, Shared};
+use super::endpoint::Matched;
 use super::error::ApiError;
+use super::query::Query;
+use super::reply::Reply;
 use super::{endpoint, relay};
 use crate::api::call::Call;
 use crate::store::Store;
-use bramble_core::model::{Rights, State};
+use bramble_core::model::{Rights, State, Time};
 use bramble_protocol::native::WhoAmI;
 use bramble_protocol::secret::Secret;
 use credentials::Credentials;
+use futures_util::future::BoxFuture;
 use http::header::ORIGIN;
 use http::{HeaderMap, Method, Uri};
 use http_body_util::BodyExt;
@@ -54,8 +59,8 @@ pub(crate) struct Login {
 pub(crate) struct Logins {
     passwords: Passwords,
     tries: Tries,
-    /// Held while the code for the first user is made.
-    first: tokio::sync::Mutex<()>,
+    /// Held while users are changed, or the code for the first one is created.
+    pub(crate) editing: tokio::sync::Mutex<()>,
 }
 
 impl Who {
@@ -72,7 +77,7 @@ impl Who {
 /// # Errors
 /// The client may not use the API, or its credentials are wrong.
 pub(crate) async fn admit(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: Peer,
     method: &Method,
     headers: &HeaderMap,
@@ -92,7 +97,17 @@ pub(crate) async fn admit(
     match (shared.api.has_state, trusted) {
         (false, true) => Ok(Who::Machine),
         (false, false) => Ok(Who::Unchecked),
-        (true, false) => verify(shared, peer, &credentials).await.map(Who::User),
+        (true, false) => match verify(shared, peer, &credentials).await {
+            // A follower may not have applied a new token or password yet.
+            Err(ApiError::WrongLogin) => {
+                let question = question(shared, peer, headers);
+                let answer = relay::ask_leader(&whoami()?, &question).await;
+                identity(answer.ok_or(ApiError::WrongLogin)?)
+                    .await
+                    .map_err(|_| ApiError::WrongLogin)
+            }
+            verified => verified.map(Who::User),
+        },
         // Wrong ones neither cost time, if there is no such user, nor make others at the address wait.
         (true, true) if !shared.api.store.read(|state| credentials.could_be_of(state)) => {
             Ok(Who::Machine)
@@ -134,6 +149,25 @@ pub(crate) fn proves(call: &Call, name: &str) -> bool {
         Some(Credentials::Token(token)) => passwords::is_of(store, &token, name),
         _ => false,
     }
+}
+
+/// How a user's request was authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Authentication {
+    Password,
+    Token { expires_at: Option<Time> },
+}
+
+/// # Errors
+/// The request's token has been removed meanwhile.
+pub(crate) fn authentication(call: &Call, login: &Login) -> Result<Authentication, ApiError> {
+    let hash = Credentials::of(&call.headers).and_then(|credentials| credentials.token_hash());
+    let Some(hash) = hash else { return Ok(Authentication::Password) };
+    call.shared.api.store.read(|state| {
+        let mut tokens = state.users.get(&login.name).into_iter().flat_map(|u| u.tokens.values());
+        let token = tokens.find(|token| token.sha256 == hash).ok_or(ApiError::WrongLogin)?;
+        Ok(Authentication::Token { expires_at: token.expires_at })
+    })
 }
 
 impl Logins {
@@ -188,7 +222,7 @@ async fn verify(
     login.ok_or(ApiError::WrongLogin)
 }
 
-/// Check a name and a password that were typed into the page.
+/// Check a name and a password that a user has typed.
 ///
 /// # Errors
 /// They are wrong, or the client has to wait.
@@ -200,6 +234,10 @@ pub(crate) async fn typed(
 ) -> Result<Arc<Login>, ApiError> {
     let password = Secret::new(password.as_bytes().to_vec());
     let credentials = Credentials::Password { name: name.to_string(), password };
+    // A token must not pass for the password: it could be exchanged for one that lasts longer.
+    if credentials.token_hash().is_some() {
+        return Err(ApiError::WrongLogin);
+    }
     verify(shared, peer, &credentials).await
 }
 
@@ -213,18 +251,50 @@ fn login(state: &State, name: &str) -> Option<Arc<Login>> {
 /// # Errors
 /// No master answers, or the credentials are wrong.
 pub(crate) async fn ask(call: &Call) -> Result<Who, ApiError> {
-    let target = endpoint::find(&Method::GET, WHO_PATH).ok_or(ApiError::NoRoute)?;
-    let question = Call {
-        method: Method::GET,
-        uri: Uri::from_static(WHO_PATH),
-        path: WHO_PATH.into(),
-        headers: credentials::alone(&call.headers),
-        ..call.clone()
-    };
+    let question = Call { aim: call.aim, ..question(&call.shared, call.peer, &call.headers) };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
-    let answer = Box::pin(relay::settle(target, &question, content)).await?;
+    identity(settle(whoami()?, &question, content).await?).await
+}
+
+/// Boxed, because a handler may call [`ask`] in turn.
+fn settle(
+    target: Matched,
+    call: &Call,
+    content: Content,
+) -> BoxFuture<'_, Result<Reply, ApiError>> {
+    Box::pin(relay::settle(target, call, content))
+}
+
+fn whoami() -> Result<Matched, ApiError> {
+    endpoint::find(&Method::GET, WHO_PATH).ok_or(ApiError::NoRoute)
+}
+
+/// A `whoami` request with a client's credentials, for a master to check.
+fn question(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
+    let uri = Uri::from_static(WHO_PATH);
+    Call {
+        shared: shared.clone(),
+        apart: None,
+        peer,
+        who: Who::Unchecked,
+        aim: None,
+        method: Method::GET,
+        headers: credentials::alone(headers),
+        query: Query::of(&uri),
+        uri,
+        path: WHO_PATH.into(),
+        hangup: <_>::default(),
+        access: <_>::default(),
+    }
+}
+
+/// Read the response to a [`question`].
+async fn identity(answer: Reply) -> Result<Who, ApiError> {
+    if answer.status().is_server_error() {
+        return Err(ApiError::NoLeader);
+    }
     let answers = answer.status().is_success();
-    let body = answer.into_body().collect().await.map_err(|_| ApiError::WrongLogin)?.to_bytes();
+    let body = answer.into_body().collect().await.map_err(|_| ApiError::NoLeader)?.to_bytes();
     let who = serde_json::from_slice(&body).ok().filter(|_| answers);
     let WhoAmI { user, rights } = who.ok_or(ApiError::WrongLogin)?;
     Ok(match user {

@@ -1,7 +1,7 @@
 //! Checks passwords and tokens. Those that were right are remembered for a while, as the check of a password is
 //! slow on purpose.
 
-use super::credentials::Credentials;
+use super::credentials::{Credentials, TOKEN_BEGIN, token_hash};
 use crate::store::Store;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
@@ -23,8 +23,6 @@ const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 /// Bytes of randomness in a token.
 const TOKEN_BYTES: usize = 32;
-/// How tokens begin, so that people and scanners of source code know them.
-const TOKEN_BEGIN: &str = "bramble-";
 /// Passwords that wait to be checked.
 const QUEUE_MAX: usize = 16;
 /// How long right credentials are remembered, and how many.
@@ -153,8 +151,7 @@ fn of_token(
     let mut users = state.users.iter().filter(|(known, _)| name.is_none_or(|name| name == *known));
     users.find_map(|(user_name, user)| {
         let mut tokens = user.tokens.values();
-        let token = tokens
-            .find(|token| token.sha256 == hash && token.expires_at.is_none_or(|end| end > now))?;
+        let token = tokens.find(|token| token.sha256 == hash && token.is_valid_at(now))?;
         let left = token.expires_at.map(|end| end.since_ms(now));
         Some((user_name.clone(), user.edition(), left))
     })
@@ -188,9 +185,4 @@ pub(crate) fn new_token() -> Secret {
     rand::rng().fill_bytes(&mut bytes);
     let text = format!("{TOKEN_BEGIN}{}", BASE64_URL_SAFE_NO_PAD.encode(bytes));
     Secret::new(text.into_bytes())
-}
-
-/// What the cluster keeps of a token. It is random, so a fast hash is enough.
-pub(crate) fn token_hash(token: &Secret) -> String {
-    Sha256::digest(token.expose()).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -34,12 +34,13 @@ pub(in crate::api) async fn exec(
         .filter(|_| asks_for_exec(&call.headers))
         .ok_or(ApiError::UpgradeNeeded(EXEC_UPGRADE))?;
     let (permit, stream) = begin(call, name, call.query.flag("tty", false)).await?;
-    let (stop, name) = (call.shared.shutdown.clone(), name.to_string());
+    let (access, name) = (call.access.clone(), name.to_string());
     tokio::spawn(async move {
-        let _permit = permit;
+        // Moved as a whole: a closure would capture only the token.
+        let (_permit, access) = (permit, access);
         match upgrade.await {
             Ok(upgraded) => {
-                let ended = relay(TokioIo::new(upgraded), stream, stop).await;
+                let ended = relay(TokioIo::new(upgraded), stream, access.ended.clone()).await;
                 tracing::debug!(name, ?ended, "an exec session ended");
             }
             Err(error) => {

@@ -51,8 +51,8 @@ pub(super) use terminal::terminal;
 pub(super) use translate::translate;
 pub(super) use usage::{steps_of_app, steps_of_machine, usage};
 pub(super) use users::{
-    first_user_code, put_administrator, put_own_password, put_own_token, put_token, put_user,
-    remove_own_token, remove_token, remove_user, users, whoami,
+    first_user_code, own_tokens, put_administrator, put_own_password, put_own_token, put_token,
+    put_user, remove_own_token, remove_token, remove_user, users, whoami,
 };
 pub(super) use volumes::{list as volumes, remove as remove_volume, views as volume_views};
 pub(super) use wake::wake;

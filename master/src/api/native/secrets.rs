@@ -6,17 +6,17 @@ use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
+use crate::api::rights;
 use axum::body::Body;
 use bramble_core::command::Command;
-use bramble_core::model::{App, SecretRecord, State, secret_name};
+use bramble_core::model::{SecretRecord, State, secret_name};
 use bramble_net::{WebAuthority, certificate_of};
-use bramble_protocol::HTTPS_AUTHORITY;
 use bramble_protocol::native::{HttpsAuthority, SecretView, Secrets};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
 use bramble_protocol::timestamp;
+use bramble_protocol::{HTTPS_AUTHORITY, is_cluster_secret};
 use http::StatusCode;
 use serde_json::Value;
-use std::sync::Arc;
 
 /// `GET secrets`.
 pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
@@ -29,6 +29,7 @@ pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.
 pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
     let name = checked(name)?;
+    rights::permit_secret(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
     let value = Secret::new(if says_json(&call.headers) { of_json(&bytes)? } else { bytes });
     if value.expose().is_empty() {
@@ -68,8 +69,15 @@ fn followed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
 /// wait.
 pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let name = checked(name)?;
+    rights::permit_secret(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
+    if name == HTTPS_AUTHORITY && !call.query.flag("force", false) {
+        return Err(ApiError::Forbidden(
+            "this is the cluster's CA for HTTPS. Without it, every login and every client that trusts \
+             it stops working. To remove it anyway, use --force (force=true)",
+        ));
+    }
     change::commit(call, Command::RemoveSecret { name: name.into() }).await?;
     tracing::info!(name, "a secret was removed");
     Ok(reply::json(StatusCode::OK, &view))
@@ -106,13 +114,14 @@ fn of_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
 }
 
 fn view(state: &State, name: &str, record: &SecretRecord) -> SecretView {
-    let names = |app: &&Arc<App>| app.task_secrets().iter().any(|secret| secret.source == name);
-    let apps = state.apps.values().map(|record| &record.app).filter(names);
+    let (apps, jobs) = state.secret_users(name);
     SecretView {
         name: name.into(),
         version: record.version,
         created_at: timestamp::format(record.created_at),
         changed_at: timestamp::format(record.changed_at),
-        apps: apps.map(|app| app.id.0.clone()).collect(),
+        apps: apps.iter().map(ToString::to_string).collect(),
+        jobs: jobs.iter().map(ToString::to_string).collect(),
+        cluster: is_cluster_secret(name),
     }
 }

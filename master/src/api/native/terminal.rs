@@ -45,13 +45,13 @@ pub(in crate::api) async fn terminal(
     };
     let accept = derive_accept_key(key.as_bytes());
     let (permit, stream) = begin(call, name, true).await?;
-    let stop = call.shared.shutdown.clone();
+    let access = call.access.clone();
     tokio::spawn(async move {
-        let _permit = permit;
+        let (_permit, access) = (permit, access);
         let Ok(upgraded) = upgrade.await else { return };
         let browser = Browser::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
         tokio::select! {
-            () = stop.cancelled() => {}
+            () = access.ended.cancelled() => {}
             () = carry(browser, stream) => {}
         }
     });

@@ -4,13 +4,15 @@ use crate::api::body;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::login::{self, Who};
+use crate::api::login::{self, Authentication, Who};
 use crate::api::reply::{self, Reply};
 use crate::own_https::authority;
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::level;
-use bramble_core::model::{Grade, GroupId, Rights, Time, User, UserToken, is_user_name};
+use bramble_core::model::{
+    Grade, GroupId, Rights, State, Time, User, UserToken, is_login, is_user_name,
+};
 use bramble_protocol::native::{FirstUser, NewToken, TokenView, UserView, Users, WhoAmI};
 use bramble_protocol::secret::Secret;
 use bramble_protocol::timestamp;
@@ -31,9 +33,14 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// `PUT users/{user}`: what is absent stays as it is.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Change {
     password: Option<String>,
+    /// Required to change one's own password with a token.
+    current_password: Option<String>,
+    /// Fail if the user exists.
+    #[serde(default)]
+    create: bool,
     /// By group.
     rights: Option<BTreeMap<String, Grade>>,
     /// Rights besides those that the user has in other groups.
@@ -43,9 +50,10 @@ struct Change {
 
 /// `PUT whoami`.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct OwnPassword {
     password: String,
+    current_password: Option<String>,
 }
 
 /// `PUT users/{user}/tokens/{token}`.
@@ -54,6 +62,8 @@ struct OwnPassword {
 struct TokenChange {
     /// For how long it is valid; absent: until it is removed.
     days: Option<u32>,
+    /// Lets the new token outlast the one that the request was sent with.
+    current_password: Option<String>,
 }
 
 /// `GET whoami`.
@@ -79,9 +89,15 @@ pub(in crate::api) async fn put_user(
 ) -> Result<Reply, ApiError> {
     let name = checked(name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let Change { password, rights, grant } = read(&bytes, USER_FORM)?;
+    let Change { password, current_password, create, rights, grant } = read(&bytes, USER_FORM)?;
     let present = call.api().store.read(|state| Some(state.users.get(name)?.rights.clone()));
     let known = present.is_some();
+    if known && create {
+        return Err(ApiError::Argument(format!("user '{name}' already exists")));
+    }
+    if password.is_some() && call.who.user().is_some_and(|login| login.name == name) {
+        require_password(call, current_password).await?;
+    }
     if !known && !grant.is_empty() && password.is_none() {
         return Err(ApiError::Argument("give the new user a password".into()));
     }
@@ -146,7 +162,7 @@ pub(in crate::api) async fn put_token(
 ) -> Result<Reply, ApiError> {
     let (user, name) = (checked(user)?, checked(name)?);
     let bytes = body::read(&call.headers, body).await?;
-    let TokenChange { days } = match bytes.is_empty() {
+    let TokenChange { days, current_password } = match bytes.is_empty() {
         true => TokenChange::default(),
         false => read(&bytes, r#"{"days": 30}"#)?,
     };
@@ -158,6 +174,11 @@ pub(in crate::api) async fn put_token(
     }
     let created_at = call.api().store.now();
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
+    let limit = match confirm(call, current_password).await? {
+        Authentication::Password => None,
+        Authentication::Token { expires_at } => expires_at,
+    };
+    let expires_at = expires_at.into_iter().chain(limit).min();
     let token = login::new_token();
     let kept = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
     commit(call, user, UserChange::PutToken { name: name.into(), token: kept }).await?;
@@ -183,10 +204,17 @@ pub(in crate::api) async fn remove_token(
 /// `PUT whoami`: a new password for the user who asks.
 pub(in crate::api) async fn put_own_password(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
-    let OwnPassword { password } = read(&bytes, r#"{"password": "..."}"#)?;
+    let form = r#"{"password": "...", "currentPassword": "..."}"#;
+    let OwnPassword { password, current_password } = read(&bytes, form)?;
+    require_password(call, current_password).await?;
     let change = UserChange::Put { password: Some(hashed(password).await?), rights: None };
     commit(call, own(call)?, change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `GET whoami/tokens`: the requesting user, with their tokens.
+pub(in crate::api) fn own_tokens(call: &Call) -> Result<Reply, ApiError> {
+    one(call, own(call)?, StatusCode::OK)
 }
 
 /// `PUT whoami/tokens/{token}`: a token for the user who asks.
@@ -203,6 +231,55 @@ pub(in crate::api) async fn remove_own_token(call: &Call, name: &str) -> Result<
     remove_token(call, (own(call)?, name)).await
 }
 
+/// How the client has proven its identity, counting a password in the request's body.
+async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication, ApiError> {
+    match (call.who.user(), password) {
+        (None, _) => Ok(Authentication::Password),
+        (Some(user), None) => login::authentication(call, user),
+        (Some(user), Some(password)) => {
+            match login::typed(&call.shared, call.peer, &user.name, &password).await {
+                Ok(_) => Ok(Authentication::Password),
+                Err(ApiError::WrongLogin) => {
+                    Err(ApiError::Forbidden("the current password is wrong"))
+                }
+                Err(error) => Err(error),
+            }
+        }
+    }
+}
+
+/// A stolen token must not be enough to take over its account.
+async fn require_password(call: &Call, password: Option<String>) -> Result<(), ApiError> {
+    match confirm(call, password).await? {
+        Authentication::Password => Ok(()),
+        Authentication::Token { .. } => Err(ApiError::Forbidden(
+            "changing your own password requires the current one in \"currentPassword\"",
+        )),
+    }
+}
+
+/// Whether a change would leave no administrator who can log in.
+fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time) -> bool {
+    let is_admin = |user: &User| {
+        user.rights.get(&GroupId::root()) == Some(&Grade::Admin)
+            && (user.password.is_some()
+                || user.tokens.iter().any(|(name, t)| t.is_valid_at(now) && !is_login(name, t)))
+    };
+    let Some(mut user) = state.users.get(name).filter(|user| is_admin(user)).cloned() else {
+        return false;
+    };
+    match change.clone() {
+        UserChange::Remove => user.rights.clear(),
+        UserChange::RemoveToken { name } => _ = user.tokens.remove(&name),
+        UserChange::PutToken { .. } => {}
+        UserChange::Put { password, rights } => {
+            user.rights = rights.unwrap_or(user.rights);
+            user.password = password.or(user.password).filter(|password| !password.is_empty());
+        }
+    }
+    !is_admin(&user) && !state.users.iter().any(|(other, user)| other != name && is_admin(user))
+}
+
 fn own(call: &Call) -> Result<&str, ApiError> {
     let none = "you are no user here: send a name and a password";
     call.who.user().map(|login| login.name.as_str()).ok_or_else(|| ApiError::Argument(none.into()))
@@ -211,6 +288,17 @@ fn own(call: &Call) -> Result<&str, ApiError> {
 async fn commit(call: &Call, name: &str, change: UserChange) -> Result<(), ApiError> {
     if call.api().store.read(|state| state.level) < level::USERS {
         return Err(ApiError::NoUsersYet);
+    }
+    // Two administrators must not remove each other at the same time.
+    let _editing = call.shared.logins.editing.lock().await;
+    let (store, now) = (&call.api().store, call.api().store.now());
+    if call.who.user().is_some()
+        && store.read(|state| removes_last_admin(state, name, &change, now))
+    {
+        return Err(ApiError::Forbidden(
+            "this would lock out the last administrator. Add another one first, or run the command \
+             as root on a node",
+        ));
     }
     change::commit(call, Command::ChangeUser { name: name.into(), change }).await.map(drop)
 }

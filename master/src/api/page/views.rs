@@ -152,7 +152,7 @@ fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<Shown>> {
 fn render(call: &Call, key: &Key, state: &State) -> Option<View> {
     let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
     let part = user.filter(|(_, rights)| !rights.contains_key(&GroupId::root()));
-    let part = part.map(|(_, rights)| state.seen_with(rights));
+    let part = part.map(|(name, rights)| state.seen_by(name, rights));
     let offers = call.api().offers.current();
     let vitals: BTreeMap<_, _> =
         offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();

@@ -128,16 +128,16 @@ fn pass(
     let headers = head::answer(status, answer.headers(), &own);
     let body = match kept.upgrade.take().filter(|_| switches) {
         Some(client) => {
-            let stop = call.shared.shutdown.clone();
+            let access = call.access.clone();
             tokio::spawn(async move {
-                let _permit = permit;
+                let (_permit, access) = (permit, access);
                 let leader = hyper::upgrade::on(answer).await;
                 let _connection = connection;
                 let (Ok(leader), Ok(client)) = (leader, client.await) else { return };
                 let (client, leader) = (TokioIo::new(client), TokioIo::new(leader));
                 let ended = tokio::select! {
                     ended = splice(client, leader) => ended,
-                    () = stop.cancelled() => Ok(()),
+                    () = access.ended.cancelled() => Ok(()),
                 };
                 tracing::debug!(?ended, "an upgraded connection between nodes ended");
             });

@@ -123,6 +123,17 @@ pub(crate) async fn settle(
     }
 }
 
+/// Send a request without a body to the leader, if that is another node. It is tried once.
+pub(crate) async fn ask_leader(target: &Matched, call: &Call) -> Option<Reply> {
+    let Lead::At(leader) = call.api().masters.lead().borrow().clone() else { return None };
+    let content = Content { body: axum::body::Body::empty(), upgrade: None };
+    let mut kept = Kept::of(target, &call.headers, content).await.ok()?;
+    match forward(call, &mut kept, &leader, Aim::Leader).await {
+        Attempt::Answered(answer) => answer.ok(),
+        Attempt::NotDone | Attempt::Unsure => None,
+    }
+}
+
 async fn attempt(target: &Matched, call: &Call, kept: &mut Kept, lead: Lead) -> Attempt {
     match lead {
         Lead::Here { term } => here(target, call, kept, term).await,

@@ -10,19 +10,24 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const JSON: (&str, &str) = ("Content-Type", "application/json");
+pub(super) const JSON: (&str, &str) = ("Content-Type", "application/json");
 
-fn basic(name: &str, password: &str) -> String {
+pub(super) fn basic(name: &str, password: &str) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}")))
 }
 
 /// A request over the local socket, by root.
-async fn root(node: &Node, method: &str, path: &str, body: &serde_json::Value) -> Answer {
+pub(super) async fn root(
+    node: &Node,
+    method: &str,
+    path: &str,
+    body: &serde_json::Value,
+) -> Answer {
     Client::unix(&node.socket).await.ask(method, path, &[JSON], body.to_string()).await
 }
 
 /// A request with credentials.
-async fn with(node: &Node, login: &str, method: &str, path: &str, body: &str) -> Answer {
+pub(super) async fn with(node: &Node, login: &str, method: &str, path: &str, body: &str) -> Answer {
     let headers = [("Authorization", login), JSON];
     Client::tcp(node.http).await.ask(method, path, &headers, body.to_string()).await
 }

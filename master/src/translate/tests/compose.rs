@@ -207,6 +207,35 @@ fn what_is_different_is_noted_with_its_place() {
 }
 
 #[test]
+fn a_route_is_published_with_its_restrictions_or_not_at_all() {
+    let translate = |labels: &[&str]| {
+        let labels = ["http.routers.a.rule=Host(`a.com`)"].iter().chain(labels);
+        one(&labels.fold("labels:".to_string(), |all, one| format!("{all}\n  - traefik.{one}")))
+    };
+    let uses = "http.routers.secure.middlewares=guard@docker";
+    let (found, _) = translate(&[uses, "http.middlewares.guard.basicAuth.users=ann:$$6$$s$$h"]);
+    assert_eq!(found["labels"]["HAPROXY_0_AUTH"], "traefik:ann:$6$s$h");
+    let (found, _) =
+        translate(&[uses, "http.middlewares.guard.ipallowlist.sourcerange=10.9.0.0/16,::1"]);
+    assert_eq!(found["labels"]["HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL"], "10.9.0.0/16 ::1");
+    let (found, _) = translate(&[uses, "http.middlewares.guard.compress=true"]);
+    assert_eq!(found["labels"]["HAPROXY_0_VHOST"], "a.com");
+    for (labels, named) in [
+        (&["enable=false"][..], "traefik.enable"),
+        (&[uses], "defined outside"),
+        (&[uses, "http.middlewares.guard.basicauth.users=ann:$$apr1$$s$$h"], "openssl passwd"),
+        (&[uses, "http.middlewares.guard.basicauth.usersfile=/users"], "secure.middlewares"),
+        (&[uses, "http.middlewares.guard.forwardauth.address=http://sso"], "cannot enforce"),
+        (&["http.routers.a.tls.options=mtls@file"], "tls.options"),
+        (&["http.routers.0.rule=Host(`a.com`) && ClientIP(`10.0.0.1`)"], "0.rule"),
+    ] {
+        let (found, done) = translate(labels);
+        assert!(found["labels"]["HAPROXY_0_VHOST"].is_null(), "{labels:?}: {found}");
+        noted(&done, &["a.com is not published", named]);
+    }
+}
+
+#[test]
 fn web_apps_keep_their_host_names() {
     let (found, done) = one(
         "labels:\n  - traefik.http.routers.a.rule=Host(`a.com`, `b.com`) && PathPrefix(`/x`)\n  \

@@ -1,0 +1,141 @@
+//! Ends a user's open requests and streams when their credential or permissions are revoked.
+
+use super::credentials::Credentials;
+use super::{Login, Who, ask};
+use crate::api::call::Call;
+use crate::api::error::ApiError;
+use crate::api::reply::Reply;
+use axum::body::{Body, HttpBody};
+use bramble_core::model::{Rights, State, Time, grade_at};
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Interval between checks of an open request. Polling also catches tokens that expire.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// Time for a request that revokes its own credential, such as a logout, to get its response.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The access of one request. It is checked for as long as a clone exists.
+#[derive(Clone, Default)]
+pub(crate) struct Access {
+    /// Cancelled when the access is revoked or the node shuts down. Upgraded connections must hold
+    /// this `Access` and end with the token.
+    pub(crate) ended: CancellationToken,
+    watcher: Arc<OnceLock<AbortOnDropHandle<()>>>,
+}
+
+impl Access {
+    pub(crate) fn new(shutdown: &CancellationToken) -> Self {
+        Self { ended: shutdown.child_token(), watcher: Arc::default() }
+    }
+
+    /// Keep checking until the body of the response has been sent.
+    pub(crate) fn attach(self, reply: Reply) -> Reply {
+        match self.watcher.get() {
+            Some(_) => reply.map(|body| Body::new(Watched { body, _access: self })),
+            None => reply,
+        }
+    }
+}
+
+/// Start checking the access of a request, if it is a user's.
+pub(crate) fn watch(call: &Call) {
+    let Who::User(login) = call.who.clone() else { return };
+    let (access, hangup) = (call.access.clone(), call.hangup.clone());
+    let ended = access.ended.clone();
+    // The watcher must not keep itself alive.
+    let call = Call { access: Access::default(), who: Who::Unchecked, ..call.clone() };
+    let proof = call.shared.api.store.read(|state| Proof::of(state, &login, &call));
+    let watcher = async move {
+        loop {
+            sleep(CHECK_EVERY).await;
+            if !is_granted(&call, &login, &proof).await {
+                break;
+            }
+        }
+        sleep(GRACE).await;
+        tracing::info!(
+            user = login.name,
+            path = call.path,
+            "access revoked, closing the connection"
+        );
+        ended.cancel();
+        hangup.cancel();
+    };
+    access.watcher.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(watcher)));
+}
+
+async fn is_granted(call: &Call, login: &Login, proof: &Proof) -> bool {
+    let api = &call.shared.api;
+    if api.has_state {
+        let now = api.store.now();
+        return api.store.read(|state| proof.holds(state, login, now));
+    }
+    match ask(call).await {
+        Ok(who) => who.user().is_some_and(|now| covers(&now.rights, &login.rights)),
+        // Nothing can be revoked while no master responds.
+        Err(error) => !matches!(error, ApiError::WrongLogin),
+    }
+}
+
+/// The stored hash of the credential that a request was admitted with.
+enum Proof {
+    Password(Option<String>),
+    Token(String),
+}
+
+impl Proof {
+    fn of(state: &State, login: &Login, call: &Call) -> Self {
+        match Credentials::of(&call.headers).and_then(|credentials| credentials.token_hash()) {
+            Some(hash) => Proof::Token(hash),
+            None => Proof::Password(state.users.get(&login.name).and_then(|u| u.password.clone())),
+        }
+    }
+
+    fn holds(&self, state: &State, login: &Login, now: Time) -> bool {
+        let Some(user) = state.users.get(&login.name) else { return false };
+        let valid = match self {
+            Proof::Password(hash) => user.password == *hash,
+            Proof::Token(hash) => {
+                user.tokens.values().any(|token| token.sha256 == *hash && token.is_valid_at(now))
+            }
+        };
+        valid && covers(&user.rights, &login.rights)
+    }
+}
+
+fn covers(now: &Rights, before: &Rights) -> bool {
+    before.iter().all(|(group, grade)| grade_at(now, group.as_str()) >= Some(*grade))
+}
+
+struct Watched {
+    body: Body,
+    _access: Access,
+}
+
+impl HttpBody for Watched {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
