@@ -262,11 +262,16 @@ async fn session(
         ended = speak::speak(&agent, heard, send, receive) => ended,
         lost = serve_streams(&connection.0, streams, &mut serving) => Err(SessionError::Lost(lost)),
         () = silence(&connection.0) => Err(SessionError::Silent),
+        leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {
+            Err(SessionError::NotLeading { leader: Some(leader), masters: Vec::new() })
+        }
     };
     let ended = ended.map_err(told);
     match &ended {
         // Another session follows, but users still read and write on this connection.
-        Err(SessionError::Ended | SessionError::Changed) if !serving.is_empty() => {
+        Err(SessionError::Ended | SessionError::Changed | SessionError::NotLeading { .. })
+            if !serving.is_empty() =>
+        {
             tokio::spawn(finish(connection, serving));
         }
         Err(error) => connection.0.close(CLOSE_FAILED.into(), error.to_string().as_bytes()),

@@ -114,7 +114,7 @@ impl Attention {
             Concern::Undervoltage => "its power supply is too weak".into(),
             Concern::Throttled => "is slowed down by heat or a weak power supply".into(),
             Concern::DiskFull => "its disk is almost full".into(),
-            Concern::HostNetwork => "its firewall or kernel breaks container networking".into(),
+            Concern::HostNetwork => "container networking is degraded".into(),
             Concern::Storage => "data on its disk is missing or damaged".into(),
             Concern::AppFails { machines: 0 | 1 } => "its tasks fail".into(),
             Concern::AppFails { machines } => format!("its tasks fail on {machines} machines"),

@@ -181,6 +181,10 @@ pub enum Command {
     ReportRun { name: JobName, task_id: TaskId, report: RunReport },
     /// A person stops an app that went to zero by itself.
     StayStopped { app_id: AppId },
+    /// Replace the cluster's settings. From [`crate::level::SETTINGS`] on, like the next command.
+    PutSettings { settings: ClusterSettings },
+    /// An agent that no node could reach is back, and has not restarted.
+    RecordDropout { agent_id: AgentId },
 }
 
 /// How a command is treated while the leader's disk is full.

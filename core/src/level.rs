@@ -37,6 +37,8 @@ pub const JOBS: u32 = 4;
 pub const LARGE_INPUT: u32 = 5;
 /// Logins end with a change of the password, and a new login replaces the oldest.
 pub const LOGINS: u32 = 5;
+/// The cluster has settings, and records which nodes have dropped out.
+pub const SETTINGS: u32 = 5;
 
 /// Every master supports this level from now on. A level is never lowered: a master without it
 /// could not read the log.

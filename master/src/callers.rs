@@ -32,6 +32,8 @@ const SHOWN: Duration = Duration::from_secs(600);
 pub struct Callers {
     links: Mutex<BTreeMap<NodeId, Vec<Caller>>>,
     clones: Mutex<BTreeMap<NodeId, Clone>>,
+    /// The latest accepted life of each node. It outlasts the node's links.
+    lives: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 struct Caller {
@@ -71,6 +73,19 @@ impl Callers {
         if life == 0 {
             return true;
         }
+        let accepted = self.is_unique(node, life, link).await;
+        if accepted {
+            self.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(node.clone(), life);
+        }
+        accepted
+    }
+
+    /// The process that last acted for a node.
+    pub fn life(&self, node: &NodeId) -> Option<u64> {
+        self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
+    }
+
+    async fn is_unique(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
         let others = self.others(node, life, link);
         if others.is_empty() {
             return true;

@@ -467,7 +467,15 @@ async fn make_known(
 ) {
     let leadership = own.consensus.leadership();
     let consensus = own.consensus.as_ref();
+    // This node's agent would need seconds to notice that the previous leader has lost power.
+    let mut elections = leadership.clone();
+    let announce = stop.run_until_cancelled(async {
+        while elections.changed().await.is_ok() {
+            elections.borrow().leader.iter().for_each(|leader| own.directory.note_leader(leader));
+        }
+    });
     tokio::join!(
+        announce,
         peers.greet(endpoint, leadership.clone(), stop.clone()),
         peers.keep_copy(&own.store, &own.vault, consensus, leadership, stop.clone()),
     );

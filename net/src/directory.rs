@@ -22,6 +22,8 @@ const NODES_MAX: usize = 4096;
 pub struct Directory {
     book: Mutex<Book>,
     changed: watch::Sender<u64>,
+    /// The leader, as far as a master in this process knows it.
+    leader: watch::Sender<Option<NodeId>>,
 }
 
 #[derive(Debug, Default)]
@@ -47,11 +49,34 @@ impl Book {
 
 impl Default for Directory {
     fn default() -> Self {
-        Self { book: Mutex::default(), changed: watch::Sender::new(0) }
+        Self {
+            book: Mutex::default(),
+            changed: watch::Sender::new(0),
+            leader: watch::Sender::default(),
+        }
     }
 }
 
 impl Directory {
+    /// Record the result of an election.
+    pub fn note_leader(&self, leader: &NodeId) {
+        self.leader
+            .send_if_modified(|known| known.replace(leader.clone()).as_ref() != Some(leader));
+    }
+
+    /// Wait until a master other than `known` is elected. Never returns on a node without a master.
+    pub async fn next_leader(&self, known: Option<&NodeId>) -> NodeId {
+        let mut leader = self.leader.subscribe();
+        // This fails only without the sender, which `self` has.
+        while leader.changed().await.is_ok() {
+            if let Some(elected) = leader.borrow().clone().filter(|elected| Some(elected) != known)
+            {
+                return elected;
+            }
+        }
+        std::future::pending().await
+    }
+
     /// Record that a node was seen at an address, which will then be tried first.
     pub fn note(&self, node_id: &NodeId, role: NodeRole, address: SocketAddr) {
         let mut book = self.book();

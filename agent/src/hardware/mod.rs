@@ -12,7 +12,7 @@ mod vitals;
 pub use claims::{Claims, InUse};
 pub use scan::{Device, Node};
 
-use bramble_core::model::{HostAlert, OfferedDevice, Trouble, Vitals};
+use bramble_core::model::{HostAlert, OfferedDevice, Trouble, Vitals, WIFI_ATTRIBUTE};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,13 +41,19 @@ pub fn written_bytes(root: &Path) -> Option<u64> {
 pub struct Hardware {
     pub devices: Vec<Device>,
     pub vitals: Vitals,
+    /// Whether Wi-Fi is the only connected network interface.
+    pub on_wifi: bool,
 }
 
 impl Hardware {
     /// Read the tree below `root` (`/sys`), and the disk that has `data`.
     pub fn read(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let sysfs = Sysfs::new(root);
-        Self { devices: scan::devices(&sysfs), vitals: vitals::read(&sysfs, data, memory_limits) }
+        Self {
+            devices: scan::devices(&sysfs),
+            vitals: vitals::read(&sysfs, data, memory_limits),
+            on_wifi: is_on_wifi(&sysfs),
+        }
     }
 
     /// The devices as they are offered, before any task has one.
@@ -72,6 +78,7 @@ impl Hardware {
         set("page_size", (*page_bytes > 0).then(|| page_bytes.to_string()));
         set("undervoltage", undervoltage.map(|trouble| seen(trouble).into()));
         set("throttled", throttled.map(|trouble| seen(trouble).into()));
+        set(WIFI_ATTRIBUTE.0, self.on_wifi.then(|| WIFI_ATTRIBUTE.1.into()));
         set("disk_wear", wear_percent.map(|percent| percent.to_string()));
         attributes
     }
@@ -94,6 +101,16 @@ impl Hardware {
         }
         self
     }
+}
+
+/// Wi-Fi that is reconnecting still counts, so a dropout does not change the attribute.
+fn is_on_wifi(sysfs: &Sysfs) -> bool {
+    let physical = sysfs.list("class/net").into_iter().filter(|path| path.join("device").exists());
+    let (wireless, wired): (Vec<_>, Vec<_>) =
+        physical.partition(|path| path.join("phy80211").exists());
+    let is_up =
+        |path: &PathBuf| sysfs::text(&path.join("operstate")).is_some_and(|state| state != "down");
+    !wireless.is_empty() && !wired.iter().any(is_up)
 }
 
 /// Reads the hardware again and again.

@@ -31,6 +31,7 @@ mod rollback;
 mod rollouts;
 mod runs;
 mod secret;
+mod settings;
 mod stale;
 mod status;
 mod support;
@@ -191,6 +192,15 @@ pub enum Verb {
     Certificates,
     /// List and remove persistent volumes
     Volume(volumes::VolumeArgs),
+    /// Show or change the settings of the whole cluster
+    ///
+    /// dropout-tolerance: how long a node may be unreachable before its tasks are replaced. With
+    /// `auto`, that is about 3 seconds, or 20 for nodes on Wi-Fi and nodes that dropped out in the
+    /// last 24 hours.
+    #[command(
+        after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s"
+    )]
+    Settings(settings::SettingsArgs),
     /// List masters: who votes, who leads, when each was last heard
     Masters,
     /// Remove a node from the cluster: it is refused from now on, its tasks run elsewhere
@@ -240,6 +250,7 @@ async fn carry_out(client: &Client, common: &Common, verb: Verb) -> Result<u8> {
         Verb::Run(args) => docker::run(client, common, args).await,
         Verb::Jobs(args) => jobs::list(client, common, args).await,
         Verb::Job(verb) => jobs::run(client, common, verb).await,
+        Verb::Settings(args) => settings::run(client, common, args).await,
         Verb::Apps => apps::list(client, common).await,
         Verb::Pods => pods::list(client, common).await,
         Verb::Ps(args) => ps::run(client, common, args).await,

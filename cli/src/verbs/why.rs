@@ -83,6 +83,7 @@ fn told(why: &Why) -> String {
         lines.push(format!("in deployment {}", why.deployments.join(", ")));
     }
     lines.extend(why.lost_ports.iter().flat_map(lost_port));
+    lines.extend(why.unreached.iter().cloned());
     lines.extend(forecast(&why.outlook));
     lines.push(String::new());
     lines.join("\n")
@@ -93,6 +94,7 @@ fn is_well(why: &Why) -> bool {
     let calm = why.ends.iter().all(|end| end.seconds_ago >= LATELY_S);
     let settled = why.deployments.is_empty() && why.taken_back.is_none();
     why.lost_ports.is_empty()
+        && why.unreached.is_empty()
         && why.unread_metric.is_none()
         && why.waiting == 0
         && why.staging == 0

@@ -145,6 +145,16 @@ fn follow(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection>
         Command::SucceedJob { name } => jobs::succeed(state, name),
         Command::StopRuns { ids, overdue } => Ok(runs::stop(state, ids, *overdue)),
         Command::ReportRun { name, task_id, report } => runs::report(state, name, task_id, *report),
+        Command::PutSettings { settings } => {
+            state.settings = settings.clone();
+            Ok(Vec::new())
+        }
+        Command::RecordDropout { agent_id } => {
+            if state.agents.contains_key(agent_id) {
+                state.dropouts.insert(agent_id.clone(), state.now);
+            }
+            Ok(Vec::new())
+        }
         Command::StayStopped { app_id } => {
             scaling::stay_stopped(state, app_id);
             Ok(Vec::new())

@@ -54,6 +54,7 @@ pub(super) fn remove_node(
     }
     state.agents.remove(&agent_id);
     state.away.remove(&agent_id);
+    state.dropouts.remove(&agent_id);
     state.agent_settings.remove(&agent_id);
     state.draining.remove(&agent_id);
     state.arrived.remove(&agent_id);

@@ -21,6 +21,8 @@ pub enum HostAlertKind {
     ForwardBlocked,
     /// A firewall drops the packets that containers send to the node itself.
     InputBlocked,
+    /// Tasks on other nodes cannot be reached. The detail lists their addresses, separated by spaces.
+    PeerUnreachable,
     WifiPowerSave,
     /// The directory of a persistent volume has disappeared.
     VolumeMissing,
@@ -62,6 +64,11 @@ impl HostAlert {
                 "the firewall ({detail}) drops packets from containers, so they cannot use DNS or \
                  service ports"
             ),
+            HostAlertKind::PeerUnreachable => {
+                format!(
+                    "it cannot reach the tasks at {detail}, so its service ports and routes skip them"
+                )
+            }
             HostAlertKind::WifiPowerSave => format!(
                 "Wi-Fi power saving is enabled on {detail}, which delays discovery and heartbeats"
             ),
@@ -87,6 +94,9 @@ impl HostAlert {
             HostAlertKind::InputBlocked => {
                 "open UDP ports 7443 and 5353 and the task ports to other nodes, and allow traffic \
                  from the container bridge"
+            }
+            HostAlertKind::PeerUnreachable => {
+                "open the task ports there; behind NAT, forward them and set advertise-host"
             }
             HostAlertKind::WifiPowerSave => {
                 "disable it in the network manager (wifi.powersave=2), or until the next boot"

@@ -89,6 +89,11 @@ pub struct State {
     /// The date when the last job was due. Dates are those of the leader's wall clock, and may go back.
     #[serde(default, skip_serializing_if = "Time::is_zero")]
     pub jobs_at: Time,
+    #[serde(default, skip_serializing_if = "super::ClusterSettings::is_default")]
+    pub settings: super::ClusterSettings,
+    /// When each agent last returned from a network dropout.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dropouts: BTreeMap<AgentId, Time>,
     /// The feature level of all masters: see [`crate::level`].
     #[serde(default)]
     pub level: u32,

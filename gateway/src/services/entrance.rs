@@ -3,9 +3,9 @@
 
 use super::plan::{Plan, Server, Transport};
 use super::relay::Relay;
-use bramble_core::services::Cidr;
 use super::ruleset::{Relays, Ruleset};
 use bramble_core::model::HostAlert;
+use bramble_core::services::Cidr;
 use bramble_net::{
     AnsweringSocket, Firewall, Hook, NftError, forget_datagrams, forward_udp, has_table, listen_at,
     nft, remove_table, turn_on_forwarding,

@@ -11,7 +11,7 @@ mod wake;
 
 pub use ruleset::self_test;
 
-use bramble_core::model::HostAlert;
+use bramble_core::model::{HostAlert, HostAlertKind, Protocol};
 use bramble_core::services::Cidr;
 use bramble_core::services::ServiceTable;
 use bramble_net::{forget_flows, ports_in_use_of, remove_table};
@@ -19,9 +19,10 @@ use bramble_protocol::gateway::{Machine, Traffic};
 use bramble_protocol::secret::Secret;
 use entrance::Entrance;
 use plan::{Plan, Seen};
+use reach::{Unreached, Watchlist};
 use relay::{Known, Relay};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,8 +68,8 @@ impl Services {
         let (told, occupied) = watch::channel(BTreeSet::new());
         let (led, serves) = watch::channel(0);
         let (raised, alert) = watch::channel(None);
-        let (wanted, watched) = watch::channel(BTreeSet::new());
-        let (found, silent) = watch::channel(BTreeSet::new());
+        let (wanted, watched) = watch::channel(Watchlist::new());
+        let (found, silent) = watch::channel(Unreached::default());
         let relay = Arc::new(Relay::new(run_dir, silent.clone()));
         let (leaves, left) = watch::channel(false);
         let (mut keeping, known) = (JoinSet::new(), relay.clone());
@@ -119,21 +120,30 @@ impl Services {
 
 /// The other machines with tasks.
 struct Machines {
-    wanted: watch::Sender<BTreeSet<Ipv4Addr>>,
+    wanted: watch::Sender<Watchlist>,
     /// Those that do not answer.
-    silent: watch::Receiver<BTreeSet<IpAddr>>,
+    silent: watch::Receiver<Unreached>,
 }
 
 impl Machines {
     /// Watch the machines that have tasks now.
     fn watch(&self, sources: &Sources) {
-        let tasks = sources.table.services.values().flat_map(|service| &service.backends);
-        let others = tasks.map(|task| task.ip).filter(|ip| Some(*ip) != sources.machine.reach);
-        let v4 = |ip| match ip {
-            IpAddr::V4(ip) if !ip.is_loopback() => Some(ip),
-            _ => None,
-        };
-        let now: BTreeSet<Ipv4Addr> = others.filter_map(v4).collect();
+        let mut now = Watchlist::new();
+        for service in sources.table.services.values() {
+            let tcp = service.ports.iter().position(|port| port.protocol != Protocol::Udp);
+            for task in
+                service.backends.iter().filter(|task| Some(task.ip) != sources.machine.reach)
+            {
+                if let IpAddr::V4(ip) = task.ip
+                    && !ip.is_loopback()
+                {
+                    let port =
+                        tcp.and_then(|at| task.ports.get(at)).copied().filter(|port| *port != 0);
+                    let known = now.entry(ip).or_default();
+                    *known = known.or(port);
+                }
+            }
+        }
         self.wanted.send_if_modified(|known| {
             let changed = *known != now;
             *known = now;
@@ -168,7 +178,7 @@ async fn keep(
             entrance.forget_rules();
             last = None;
         }
-        let silent = machines.silent.borrow_and_update().clone();
+        let Unreached { all: silent, never } = machines.silent.borrow_and_update().clone();
         let seen = if has_ports { look(&entrance, silent.clone()) } else { Seen::default() };
         let plan = Plan::of(&now.table, &now.machine, &seen);
         let inside = inside(&now);
@@ -197,7 +207,7 @@ async fn keep(
         known_silent = silent;
         relay.rest();
         serves.send_if_modified(|known| std::mem::replace(known, now.number) != now.number);
-        let raised = &entrance.alert;
+        let raised = &entrance.alert.clone().or_else(|| unreachable_alert(&never));
         alert.send_if_modified(|known| std::mem::replace(known, raised.clone()) != *raised);
         // This runs last, so that reading the rules does not delay a change.
         if has_ports && checked.elapsed() > FIREWALL_CHECK {
@@ -225,6 +235,12 @@ fn look(entrance: &Entrance, silent: BTreeSet<IpAddr>) -> Seen {
     let look = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
     let foreign = |tcp| look(tcp).filter(move |port| !entrance.has(tcp, *port)).collect();
     Seen { tcp: foreign(true), udp: foreign(false), silent }
+}
+
+fn unreachable_alert(never: &BTreeSet<IpAddr>) -> Option<HostAlert> {
+    let detail = never.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
+    let kind = HostAlertKind::PeerUnreachable;
+    (!never.is_empty()).then(|| HostAlert { kind, detail, command: String::new() })
 }
 
 fn forget_machine(ip: IpAddr) {

@@ -1,15 +1,17 @@
 //! Which machines answer this one: long before the cluster counts a machine as away, no client is sent there.
 //!
-//! The kernel of a machine answers pings itself, also while bramble is stopped there.
+//! The kernel of a machine answers pings itself, also while bramble is stopped there. A machine that has never
+//! answered may only filter pings, so a TCP connection to one of its tasks decides.
 
 use socket2::{Domain, Protocol, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use tokio::net::UdpSocket;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Time between two pings.
 const PING_EVERY: Duration = Duration::from_millis(400);
@@ -17,6 +19,9 @@ const PING_EVERY: Duration = Duration::from_millis(400);
 const AT_ONCE: usize = 20;
 /// So many unanswered pings in a row make a machine silent.
 const LOST: u32 = 3;
+/// Unanswered pings between two TCP probes, and the time that a probe may take.
+const PROBE_EVERY: u32 = 12;
+const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Types of ICMP messages.
 const REQUEST: u8 = 8;
 const REPLY: u8 = 0;
@@ -27,47 +32,96 @@ const ICMP_HEAD_BYTES: usize = 8;
 /// What is known of a machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Peer {
-    /// Machines that never answered may have a firewall: nothing follows from their silence.
+    /// Whether it has ever answered a ping.
     answers: bool,
     unanswered: u32,
+    /// It has pinged this machine since the last turn, which saves a ping in return.
+    heard: bool,
+    /// A TCP port of one of its tasks.
+    port: Option<u16>,
+    /// The result of the last TCP probe.
+    connects: Option<bool>,
 }
+
+/// The machines that this one cannot reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Unreached {
+    pub all: BTreeSet<IpAddr>,
+    /// Those that it has never reached: they are behind NAT or a firewall.
+    pub never: BTreeSet<IpAddr>,
+}
+
+/// The machines to watch, each with a TCP port of one of its tasks.
+pub(super) type Watchlist = BTreeMap<Ipv4Addr, Option<u16>>;
 
 /// The pinged machines.
 #[derive(Debug, Default)]
 struct Peers(BTreeMap<Ipv4Addr, Peer>);
 
 impl Peers {
-    fn watch(&mut self, wanted: &BTreeSet<Ipv4Addr>) {
-        self.0.retain(|ip, _| wanted.contains(ip));
-        wanted.iter().for_each(|ip| _ = self.0.entry(*ip).or_default());
+    fn watch(&mut self, wanted: &Watchlist) {
+        self.0.retain(|ip, _| wanted.contains_key(ip));
+        wanted.iter().for_each(|(ip, port)| self.0.entry(*ip).or_default().port = *port);
     }
 
-    fn asked(&mut self, ip: Ipv4Addr) {
-        self.0.entry(ip).or_default().unanswered += 1;
+    /// Count a turn of a machine. Returns whether to ping it, and the port to probe if that is due.
+    fn turn(&mut self, ip: Ipv4Addr) -> (bool, Option<u16>) {
+        let peer = self.0.entry(ip).or_default();
+        if std::mem::take(&mut peer.heard) && peer.answers && peer.unanswered == 0 {
+            return (false, None);
+        }
+        peer.unanswered = peer.unanswered.wrapping_add(1);
+        // After one success the probes stop: some servers count connections that send nothing.
+        let undecided = !peer.answers && peer.connects != Some(true);
+        (true, peer.port.filter(|_| undecided && peer.unanswered % PROBE_EVERY == LOST))
     }
 
-    fn answered(&mut self, ip: Ipv4Addr) {
-        if let Some(peer) = self.0.get_mut(&ip) {
-            *peer = Peer { answers: true, unanswered: 0 };
+    fn received(&mut self, ip: Ipv4Addr, echo: Echo) {
+        match (self.0.get_mut(&ip), echo) {
+            (Some(peer), Echo::Reply) => (peer.answers, peer.unanswered) = (true, 0),
+            (Some(peer), Echo::Request) => peer.heard = true,
+            (None, _) => {}
         }
     }
 
-    fn silent(&self) -> BTreeSet<IpAddr> {
-        let silent = self.0.iter().filter(|(_, peer)| peer.answers && peer.unanswered > LOST);
-        silent.map(|(ip, _)| IpAddr::V4(*ip)).collect()
+    fn probed(&mut self, ip: Ipv4Addr, connects: bool) {
+        self.0.entry(ip).and_modify(|peer| peer.connects = Some(connects));
+    }
+
+    fn unreached(&self) -> Unreached {
+        let those = |test: fn(&Peer) -> bool| -> BTreeSet<IpAddr> {
+            self.0.iter().filter(|(_, peer)| test(peer)).map(|(ip, _)| IpAddr::V4(*ip)).collect()
+        };
+        let never = those(|peer| !peer.answers && peer.connects == Some(false));
+        Unreached { all: &those(|peer| peer.answers && peer.unanswered > LOST) | &never, never }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Echo {
+    Request,
+    Reply,
+}
+
+/// Whether packets get to a port and back. A refusal shows that, too.
+async fn connects(ip: Ipv4Addr, port: u16) -> bool {
+    match timeout(PROBE_MAX, TcpStream::connect((ip, port))).await {
+        Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
+        connected => connected.is_ok(),
     }
 }
 
 /// Ping the machines that are `wanted`, and tell which of them fell silent.
 pub(super) async fn watch_machines(
-    mut wanted: watch::Receiver<BTreeSet<Ipv4Addr>>,
-    silent: watch::Sender<BTreeSet<IpAddr>>,
+    mut wanted: watch::Receiver<Watchlist>,
+    silent: watch::Sender<Unreached>,
 ) {
     let Ok(socket) = Pings::open() else { return };
     let mut peers = Peers::default();
     let mut turns = interval(PING_EVERY);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut turn = 0;
+    let mut probes = JoinSet::new();
     loop {
         tokio::select! {
             changed = wanted.changed() => match changed {
@@ -75,22 +129,28 @@ pub(super) async fn watch_machines(
                 Err(_) => return,
             },
             answered = socket.receive() => match answered {
-                Ok(ip) => peers.answered(ip),
+                Ok((ip, echo)) => peers.received(ip, echo),
                 // Errors of single machines come here as well.
                 Err(_) => continue,
             },
+            Some(Ok((ip, connects))) = probes.join_next() => peers.probed(ip, connects),
             _ = turns.tick(), if !peers.0.is_empty() => {
                 turn += 1;
                 let parts = peers.0.len().div_ceil(AT_ONCE);
                 let due: Vec<Ipv4Addr> = peers.0.keys().copied().skip(turn % parts).step_by(parts).collect();
                 for ip in due {
-                    peers.asked(ip);
-                    // A machine without a route to it hears nothing either.
-                    let _ = socket.send(ip);
+                    let (ping, port) = peers.turn(ip);
+                    if ping {
+                        // A machine without a route to it hears nothing either.
+                        let _ = socket.send(ip);
+                    }
+                    if let Some(port) = port {
+                        probes.spawn(async move { (ip, connects(ip, port).await) });
+                    }
                 }
             }
         }
-        let now = peers.silent();
+        let now = peers.unreached();
         silent.send_if_modified(|known| {
             let changed = *known != now;
             *known = now;
@@ -120,25 +180,28 @@ impl Pings {
         self.socket.try_send_to(&message, (to, 0).into())
     }
 
-    /// The next machine that answers one of these pings.
-    async fn receive(&self) -> io::Result<Ipv4Addr> {
+    /// The next machine that answers one of these pings, or sends its own.
+    async fn receive(&self) -> io::Result<(Ipv4Addr, Echo)> {
         let mut packet = [0; 128];
         loop {
             let length = self.socket.recv(&mut packet).await?;
-            if let Some(ip) = answer(&packet[..length], self.id) {
-                return Ok(ip);
+            if let Some(found) = echo(&packet[..length], self.id) {
+                return Ok(found);
             }
         }
     }
 }
 
-/// Who sent a packet, if it answers a ping with this id.
-fn answer(packet: &[u8], id: [u8; 2]) -> Option<Ipv4Addr> {
+/// Who sent a packet, if it is a ping or answers one with this id.
+fn echo(packet: &[u8], id: [u8; 2]) -> Option<(Ipv4Addr, Echo)> {
     let head = usize::from(packet.first()? & 0xf) * 4;
     let message = packet.get(head.max(IP_HEAD_BYTES)..)?;
     let from: [u8; 4] = packet.get(12..16)?.try_into().ok()?;
-    (message.len() >= ICMP_HEAD_BYTES && message[0] == REPLY && message[4..6] == id)
-        .then(|| from.into())
+    match message.get(..ICMP_HEAD_BYTES)? {
+        [REQUEST, ..] => Some((from.into(), Echo::Request)),
+        [REPLY, _, _, _, a, b, ..] if [*a, *b] == id => Some((from.into(), Echo::Reply)),
+        _ => None,
+    }
 }
 
 /// The sum of the internet protocols (RFC 1071).

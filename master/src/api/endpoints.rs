@@ -226,6 +226,10 @@ resources! {
         DELETE Operate => |call, at, _| native::remove_secret(call, at.text(0)).await,
     }
 
+    "/v1/bramble/settings", Leader {
+        GET View => |call, _, _| Ok(native::settings::get(call)),
+        PATCH Admin => |call, _, content| native::settings::patch(call, content.body).await,
+    }
     "/v1/bramble/whoami", Leader {
         GET View => |call, _, _| native::whoami(call),
         PUT Own => |call, _, content| native::put_own_password(call, content.body).await,

@@ -145,6 +145,10 @@ pub(crate) enum ApiError {
          long an update can be taken back"
     )]
     NoUsersYet,
+    #[error(
+        "{0} require all masters to be upgraded, and the time of update-grace to pass after that"
+    )]
+    UpgradeFirst(&'static str),
     #[error("the cluster has users: log in as one of them")]
     HasUsers,
     #[error("this is answered on the node itself only: its local socket or 127.0.0.1")]
@@ -249,6 +253,7 @@ impl ApiError {
             | E::ForeignOrigin { .. }
             | E::ForeignHost { .. } => StatusCode::FORBIDDEN,
             E::NoUsersYet
+            | E::UpgradeFirst(_)
             | E::HasUsers
             | E::Ambiguous { .. }
             | E::Stopped(_)

@@ -43,8 +43,8 @@ impl Profile {
         }
     }
 
-    /// The normal timing of several voters. Twenty heartbeats per second take two percent of a
-    /// processor, but half of one that QEMU emulates.
+    /// The normal timing of several voters. A processor that QEMU emulates pauses for too long
+    /// for it.
     pub(super) fn several() -> Self {
         if is_emulated() { Profile::Slow } else { Profile::Fast }
     }
@@ -74,7 +74,7 @@ impl Profile {
     fn timing_ms(self) -> (u64, u64, u64) {
         match self {
             Profile::Alone => (2_000, 4_000, 8_000),
-            Profile::Fast => (50, 200, 400),
+            Profile::Fast => (120, 350, 500),
             Profile::Slow => (250, 1_000, 2_000),
         }
     }

@@ -3,12 +3,13 @@
 //!
 //! An agent that closed its session intentionally gets a long time: it is being restarted, and its
 //! tasks keep running. If an agent is silent, other nodes look for it after two seconds (see
-//! `reachability`), and it is away at once if none of them reaches it.
+//! `reachability`), and it is away if none of them reaches it once its dropout tolerance has passed.
 
 use super::Dispatcher;
 use super::reachability::Verdict;
 use bramble_core::command::Command;
-use bramble_core::model::AgentId;
+use bramble_core::level;
+use bramble_core::model::{AgentId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,8 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(2_250);
 const UNSEEN_AFTER: Duration = Duration::from_secs(4);
 /// How long an agent is not checked again after a node has reached it.
 const VOUCHED_FOR: Duration = Duration::from_secs(5);
+/// An election shows that the previous leader has been silent for this long already.
+const ELECTION: Duration = Duration::from_millis(500);
 
 /// The data on an agent that is being watched.
 #[derive(Clone, Copy, Debug)]
@@ -48,10 +51,19 @@ impl Dispatcher {
         let mut watched: BTreeMap<AgentId, Watched> = BTreeMap::new();
         let mut inquiries = JoinSet::new();
         let mut retry = None;
+        // Agents that no node could reach, each with the process that it had then.
+        let mut missed: BTreeMap<AgentId, u64> = BTreeMap::new();
+        self.look(&mut watched, Instant::now());
+        for of in watched.values_mut().filter(|of| of.absent.is_some()) {
+            of.heard = of.heard.checked_sub(ELECTION).unwrap_or(of.heard);
+        }
         loop {
             sessions.mark_unchanged();
             let now = Instant::now();
             self.look(&mut watched, now);
+            self.record_dropouts(&mut missed, &watched).await;
+            let chosen = self.store.read(|state| state.settings.dropout_tolerance_ms);
+            let timeout = timeout.max(Duration::from_millis(chosen.unwrap_or_default()));
             let mut settled = true;
             for agent_id in overdue(&watched, timeout, now) {
                 settled &= self.tell(&agent_id, false).await;
@@ -85,7 +97,7 @@ impl Dispatcher {
                 () = stop.cancelled() => return,
                 changed = sessions.changed() => if changed.is_err() { return },
                 Some(ended) = inquiries.join_next() => if let Ok((agent_id, verdict)) = ended {
-                    self.take(&agent_id, verdict, &mut watched).await;
+                    self.take(&agent_id, verdict, &mut watched, &mut missed).await;
                 },
                 () = pause => {}
             }
@@ -139,6 +151,7 @@ impl Dispatcher {
         agent_id: &AgentId,
         verdict: Verdict,
         watched: &mut BTreeMap<AgentId, Watched>,
+        missed: &mut BTreeMap<AgentId, u64>,
     ) {
         let Some(of) = watched.get_mut(agent_id) else { return };
         of.asking = false;
@@ -160,10 +173,46 @@ impl Dispatcher {
                 silent >= UNSEEN_AFTER
             }
         };
-        if gone {
+        if verdict != Verdict::Lives
+            && let Some(life) = self.life(agent_id)
+        {
+            missed.insert(agent_id.clone(), life);
+        }
+        let now = self.store.now();
+        let tolerance = self.store.read(|state| state.dropout_tolerance_ms(agent_id, now));
+        let tolerance = Duration::from_millis(tolerance);
+        if gone && silent < tolerance {
+            of.vouched_until = Some(Instant::now() + (tolerance - silent).min(VOUCHED_FOR));
+        } else if gone {
             // The session is dropped first: an open session means that its agent is here.
             self.drop_session(agent_id);
             self.tell(agent_id, false).await;
+        }
+    }
+
+    fn life(&self, agent_id: &AgentId) -> Option<u64> {
+        self.callers.life(&NodeId::new(agent_id.as_str()))
+    }
+
+    /// Record the missed agents that are back with the same process: their network failed, not their
+    /// power.
+    async fn record_dropouts(
+        &self,
+        missed: &mut BTreeMap<AgentId, u64>,
+        watched: &BTreeMap<AgentId, Watched>,
+    ) {
+        let is_back = |of: &Watched| of.absent.is_none() && of.heard.elapsed() < SUSPECT_AFTER;
+        let back: Vec<_> =
+            missed.extract_if(.., |id, _| watched.get(id).is_some_and(is_back)).collect();
+        for (agent_id, life) in back {
+            let recordable = self.store.read(|state| state.level >= level::SETTINGS);
+            if recordable && self.life(&agent_id) == Some(life) {
+                tracing::info!(%agent_id, "an agent returned from a network dropout");
+                if let Err(error) = self.propose.propose(Command::RecordDropout { agent_id }).await
+                {
+                    tracing::warn!(%error, "failed to record a dropout");
+                }
+            }
         }
     }
 
@@ -196,14 +245,10 @@ fn overdue(watched: &BTreeMap<AgentId, Watched>, timeout: Duration, now: Instant
     watched.iter().filter(|(_, of)| overdue(of)).map(|(id, _)| id.clone()).collect()
 }
 
-/// When the next agent will be overdue.
+/// When the next agent without a session has to be checked, or will be overdue.
 fn due(watched: &BTreeMap<AgentId, Watched>, timeout: Duration, now: Instant) -> Option<Instant> {
-    watched
-        .values()
-        .filter_map(|of| of.absent)
-        .map(|since| since + timeout)
-        .filter(|at| *at > now)
-        .min()
+    let moments = |of: &Watched| Some([of.absent? + timeout, of.heard + SUSPECT_AFTER]);
+    watched.values().filter_map(moments).flatten().filter(|at| *at > now).min()
 }
 
 /// Agents that have to be checked now; they are marked as being checked.

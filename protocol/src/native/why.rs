@@ -92,6 +92,9 @@ pub struct Why {
     /// Service ports at which nodes do not answer for the app.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_ports: Vec<LostPortView>,
+    /// Nodes that cannot reach its tasks on other nodes, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreached: Vec<String>,
 }
 
 /// A service port that belongs to another app, or on some machines to other programs.

@@ -16,6 +16,7 @@ mod name;
 mod os;
 mod outage;
 mod secrets;
+pub(super) mod settings;
 mod status;
 mod terminal;
 mod translate;

@@ -5,6 +5,7 @@ use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use bramble_core::labels::policy;
+use bramble_core::model::HostAlertKind;
 use bramble_core::model::{
     AgentId, App, AppId, AppNote, AppRecord, Deed, Offer, Patience, State, TakenBack, Task,
     TaskEnd, TaskState, Time, Unresizable,
@@ -17,6 +18,7 @@ use bramble_protocol::native::{
 };
 use bramble_protocol::timestamp;
 use http::StatusCode;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Milliseconds in a second, for rounding up.
@@ -53,6 +55,7 @@ pub(in crate::api) fn ended(call: &Call) -> Reply {
 fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<Why> {
     let record = state.apps.get(id)?;
     let lost_ports = lost_ports(state, &offers, id);
+    let unreached = unreached(state, &offers, id);
     let mut why = Why {
         app: id.0.clone(),
         instances: record.app.instances,
@@ -70,6 +73,7 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
         way_back: way_back(record).map(way_back_view),
         outlook: view(state, &record.app, present(state, offers, &record.app)),
         lost_ports,
+        unreached,
         ..Why::default()
     };
     // Outside a deployment no task is resized.
@@ -135,6 +139,27 @@ fn scaled_itself(record: &AppRecord) -> Option<String> {
         _ => None,
     };
     record.notes.iter().find_map(own)
+}
+
+/// A sentence for each node that cannot reach the app's tasks on another node.
+fn unreached(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
+    let tasks = state.instances_of(id).filter_map(|instance| instance.task.as_ref());
+    let hosts: BTreeMap<_, _> =
+        tasks.filter_map(|task| state.agents.get_key_value(&task.agent_id)).collect();
+    let mut found = Vec::new();
+    for offer in offers {
+        let alerts =
+            offer.vitals.alerts.iter().filter(|one| one.kind == HostAlertKind::PeerUnreachable);
+        for ip in alerts.flat_map(|alert| alert.detail.split(' ')) {
+            found.extend(hosts.values().filter(|host| host.reach.ip == ip).map(|host| {
+                format!(
+                    "{} cannot reach the tasks on {} ({ip}), and skips them",
+                    offer.hostname, host.name
+                )
+            }));
+        }
+    }
+    found
 }
 
 /// The service ports of an app that nodes do not answer.

@@ -1,0 +1,39 @@
+//! Settings of the whole cluster, and the tolerance for network dropouts that follows from them.
+
+use super::{AgentId, State, Time};
+use serde::{Deserialize, Serialize};
+
+/// The attribute that an agent reports if it is connected by Wi-Fi only, with its value.
+pub const WIFI_ATTRIBUTE: (&str, &str) = ("uplink", "wifi");
+/// The automatic tolerance of nodes whose network is known to be unreliable, in milliseconds. It
+/// covers roaming to another access point, or a switch port that renegotiates.
+const UNRELIABLE_TOLERANCE_MS: u64 = 20_000;
+/// How long a node counts as unreliable after a dropout, in milliseconds.
+const DROPOUT_MEMORY_MS: u64 = 24 * 3_600_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterSettings {
+    /// How long any node may be silent before its tasks are replaced; `None`: automatic.
+    pub dropout_tolerance_ms: Option<u64>,
+}
+
+impl ClusterSettings {
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl State {
+    /// How long an agent may be silent before it is recorded as unreachable, in milliseconds. With
+    /// 0, that happens as soon as other nodes confirm it.
+    pub fn dropout_tolerance_ms(&self, id: &AgentId, now: Time) -> u64 {
+        self.settings.dropout_tolerance_ms.unwrap_or_else(|| {
+            let (name, wifi) = WIFI_ATTRIBUTE;
+            let on_wifi = self.place_attributes(id).get(name).is_some_and(|value| value == wifi);
+            let dropped =
+                self.dropouts.get(id).is_some_and(|at| now.since_ms(*at) < DROPOUT_MEMORY_MS);
+            if on_wifi || dropped { UNRELIABLE_TOLERANCE_MS } else { 0 }
+        })
+    }
+}
