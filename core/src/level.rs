@@ -39,6 +39,9 @@ pub const LARGE_INPUT: u32 = 5;
 pub const LOGINS: u32 = 5;
 /// The cluster has settings, and records which nodes have dropped out.
 pub const SETTINGS: u32 = 5;
+/// Queued runs follow changes of their job, only a run uses up a repeat, skipped starts are listed,
+/// and a parent's new run cancels its earlier success.
+pub const JOB_QUEUE: u32 = 5;
 
 /// Every master supports this level from now on. A level is never lowered: a master without it
 /// could not read the log.

@@ -326,6 +326,7 @@ fn alone(app: &App) -> AlonePolicy {
         irreplaceable: app.is_resident() && !app.is_singleton(),
         stop_after_ms: crate::alone::on_partition(app).unwrap_or_default(),
         after_end: AfterEnd::Again,
+        fenced: app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION),
     }
 }
 

@@ -56,7 +56,13 @@ pub struct JobView {
     pub epsilon: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_delay_seconds: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_disconnect_seconds: Option<Value>,
 }
+
+/// The error for requests and files in the format of DC/OS's job scheduler.
+pub const NO_METRONOME: &str = "Metronome (DC/OS jobs, /v1/jobs) is not supported. Write the job in Chronos' \
+    format: \"id\" becomes \"name\", \"run.cmd\" becomes \"command\", and a cron expression goes into \"schedule\"";
 
 /// The empty text for never.
 pub fn moment(time: Option<Time>) -> String {
@@ -121,7 +127,10 @@ impl JobView {
             run_as_user: or("runAsUser", "root".into()),
             concurrent: job.concurrent,
             max_completion_time: job.stop_after_ms.unwrap_or(0) / 1000,
-            container: written.get("container").map(container),
+            container: written
+                .get("container")
+                .filter(|_| job.app.container.is_some())
+                .map(container),
             constraints: or("constraints", json!([])),
             schedule: parents.is_none().then(|| schedule(record)),
             schedule_time_zone: parents.is_none().then_some(zone),
@@ -134,6 +143,7 @@ impl JobView {
             epsilon: (job.missed == Missed::Skip).then(|| format!("PT{}S", job.late_ms / 1000)),
             retry_delay_seconds: (retry_delay_ms != RETRY_DELAY_MS)
                 .then_some(retry_delay_ms / 1000),
+            max_disconnect_seconds: written.get("maxDisconnectSeconds").cloned(),
         }
     }
 }

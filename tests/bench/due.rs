@@ -20,9 +20,11 @@ fn main() -> Result<(), ScheduleError> {
         let app = App::with_defaults(AppId::new("/job"));
         let job = Job::new(name.clone(), Trigger::Schedule(schedule), app);
         let (left, counts, succeeded_parents, runs) = Default::default();
-        state
-            .jobs
-            .insert(name, JobRecord { job, next, left, counts, succeeded_parents, runs }.into());
+        state.jobs.insert(
+            name,
+            JobRecord { job, next, left, counts, succeeded_parents, runs, skips: <_>::default() }
+                .into(),
+        );
     }
     for (what, at) in [("none", NOW), ("all", NOW.plus_ms(86_400_000))] {
         let mut took = [(); ROUNDS].map(|()| {

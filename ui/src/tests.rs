@@ -70,7 +70,8 @@ fn add_jobs(state: &mut State, text: &str) {
         };
         let (counts, succeeded_parents) = Default::default();
         let (next, left, runs) = (Some(Time(30_000)), None, [run].into());
-        let record = JobRecord { job, next, left, counts, succeeded_parents, runs };
+        let record =
+            JobRecord { job, next, left, counts, succeeded_parents, runs, skips: <_>::default() };
         state.jobs.insert(JobName::new(name), record.into());
     }
 }

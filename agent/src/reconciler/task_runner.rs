@@ -141,11 +141,13 @@ impl<P: Performer> TaskRunner<P> {
     /// Wait until the task may start, which is at once unless it needs a lease; false if it has to
     /// stop instead.
     async fn may_begin(&self) -> bool {
-        if !self.assignment.spec.alone.leased {
+        if !self.assignment.spec.alone.needs_lease() {
             return true;
         }
         let mut lease = self.lease.clone();
-        let holds = |until: &u64| may_begin(*until, crate::clock::uptime_ms());
+        let holds = |until: &u64| {
+            may_begin(self.assignment.spec.alone.deadline(*until), crate::clock::uptime_ms())
+        };
         tokio::select! {
             biased;
             () = self.ordered() => false,
@@ -156,9 +158,9 @@ impl<P: Performer> TaskRunner<P> {
 
     /// Let a container run, under the lease where it needs one.
     async fn let_run(&self, container: &P::Container) -> Result<(), TaskEnd> {
-        if self.assignment.spec.alone.leased {
+        if self.assignment.spec.alone.needs_lease() {
             let until_ms = *self.lease.borrow();
-            container.renew(until_ms).await;
+            container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
         }
         container.start().await
     }
@@ -235,7 +237,7 @@ impl<P: Performer> TaskRunner<P> {
         }
         let mut lease = self.lease.clone();
         lease.mark_changed();
-        let leased = self.assignment.spec.alone.leased;
+        let leased = self.assignment.spec.alone.needs_lease();
         let mut in_force = Arc::clone(&self.assignment);
         let mut ending = pin!(container.wait());
         let ending = loop {
@@ -251,7 +253,7 @@ impl<P: Performer> TaskRunner<P> {
                 news = watch.next() => self.tell(news).await,
                 Ok(()) = lease.changed(), if leased => {
                     let until_ms = *lease.borrow_and_update();
-                    container.renew(until_ms).await;
+                    container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
                 }
                 Ok(()) = assigned.changed() => {
                     let wanted = assigned.borrow_and_update().clone();

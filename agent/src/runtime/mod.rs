@@ -377,7 +377,7 @@ impl Shared {
             init: configured.parameters.init,
             swaps: configured.parameters.memory_swap.is_some(),
             volumes: launch.volumes.values().map(|directory| text(directory)).collect(),
-            leased: task.alone.leased,
+            leased: task.alone.needs_lease(),
         };
         let bytes = codec::to_bytes(&spec).map_err(RuntimeError::Frame)?;
         let path = dir.join(SPEC_FILE);

@@ -27,7 +27,7 @@ pub struct AppArgs {
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
     #[command(flatten)]
-    app: AppArgs,
+    pub(super) app: AppArgs,
     /// Remove the data of its persistent volumes at once, instead of keeping it for 7 days
     #[arg(long)]
     volumes: bool,

@@ -79,6 +79,9 @@ fn is_job(value: &Value) -> bool {
 }
 
 fn understand(value: Value) -> Result<Definition> {
+    if value.get(0).unwrap_or(&value).get("run").is_some_and(Value::is_object) {
+        bail!(bramble_protocol::chronos::NO_METRONOME);
+    }
     match value {
         Value::Array(jobs) if !jobs.is_empty() && jobs.iter().all(is_job) => {
             let names: Vec<&Value> = jobs.iter().filter_map(|job| job.get("name")).collect();

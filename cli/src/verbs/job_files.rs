@@ -2,7 +2,7 @@
 
 use super::{Common, runs, text};
 use crate::client::Client;
-use crate::output::{print, print_json};
+use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::chronos::words;
 use http::Method;
@@ -27,6 +27,15 @@ pub async fn deploy(client: &Client, common: &Common, jobs: &[Value]) -> Result<
     }
     for job in ordered {
         let answer = put(job, "").await?;
+        if !text(&answer, "schedule").is_empty()
+            && answer["next"].is_null()
+            && answer["disabled"] != true
+        {
+            note!(
+                "warning: job {} has no starts left in its schedule, so it runs only on request",
+                text(job, "name")
+            );
+        }
         match common.json {
             true => print_json(&answer)?,
             false => print(&format!("job {}\n", text(job, "name")))?,

@@ -55,6 +55,21 @@ pub enum JobVerb {
         #[arg(short = 'n', long, value_name = "N")]
         tail: Option<u32>,
     },
+    /// Print a job's definition, in the form that `deploy` accepts
+    Show {
+        #[arg(value_parser = super::name)]
+        job: String,
+    },
+    /// Stop starting a job by its schedule or its parents; a run in progress continues
+    Disable {
+        #[arg(value_parser = super::name)]
+        job: String,
+    },
+    /// Start a disabled job by its schedule or its parents again
+    Enable {
+        #[arg(value_parser = super::name)]
+        job: String,
+    },
     /// End the runs that are under way
     Kill {
         #[arg(value_parser = super::name)]
@@ -174,6 +189,14 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
             let task = task_of(client, &job, run.as_deref()).await?;
             logs::run(client, logs::LogsArgs::of_task(task, follow, tail)).await
         }
+        JobVerb::Show { job } => {
+            // Chronos' route reports an unknown job as a bad request.
+            runs::details(client, &job).await?;
+            print_json(&client.get(&format!("/v1/scheduler/job/{}", encode(&job))).await?)?;
+            Ok(0)
+        }
+        JobVerb::Disable { job } => set_disabled(client, common, &job, true).await,
+        JobVerb::Enable { job } => set_disabled(client, common, &job, false).await,
         JobVerb::Kill { job } => {
             client.call(Method::DELETE, &format!("{}/runs", runs::path(&job)), None).await?;
             print("killed\n")?;
@@ -198,6 +221,16 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
     }
 }
 
+async fn set_disabled(client: &Client, common: &Common, job: &str, disabled: bool) -> Result<u8> {
+    let body = format!(r#"{{"disabled": {disabled}}}"#);
+    let answer = client.call(Method::PATCH, &runs::path(job), Some(body.as_bytes())).await?;
+    match common.json {
+        true => print_json(&answer)?,
+        false => print(if disabled { "disabled\n" } else { "enabled\n" })?,
+    }
+    Ok(0)
+}
+
 async fn history(client: &Client, common: &Common, job: &str, word: Option<String>) -> Result<u8> {
     let mut details = runs::details(client, job).await?;
     let word = word.unwrap_or_default().to_lowercase();
@@ -220,9 +253,24 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
     }
     let head = ["RUN", "DUE", "BY", "STATE", "TOOK", "TRIES", "EXIT", "NODE", "MESSAGE"];
     let mut table = Table::new(&head);
+    let skipped =
+        details.skips.into_iter().filter(|due| "skipped".contains(&word) || due.contains(&word));
+    let (state, cause) = ("skipped".to_string(), "schedule".to_string());
+    let skipped = skipped.map(|due| {
+        (
+            "-".into(),
+            RunView { due, state: state.clone(), cause: cause.clone(), ..RunView::default() },
+        )
+    });
+    let mut skipped = skipped.peekable();
+    let mut rows = Vec::new();
     for (number, run) in runs {
+        rows.extend(std::iter::from_fn(|| skipped.next_if(|(_, skip)| skip.due > run.due)));
+        rows.push(((number + 1).to_string(), run));
+    }
+    for (number, run) in rows.into_iter().chain(skipped) {
         table.row(vec![
-            (number + 1).to_string(),
+            number,
             run.due.clone(),
             run.cause.clone(),
             run.state.clone(),

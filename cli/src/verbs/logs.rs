@@ -22,7 +22,7 @@ const INSTANCE_CHARS: usize = 6;
 #[derive(Args, Clone, Debug)]
 pub struct LogsArgs {
     /// Task id, its beginning, or an app id, which means all its tasks
-    task: String,
+    pub(super) task: String,
     /// Go on as the tasks write, and with those that take their place
     #[arg(short, long)]
     follow: bool,

@@ -102,7 +102,7 @@ pub enum Verb {
     Run(docker::RunArgs),
     /// List jobs: what starts at certain times, after other jobs, or on request
     Jobs(jobs::JobsArgs),
-    /// Start a job now, look at its runs, or remove it
+    /// Run, inspect, disable or remove a job
     #[command(
         subcommand,
         after_help = "Examples:\n  bramble job run backup\n  bramble job history backup failed\n  bramble job logs backup"
@@ -223,7 +223,16 @@ pub async fn run(common: &Common, verb: Verb) -> Result<u8> {
     let client = common.client()?;
     let looks = matches!(verb, Verb::Apps | Verb::Status | Verb::Logs(_) | Verb::Exec(_));
     let app = verb.app().map(str::to_string);
-    match (carry_out(&client, common, verb).await, app) {
+    let maybe_job = match &verb {
+        Verb::Logs(args) => Some(args.task.clone()),
+        Verb::Rm(args) => Some(args.app.app().to_string()),
+        _ => None,
+    };
+    let outcome = match (carry_out(&client, common, verb).await, maybe_job) {
+        (Err(error), Some(name)) => Err(other_kind::of_job(&client, &name, error).await),
+        (outcome, _) => outcome,
+    };
+    match (outcome, app) {
         (Err(error), _) if looks => Err(stale::with_hint(&client, error).await),
         (Err(error), Some(app)) => Err(other_kind::with_hint(&client, &app, error).await),
         (done, _) => done,

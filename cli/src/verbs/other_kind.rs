@@ -1,6 +1,6 @@
-//! Explains errors of verbs for apps when the name is that of a group or a pod.
+//! Explains errors of verbs for apps when the name is that of a group, a pod or a job.
 
-use super::{encode, list, text};
+use super::{encode, list, runs, text};
 use crate::client::{Client, ClientError};
 use anyhow::Error;
 use http::StatusCode;
@@ -23,7 +23,20 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
         );
         return ClientError::Refused { status, message }.into();
     }
-    error
+    of_job(client, name, error).await
+}
+
+/// If a command failed because there is no such app or task, point to the job of that name.
+pub async fn of_job(client: &Client, name: &str, error: Error) -> Error {
+    let status = StatusCode::NOT_FOUND;
+    let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);
+    if !unknown || client.get(&runs::path(name)).await.is_err() {
+        return error;
+    }
+    let message = format!(
+        "{name} is a job. Use `bramble job logs {name}`, `bramble job rm {name}`, or see `bramble job --help`"
+    );
+    ClientError::Refused { status, message }.into()
 }
 
 fn of_group(name: &str, group: &Value) -> String {

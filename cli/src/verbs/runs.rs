@@ -5,7 +5,7 @@ use crate::client::{Client, again};
 use crate::output::note;
 use crate::signals::EndSignals;
 use anyhow::{Context, Result};
-use bramble_core::model::EXITED_WITH;
+use bramble_core::model::{EXITED_WITH, TOO_LONG};
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
 use std::time::Duration;
@@ -95,6 +95,10 @@ fn code(run: &RunView) -> u8 {
     match run.state.as_str() {
         "succeeded" | "unreported" => own.unwrap_or(0),
         "killed" => EXIT_KILLED,
+        _ if run.message == TOO_LONG => {
+            note!("{TOO_LONG}");
+            EXIT_KILLED
+        }
         _ => match own.filter(|code| *code != 0) {
             Some(code) => {
                 // The command has said the rest itself.

@@ -209,27 +209,21 @@ impl Schedule {
         match &self.rule {
             Rule::Every { start, .. } if *start > after => Some(*start),
             Rule::Every { start, period } => {
-                let next = next_repeat(&zoned(*start, zone)?, &read_period(period).ok()?, after);
-                next.map(|(_, at)| at)
+                next_repeat(&zoned(*start, zone)?, &read_period(period).ok()?, after)
             }
             Rule::Cron(text) => next_match(&read_cron(text).ok()?, &zone, after),
         }
     }
 
-    /// The first start after `after` of a job that is new there, and how many there are from then on:
-    /// those up to `after` are over.
-    pub fn begin(&self, after: Time) -> (Option<Time>, Option<u32>) {
-        let past = match &self.rule {
-            Rule::Every { start, period } if *start <= after => {
-                let start = find_zone(&self.zone).ok().and_then(|zone| zoned(*start, zone));
-                let found = start.zip(read_period(period).ok());
-                found.and_then(|(start, period)| next_repeat(&start, &period, after))
-            }
-            _ => None,
+    /// The first start of a job that is new at `now`, and how many there are; starts up to `after` are
+    /// past. Only a run uses up a repeat, so a limited schedule that began in the past starts now.
+    pub fn begin(&self, after: Time, now: Time) -> (Option<Time>, Option<u32>) {
+        let next = match (&self.rule, self.times) {
+            (_, Some(0)) => None,
+            (Rule::Every { start, .. }, Some(_)) if *start < now => Some(now),
+            _ => self.next_after(after),
         };
-        let gone = past.map_or(0, |(number, _)| u32::try_from(number).unwrap_or(u32::MAX));
-        let left = self.times.map(|times| times.saturating_sub(gone));
-        (self.next_after(after).filter(|_| left != Some(0)), left)
+        (next, self.times)
     }
 
     /// The schedule as Chronos writes it, from its next start on.
@@ -266,7 +260,7 @@ fn stored(zoned: &Zoned) -> Option<Time> {
 
 /// The first `start + n * period` after `after`. Each is counted from the start, so that a job of
 /// the 31st is not moved for ever by a shorter month, nor one of 02:30 by a night without that time.
-fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<(i64, Time)> {
+fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
     let at = |n: i64| stored(&start.checked_add(period.checked_mul(n).ok()?).ok()?);
     let first = stored(start)?;
     // Its length differs by daylight saving and months; between these bounds it is searched.
@@ -287,7 +281,7 @@ fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<(i64, Time)>
             _ => high = middle,
         }
     }
-    Some((high, at(high)?))
+    at(high)
 }
 
 /// The first match of a cron expression after `after`.

@@ -41,7 +41,15 @@ pub fn due(state: &State, date: Time, now: Time) -> Look {
             true => look.next = Some(look.next.map_or(at, |next| next.min(at))),
             // The next start takes long to compute, and the state cannot change meanwhile.
             false if runs.len() == RUNS_PER_COMMAND_MAX => break,
-            false => runs.extend(due_run(state, record, at, date)),
+            false => match due_run(state, record, at, date) {
+                Some(run) => runs.push(run),
+                None => {
+                    // It waits for its runs, at most until it is too late.
+                    let too_late = at.plus_ms(record.job.late_ms + 1);
+                    let too_late = (record.job.missed == Missed::Skip).then_some(too_late);
+                    look.next = look.next.into_iter().chain(too_late).min();
+                }
+            },
         }
     }
     let chunks = runs.chunks(RUNS_PER_COMMAND_MAX);
@@ -77,7 +85,10 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
             // A later start that is still in time is not left out with this one.
             let in_time = Time(now.0.saturating_sub(job.late_ms));
             let free = job.concurrent || under_way.is_empty();
-            (at >= in_time && free && under_way.len() < most, in_time.max(at))
+            if at >= in_time && !(free && under_way.len() < most) {
+                return None;
+            }
+            (at >= in_time, in_time.max(at))
         }
         Missed::All => {
             let most = if job.concurrent { most } else { 1 };

@@ -11,6 +11,9 @@ use crate::model::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Skipped starts that are listed for each job.
+const SKIPS_KEPT: usize = 10;
+
 /// Create a job, or replace its definition.
 pub(super) fn put(
     state: &mut State,
@@ -41,6 +44,8 @@ pub(super) fn put(
     let version = known.map_or(Time(0), |known| known.job.app.version.plus_ms(1)).max(state.now);
     Arc::make_mut(&mut job.app).version = version;
     let name = job.name.clone();
+    let before = known.map(|known| known.job.clone()).filter(|_| state.level >= level::JOB_QUEUE);
+    let has_run = state.has_run(&name);
     match state.jobs.get_mut(&name).map(Arc::make_mut) {
         Some(record) => {
             let same = record.job.trigger == job.trigger;
@@ -50,17 +55,31 @@ pub(super) fn put(
             // No start comes twice because somebody sends the job again.
             let goes_on = same && (!record.job.disabled || record.left == Some(0));
             record.job = job;
-            if !goes_on {
-                (record.next, record.left) = (next, left);
-            }
+            (record.next, record.left) = match before {
+                Some(_) if record.left == Some(0) && !has_run => (next, left),
+                _ if goes_on => (record.next, record.left),
+                // A job that is enabled again keeps the repeats that it had left.
+                Some(_) if same => (next, record.left),
+                _ => (next, left),
+            };
         }
         None => {
             let (succeeded_parents, runs) = Default::default();
-            let record = JobRecord { job, next, left, counts, succeeded_parents, runs };
+            let record = JobRecord {
+                job,
+                next,
+                left,
+                counts,
+                succeeded_parents,
+                runs,
+                skips: <_>::default(),
+            };
             state.jobs.insert(name.clone(), Arc::new(record));
         }
     }
-    Ok(vec![Event::JobChanged { job: name }])
+    let mut events = before.map(|before| runs::requeue(state, &before)).unwrap_or_default();
+    events.push(Event::JobChanged { job: name });
+    Ok(events)
 }
 
 /// Whether one of `parents` is `name`, or waits for it.
@@ -95,11 +114,12 @@ fn forget_single(state: &mut State) {
 }
 
 /// Remove a job. Jobs that waited for it wait for its parents and their other ones; those that have none left
-/// get its schedule.
+/// get its schedule. If it was disabled, so are they.
 pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Rejection> {
     let Some(gone) = state.jobs.remove(name) else {
         return Err(Rejection::JobUnknown(name.clone()));
     };
+    let disables = gone.job.disabled && state.level >= level::JOB_QUEUE;
     for record in state.jobs.values_mut() {
         let Trigger::Parents(parents) = &record.job.trigger else { continue };
         if !parents.contains(name) {
@@ -109,6 +129,7 @@ pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Re
         parents.remove(name);
         let record = Arc::make_mut(record);
         record.succeeded_parents.remove(name);
+        record.job.disabled |= disables;
         match &gone.job.trigger {
             Trigger::Parents(own) => {
                 parents.extend(own.iter().cloned());
@@ -133,16 +154,21 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
     let mut events = Vec::new();
     for DueRun { job: name, due, deal, next } in all {
         let again = had_run(state, name, *due);
+        let lists = state.level >= level::JOB_QUEUE;
+        let merged =
+            lists && *deal == Deal::Start && !again && runs::shared_run(state, name).is_some();
         let Some(record) = state.jobs.get_mut(name).filter(|r| r.next == Some(*due)) else {
             continue;
         };
         let record = Arc::make_mut(record);
         record.next = *next;
-        match deal {
+        match if merged { &Deal::Skip } else { deal } {
             Deal::Start if again => continue,
             Deal::Start => {}
             Deal::Skip => {
                 record.counts.skipped = record.counts.skipped.saturating_add(1);
+                record.skips.extend(lists.then_some(*due));
+                record.skips.drain(..record.skips.len().saturating_sub(SKIPS_KEPT));
                 continue;
             }
             Deal::Correct => continue,

@@ -3,17 +3,18 @@
 use super::{backoff, instances};
 use crate::command::{Rejection, RunReport};
 use crate::event::Event;
+use crate::level;
 use crate::model::{
-    App, Cause, FailedTry, Goal, Instance, InstanceId, JobName, LaunchDelay, Outcome, Owner,
-    PastRun, RUNS_AT_ONCE_MAX, Run, RunCounts, State, Task, TaskId, TaskState, TaskStatus, Time,
-    Trigger,
+    App, Cause, FailedTry, Goal, Instance, InstanceId, Job, JobName, LaunchDelay, Outcome, Owner,
+    PastRun, RUNS_AT_ONCE_MAX, Run, RunCounts, State, TOO_LONG, Task, TaskId, TaskState,
+    TaskStatus, Time, Trigger,
 };
 use std::sync::Arc;
 
-/// What a run that was stopped for its time ends with.
-const TOO_LONG: &str = "it took longer than its job allows (maxCompletionTime)";
 /// What a run ends with whose machine went away.
 const NO_OUTCOME: &str = "its machine went away: it may have ended its work or not";
+/// The message of a queued run that was dropped.
+const DISABLED: &str = "its job was disabled before it started";
 
 /// How a run ended, its exit code, and what people are told.
 type End = (Outcome, Option<i32>, String);
@@ -28,14 +29,10 @@ pub(super) fn add(
 ) -> Vec<Event> {
     let Some(record) = state.jobs.get(name) else { return Vec::new() };
     let job = &record.job;
-    let own = state.runs_of(name);
-    let is_queued = |one: &&&Instance| one.task.is_none() && one.incarnation == 1;
-    let shares = !job.concurrent && cause != Cause::Request;
-    let queued = own.iter().find(is_queued).filter(|_| shares);
-    if let Some(waiting) = queued {
-        return vec![Event::RunAdded { job: name.clone(), instance_id: waiting.id.clone() }];
+    if let Some(waiting) = shared_run(state, name).filter(|_| cause != Cause::Request) {
+        return vec![Event::RunAdded { job: name.clone(), instance_id: waiting }];
     }
-    if own.len() >= RUNS_AT_ONCE_MAX as usize {
+    if state.runs_of(name).len() >= RUNS_AT_ONCE_MAX as usize {
         return Vec::new();
     }
     let run = Run {
@@ -61,7 +58,56 @@ pub(super) fn add(
     if let Some(record) = state.jobs.get_mut(name).map(Arc::make_mut) {
         record.succeeded_parents.clear();
     }
+    if state.level >= level::JOB_QUEUE {
+        // Its children must wait for this run, not start on the success of an earlier one.
+        for child in state.jobs.values_mut().filter(|child| child.succeeded_parents.contains(name))
+        {
+            Arc::make_mut(child).succeeded_parents.remove(name);
+        }
+    }
     vec![Event::RunAdded { job: name.clone(), instance_id: id }]
+}
+
+/// The runs of a job that have never had a task.
+pub(super) fn queued(state: &State, name: &JobName) -> Vec<InstanceId> {
+    let queued =
+        state.runs_of(name).into_iter().filter(|one| one.task.is_none() && one.incarnation == 1);
+    queued.map(|one| one.id.clone()).collect()
+}
+
+/// The queued run that stands in for a further start of a job that is not concurrent.
+pub(super) fn shared_run(state: &State, name: &JobName) -> Option<InstanceId> {
+    let exclusive = state.jobs.get(name).is_some_and(|record| !record.job.concurrent);
+    queued(state, name).into_iter().next().filter(|_| exclusive)
+}
+
+/// Apply a change of a job to its queued runs: they take the new definition, or are dropped if the
+/// job was disabled and nobody requested them.
+pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
+    let Some(record) = state.jobs.get(&before.name).cloned() else { return Vec::new() };
+    let (job, mut events) = (&record.job, Vec::new());
+    for id in queued(state, &job.name) {
+        let Some(instance) = state.instances.get_mut(&id) else { continue };
+        let Owner::Job(run) = &mut instance.owner else { continue };
+        if job.disabled && !before.disabled && run.cause != Cause::Request {
+            let scheduled = run.cause == Cause::Schedule;
+            events.extend(over(state, &id, None, (Outcome::Killed, None, DISABLED.into())));
+            if let Some(record) = state.jobs.get_mut(&job.name).filter(|_| scheduled) {
+                let left = &mut Arc::make_mut(record).left;
+                *left = left.map(|left| left.saturating_add(1));
+            }
+            continue;
+        }
+        let (run, mut app) = (Arc::make_mut(run), (*job.app).clone());
+        // A run that was requested with other arguments keeps its command.
+        if (&run.app.cmd, &run.app.args) != (&before.app.cmd, &before.app.args) {
+            (app.cmd, app.args) = (run.app.cmd.clone(), run.app.args.clone());
+        }
+        instance.version = app.version;
+        (run.app, run.retries, run.stop_after_ms) = (Arc::new(app), job.retries, job.stop_after_ms);
+        run.owner.clone_from(&job.owner);
+    }
+    events
 }
 
 /// An id that no other run ever had: the place in the log, and the time, as a cluster that was

@@ -111,6 +111,22 @@ pub struct AlonePolicy {
     /// What follows when the task ends.
     #[serde(default)]
     pub after_end: AfterEnd,
+    /// The executor enforces `stop_after_ms` too, by a longer lease, so that the task ends even
+    /// without its agent. Older agents ignore this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fenced: bool,
+}
+
+impl AlonePolicy {
+    pub fn needs_lease(&self) -> bool {
+        self.leased || self.fenced
+    }
+
+    /// The task's deadline while its agent holds a lease until `until_ms`; 0 stands for no lease.
+    pub fn deadline(&self, until_ms: u64) -> u64 {
+        let longer = self.stop_after_ms.filter(|_| !self.leased && until_ms != 0);
+        until_ms.saturating_add(longer.unwrap_or_default())
+    }
 }
 
 /// What its owner wants after the end of a task.
@@ -131,6 +147,7 @@ impl Default for AlonePolicy {
             irreplaceable: false,
             stop_after_ms: None,
             after_end: AfterEnd::Again,
+            fenced: false,
         }
     }
 }

@@ -56,7 +56,11 @@ impl State {
         }
         let single = app.is_singleton();
         let over = if single { surely_over(since) } else { since };
-        if instance.goal != Goal::Running {
+        // The next run must wait for such a run, even after it was killed.
+        let fenced = self.level >= crate::level::JOB_QUEUE
+            && !instance.owner.is_app()
+            && app.labels.contains_key(LABEL_ON_PARTITION);
+        if instance.goal != Goal::Running && !fenced {
             // The instance is not wanted any more, and its agent cannot be told to stop it.
             return Some(Patience { inactive: (!single).then_some(since), expunge: Some(over) });
         }

@@ -1,9 +1,10 @@
 //! Jobs: what runs at certain times, after other jobs or when somebody asks for it, and then ends
 //! (Chronos).
 
+use super::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use super::{
-    AgentId, App, AppId, BackoffStrategy, InstanceId, LaunchDelay, PPM, State, TaskId, Time,
-    UnreachableStrategy,
+    AgentId, App, AppId, BackoffStrategy, InstanceId, LABEL_ON_PARTITION, LaunchDelay, PPM, State,
+    TaskId, Time, UnreachableStrategy,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
@@ -112,6 +113,10 @@ pub const RETRY_DELAY_MS: u64 = 60_000;
 pub const LATE_MS: u64 = 60_000;
 /// Milliseconds for which the machine of a run may be away before its outcome counts as unknown.
 const AWAY_MS: u64 = 60_000;
+/// Default seconds for which a run of a job that is not concurrent continues without a master.
+pub const DISCONNECT_S: u64 = 60;
+/// The message of a run that was stopped because of its job's time limit.
+pub const TOO_LONG: &str = "it took longer than its job allows (maxCompletionTime)";
 
 impl Job {
     /// A job with everything else as it usually is. `app` says what a run does.
@@ -140,6 +145,15 @@ impl Job {
             arguments: Vec::new(),
             written: String::new(),
         }
+    }
+
+    /// Stop a run whose node has had no master for this long, and give it up only once that has
+    /// certainly happened.
+    pub fn stop_when_disconnected(&mut self, seconds: u64) {
+        let app = Arc::make_mut(&mut self.app);
+        app.labels.insert(LABEL_ON_PARTITION.into(), format!("stop:{seconds}s"));
+        let ms = seconds * 1000 + LEASE_MS + LEASE_MARGIN_MS;
+        app.unreachable = UnreachableStrategy::After { inactive_ms: ms, expunge_ms: ms };
     }
 }
 
@@ -176,7 +190,7 @@ pub enum Rule {
 /// What happens to starts that were missed: no master led, or the clock jumped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Missed {
-    /// They are left out, and so is a start while a run is under way that allows no other.
+    /// They are left out once they are late, also if they had to wait for the previous run.
     Skip,
     /// One run for all of them, at once (Chronos).
     #[default]
@@ -198,6 +212,9 @@ pub struct JobRecord {
     pub succeeded_parents: BTreeSet<JobName>,
     /// Past runs, the latest last.
     pub runs: VecDeque<PastRun>,
+    /// The latest due times that got no run, the latest last.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub skips: VecDeque<Time>,
 }
 
 /// The runs of a job that have ended. A run that was killed does not count.
@@ -352,6 +369,12 @@ impl State {
         let like = self.instances.range(InstanceId(prefix.clone())..);
         let like = like.take_while(|(id, _)| id.0.starts_with(&prefix));
         like.map(|(_, instance)| instance).filter(|one| one.app_id == path).collect()
+    }
+
+    /// Whether a job has or has had a run.
+    pub fn has_run(&self, name: &JobName) -> bool {
+        self.jobs.get(name).is_some_and(|record| !record.runs.is_empty())
+            || !self.runs_of(name).is_empty()
     }
 
     /// Remember a run; the oldest ones are forgotten.

@@ -27,6 +27,8 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+const METRONOME_PATHS: [&str; 2] = ["/v1/jobs", "/service/metronome"];
+
 /// Build the router of the whole API.
 pub(crate) fn router(
     api: Api,
@@ -123,7 +125,11 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         },
         Some(_) => login::passed_on(&shared, peer, user.as_deref(), headers).await?,
     };
-    let target = target.ok_or(ApiError::NoRoute)?;
+    let target = target.ok_or_else(|| {
+        let is_metronome =
+            METRONOME_PATHS.iter().any(|path| request.uri().path().starts_with(path));
+        if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
+    })?;
     // Pages that wait for a change must not take the places of requests.
     let places = match page::waits(request.uri()) {
         true => &shared.views,

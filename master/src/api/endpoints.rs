@@ -295,6 +295,7 @@ resources! {
     "/v1/bramble/jobs/{job}", Leader {
         GET View => |call, at, _| jobs::one(call, at.text(0)),
         PUT Operate => |call, at, content| jobs::put(call, at.text(0), content.body).await,
+        PATCH Operate => |call, at, content| jobs::patch(call, at.text(0), content.body).await,
         DELETE Operate => |call, at, _| jobs::remove_own(call, at.text(0)).await,
     }
     "/v1/bramble/jobs/{job}/runs", Leader {

@@ -138,6 +138,8 @@ pub(crate) enum ApiError {
     TooManyLogins { seconds: u64 },
     #[error("{user} may not do this: it needs the right '{needed}' for {place}")]
     NoRight { user: String, needed: &'static str, place: String },
+    #[error("{}", bramble_protocol::chronos::NO_METRONOME)]
+    NoMetronome,
     #[error("{0}")]
     Forbidden(&'static str),
     #[error(
@@ -245,6 +247,7 @@ impl ApiError {
             E::AccessDenied { .. } | E::Stranger { .. } | E::FarNetwork { .. } | E::WrongLogin => {
                 StatusCode::UNAUTHORIZED
             }
+            E::NoMetronome => StatusCode::NOT_FOUND,
             E::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
             E::NoRight { .. }
             | E::Forbidden(_)

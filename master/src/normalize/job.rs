@@ -14,6 +14,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const NAME_CHARS_MAX: usize = 200;
+const DISCONNECT_S_MAX: u64 = 7 * 24 * 3600;
+/// The file in the sandbox to which a command that is a URL is downloaded.
+const FETCHED_COMMAND: &str = "command";
 /// Chronos' values for what is left out.
 const RETRIES: u64 = 2;
 const CPUS: f64 = 0.1;
@@ -71,7 +74,11 @@ pub fn job(
         true => now,
         false => Time(now.0.saturating_sub(late_ms.max(1))),
     };
-    let (trigger, next, left) = read.trigger(kept, now, begins);
+    let resumes = kept.is_some() && known.as_ref().is_some_and(|known| !known.runs.is_empty());
+    let (trigger, mut next, left) = read.trigger(kept, now, begins);
+    if let (Trigger::Schedule(schedule), true) = (&trigger, resumes) {
+        next = next.and(schedule.next_after(now));
+    }
     let missed = read.missed();
     let retry_delay_ms = read.number("retryDelaySeconds", RETRY_DELAY_MS / 1000) * 1000;
     let stop_after_s = read.number("maxCompletionTime", 0);
@@ -96,6 +103,14 @@ pub fn job(
     };
     let backoff = &mut Arc::make_mut(&mut job.app).backoff;
     (backoff.initial_ms, backoff.max_ms) = (retry_delay_ms, retry_delay_ms);
+    // Runs of a concurrent job may overlap anyway.
+    let usual = if job.concurrent { 0 } else { DISCONNECT_S };
+    match read.number("maxDisconnectSeconds", usual) {
+        0 => {}
+        seconds if seconds <= DISCONNECT_S_MAX => job.stop_when_disconnected(seconds),
+        _ => read
+            .refuse("maxDisconnectSeconds", format!("must be at most {DISCONNECT_S_MAX} (7 days)")),
+    }
     let counts = read.counts();
     match read.errors.is_empty() {
         true => Ok(JobRequest { job, next, left, counts }),
@@ -127,7 +142,9 @@ fn invocation(
 ) -> (Option<String>, Option<Vec<String>>) {
     // After the end of a line, a shell would take the arguments for a command.
     let command = if arguments.is_empty() { command } else { command.trim_end() };
-    let command = Some(command).filter(|command| !command.is_empty());
+    let fetched = command_url(command, shell)
+        .map(|url| command.replacen(url, &format!("\"$MESOS_SANDBOX/{FETCHED_COMMAND}\""), 1));
+    let command = Some(fetched.as_deref().unwrap_or(command)).filter(|command| !command.is_empty());
     let arguments = arguments.iter().map(String::as_str).filter(|word| !shell || !word.is_empty());
     let given = command.into_iter().chain(arguments);
     match shell {
@@ -146,6 +163,12 @@ fn invocation(
     }
 }
 
+/// Chronos downloads and runs a command that is a URL.
+fn command_url(command: &str, shell: bool) -> Option<&str> {
+    let first = command.split_whitespace().next().filter(|_| shell)?;
+    (first.starts_with("http://") || first.starts_with("https://")).then_some(first)
+}
+
 /// The app of a job, read as a definition of Marathon.
 fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], now: Time) -> App {
     let container = read.container();
@@ -159,6 +182,13 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
         "fetch": read.fetch(),
         "constraints": read.constraints(),
     });
+    if let (Some(url), Some(fetch)) =
+        (command_url(command, shell), definition["fetch"].as_array_mut())
+    {
+        fetch.push(
+            json!({"uri": url, "executable": true, "extract": false, "destPath": FETCHED_COMMAND}),
+        );
+    }
     let (cmd, args) = invocation(command, shell, arguments, has_image);
     let (env, secrets) = read.environment();
     let user = read.text("runAsUser");
@@ -246,6 +276,7 @@ fn written(object: &Map<String, Value>) -> Map<String, Value> {
         "runAsUser",
         "schedule",
         "scheduleTimeZone",
+        "maxDisconnectSeconds",
     ];
     let keys = named.iter().chain(&KEPT);
     let given = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));
@@ -393,7 +424,7 @@ impl<'a> Reader<'a> {
                     Rule::Every { .. } => begins,
                     Rule::Cron(_) => begins.max(now),
                 };
-                let (next, left) = read.begin(begins);
+                let (next, left) = read.begin(begins, now);
                 (Trigger::Schedule(read), next, left)
             }
             Err(error) => {
@@ -568,7 +599,15 @@ mod tests {
         let JobRequest { job: first, next, left, counts } =
             job(&body, Dialect::Chronos2, now, |_| None).expect("a job");
         let (succeeded_parents, runs) = Default::default();
-        let known = Arc::new(JobRecord { job: first, next, left, counts, succeeded_parents, runs });
+        let known = Arc::new(JobRecord {
+            job: first,
+            next,
+            left,
+            counts,
+            succeeded_parents,
+            runs,
+            skips: <_>::default(),
+        });
         let shown = json!(JobView::of(&known));
         assert_eq!(shown["schedule"], "R8/2027-02-28T00:00:00.000Z/P1M");
         let again = job(&shown, Dialect::Own, now, |_| Some(known.clone())).expect("a job");

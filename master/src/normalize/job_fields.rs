@@ -9,7 +9,7 @@ pub(super) const KEPT: [&str; 5] =
     ["executor", "executorFlags", "taskInfoData", "highPriority", "dataProcessingJobType"];
 
 /// All others.
-const FIELDS: [&str; 36] = [
+const FIELDS: [&str; 37] = [
     "arguments",
     "async",
     "command",
@@ -29,6 +29,7 @@ const FIELDS: [&str; 36] = [
     "lastError",
     "lastSuccess",
     "maxCompletionTime",
+    "maxDisconnectSeconds",
     "mem",
     "missed",
     "name",

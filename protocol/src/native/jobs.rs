@@ -46,6 +46,9 @@ pub struct JobDetails {
     pub errors: u32,
     /// Due times without a run of their own.
     pub skipped: u32,
+    /// The latest of these, the latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skips: Vec<String>,
     /// Present runs and past ones, the latest first.
     pub runs: Vec<RunView>,
 }

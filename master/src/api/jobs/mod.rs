@@ -11,7 +11,7 @@ pub(super) use change::{kill, put_dependent, put_scheduled, remove, run as run_n
 pub(super) use chronos::{get, leader, list, search, summary};
 pub(super) use graph::{csv, dot};
 pub(super) use native::{
-    kill as kill_runs, list as summaries, one, put, remove as remove_own, run, run_once,
+    kill as kill_runs, list as summaries, one, patch, put, remove as remove_own, run, run_once,
 };
 pub(super) use report::{end as report_end, progress};
 pub(super) use stats::{percentile, stat};

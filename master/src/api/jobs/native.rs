@@ -62,6 +62,7 @@ pub(crate) fn details(
         successes: record.counts.successes,
         errors: record.counts.errors,
         skipped: record.counts.skipped,
+        skips: record.skips.iter().rev().copied().map(timestamp::format).collect(),
         runs: present.into_iter().chain(past).collect(),
     })
 }
@@ -165,6 +166,24 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
         true => Ok(reply::empty(StatusCode::NO_CONTENT)),
         false => one(call, name),
     }
+}
+
+/// `PATCH /v1/bramble/jobs/{job}`: disables or enables a job, and changes nothing else.
+pub(in crate::api) async fn patch(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
+    let body = body::any_json(&call.headers, body).await?;
+    let only = body.as_object().filter(|fields| fields.len() == 1);
+    let disabled = only.and_then(|fields| fields.get("disabled")?.as_bool());
+    let disabled =
+        disabled.ok_or_else(|| ApiError::Argument(r#"send {"disabled": true} or false"#.into()))?;
+    let record = super::find(call, name)?;
+    let next = match &record.job.trigger {
+        Trigger::Schedule(schedule) => schedule.next_after(call.api().store.date()),
+        _ => None,
+    };
+    let (job, left) = (Box::new(Job { disabled, ..record.job.clone() }), record.left);
+    let next = next.filter(|_| left != Some(0));
+    log::commit(call, Command::PutJob { job, next, left, counts: record.counts }).await?;
+    one(call, name)
 }
 
 /// `DELETE /v1/bramble/jobs/{job}`.
