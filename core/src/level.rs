@@ -42,6 +42,8 @@ pub const SETTINGS: u32 = 5;
 /// Queued runs follow changes of their job, only a run uses up a repeat, skipped starts are listed,
 /// and a parent's new run cancels its earlier success.
 pub const JOB_QUEUE: u32 = 5;
+/// The label with an app's Compose project changes without new tasks.
+pub(crate) const PROJECT_LABEL: u32 = 5;
 
 /// Every master supports this level from now on. A level is never lowered: a master without it
 /// could not read the log.

@@ -1,6 +1,7 @@
 //! Reads files with definitions for `deploy`: an app, a pod, a group or an array of apps, as users
 //! write them or as the API returns them.
 
+use super::project::ProjectArgs;
 use super::{app_path, docker, number};
 use crate::client::{Client, ClientError};
 use crate::output::note;
@@ -30,7 +31,7 @@ pub enum Definition {
 /// # Errors
 /// The file cannot be read, is not JSON, or defines nothing: the error names it and says what to
 /// do.
-pub async fn read(client: &Client, file: &str) -> Result<Definition> {
+pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<Definition> {
     let shown = if file == "-" { "standard input" } else { file };
     let mut bytes = Vec::new();
     if file == "-" {
@@ -44,7 +45,9 @@ pub async fn read(client: &Client, file: &str) -> Result<Definition> {
     let content = text::read(&bytes).map(|content| content.into_owned());
     let content = content.with_context(|| format!("{shown}: save it as UTF-8"))?;
     let value = match docker::is_of_docker(file, &content) {
-        true => docker::read(client, file, &content).await.with_context(|| shown.to_string())?,
+        true => docker::read(client, file, &content, project)
+            .await
+            .with_context(|| shown.to_string())?,
         false => json::read(&bytes).with_context(|| format!("{shown} is not JSON"))?,
     };
     let mut definition = understand(unwrapped(value)).with_context(|| shown.to_string())?;

@@ -1,6 +1,7 @@
 //! `deploy`: creates or changes apps, and waits until they run or have failed.
 
 use super::definition::{self, Definition};
+use super::project::ProjectArgs;
 use super::{Common, app_path, job_files, list, number, pods, rollouts, text, why};
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
@@ -31,6 +32,8 @@ pub struct DeployArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
     wait: WaitArgs,
 }
 
@@ -46,7 +49,7 @@ pub struct WaitArgs {
 }
 
 pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u8> {
-    let mut definition = definition::read(client, &args.file).await?;
+    let mut definition = definition::read(client, &args.file, &args.project).await?;
     let force = args.force;
     let answer = match &definition {
         Definition::One { kind: Kind::Pod, id, body } => {

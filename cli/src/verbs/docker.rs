@@ -1,5 +1,6 @@
 //! Reads what people have for Docker: compose files, for `deploy`, and the words of `docker run`, for `run`.
 
+use super::project::{self, ProjectArgs};
 use super::{Common, app_path, deploy, list, runs, text};
 use crate::client::Client;
 use crate::output::{note, print_json};
@@ -37,39 +38,20 @@ pub fn is_of_docker(file: &str, content: &str) -> bool {
 ///
 /// # Errors
 /// The text cannot be translated.
-pub async fn read(client: &Client, file: &str, content: &str) -> Result<Value> {
-    let made = match translate::looks_like_run(content) {
-        true => translate::run_line(content),
-        false => {
-            let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
-            let directory = path.parent().unwrap_or(Path::new("/"));
-            let project = directory.file_name().map(|name| name.to_string_lossy().into_owned());
-            let beside =
-                variables(&std::fs::read_to_string(directory.join(".env")).unwrap_or_default());
-            let variable =
-                |name: &str| std::env::var(name).ok().or_else(|| beside.get(name).cloned());
-            translate::compose(content, &project.unwrap_or_default(), &variable)
-        }
-    };
-    let made = made.context("translating it")?;
-    if !translate::looks_like_run(content) {
-        tell_of_others(client, &made).await;
+pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs) -> Result<Value> {
+    if translate::looks_like_run(content) {
+        return Ok(
+            definition(client, translate::run_line(content).context("translating it")?).await
+        );
     }
-    Ok(definition(client, made).await)
-}
-
-/// Name the apps beside those of a compose file: services that were removed from it go on.
-async fn tell_of_others(client: &Client, made: &Translation) {
-    let ids: Vec<&str> = made.apps.iter().map(|app| text(app, "id")).collect();
-    let group = ids.first().and_then(|id| id.rsplit_once('/')).map_or("", |(group, _)| group);
-    let apps = client.get("/v2/apps").await.unwrap_or_default();
-    let beside = |id: &&str| {
-        let parent = id.rsplit_once('/').map(|(parent, _)| parent);
-        !group.is_empty() && parent == Some(group) && !ids.contains(id)
-    };
-    for id in list(&apps, "apps").iter().map(|app| text(app, "id")).filter(beside) {
-        note!("note: {id} is not in the file, and goes on: `bramble rm {id}` ends it");
-    }
+    let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
+    let directory = path.parent().unwrap_or(Path::new("/"));
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let beside = variables(&std::fs::read_to_string(directory.join(".env")).unwrap_or_default());
+    let variable = |name: &str| std::env::var(name).ok().or_else(|| beside.get(name).cloned());
+    let (definition, made) = project::translate(client, (content, &name), &variable, args).await?;
+    print_notes(client, &made).await;
+    Ok(definition)
 }
 
 /// The variables of a file as Docker reads it beside a compose file.
@@ -86,6 +68,11 @@ fn variables(text: &str) -> BTreeMap<String, String> {
 }
 
 async fn definition(client: &Client, made: Translation) -> Value {
+    print_notes(client, &made).await;
+    Translation::definition(made.apps)
+}
+
+async fn print_notes(client: &Client, made: &Translation) {
     let mut taken = BTreeMap::new();
     // Without an answer, the deployment says why.
     if let Ok(apps) = client.get("/v2/apps").await {
@@ -97,7 +84,6 @@ async fn definition(client: &Client, made: Translation) -> Value {
     for note in translate::clashes(&made.apps, &taken).iter().chain(&made.notes) {
         note!("note: {note}");
     }
-    Translation::definition(made.apps)
 }
 
 /// `run IMAGE`: once, or with `-d` as an app.

@@ -26,6 +26,7 @@ mod os;
 mod other_kind;
 pub mod passphrase;
 mod pods;
+mod project;
 mod ps;
 mod rollback;
 mod rollouts;

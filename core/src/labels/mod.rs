@@ -18,6 +18,9 @@ use autoscale::{
 };
 
 const PREFIX: &str = "BRAMBLE_";
+/// The Compose project that an app was deployed from, as Docker Compose labels its containers.
+pub const LABEL_PROJECT: &str = "com.docker.compose.project";
+
 /// Whose connections the service ports of an app accept: `network` (default), `cluster` or `off`.
 pub const LABEL_SERVICE: &str = "BRAMBLE_SERVICE";
 /// Which task gets a connection to a service port: `random` (default), `leastconn` or `source`.

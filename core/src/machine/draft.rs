@@ -3,7 +3,7 @@
 
 use super::groups;
 use crate::command::{AppChange, GroupChange, Rejection};
-use crate::labels::is_for_scaling;
+use crate::labels::{LABEL_PROJECT, is_for_scaling};
 use crate::level;
 use crate::model::{App, AppId, Goal, GroupId, GroupRecord, Instance, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,7 +158,10 @@ impl Draft {
             if !app.has_config_of(old) {
                 let restores = restores || state.level >= level::HISTORY;
                 let again = if restores { config_again(state, app) } else { None };
-                let beside = |label: &str| state.level >= level::JOBS && is_for_scaling(label);
+                let beside = |label: &str| {
+                    (state.level >= level::JOBS && is_for_scaling(label))
+                        || (state.level >= level::PROJECT_LABEL && label == LABEL_PROJECT)
+                };
                 let resized = !restart && app.only_resizes(old, beside);
                 let tasks = if resized { old.tasks_since() } else { version };
                 let (config, scaling, tasks) = match again {

@@ -103,6 +103,28 @@ pub fn split_run(words: &[String]) -> Result<RunWords, FormError> {
     run::split(words)
 }
 
+/// The `name` that a Compose file gives its project.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn project_name(
+    text: &str,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<Option<String>, FormError> {
+    let mut root = yaml::read(plain(text)?)?;
+    variables::Variables::new(variable).fill(&mut root)?;
+    Ok(root
+        .get("name")
+        .and_then(yaml::Node::text)
+        .filter(|name| !name.is_empty())
+        .map(str::to_string))
+}
+
+/// The name of a project's group, without the slash.
+pub fn project_id(name: &str) -> String {
+    ids::part(name)
+}
+
 /// Translate a compose file. `variable` gives the value of an environment variable. Without a
 /// `project`, the file's own `name` is taken.
 ///
