@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
 target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd)
 # What counts as released until a version is tagged (vX.Y.Z).
-first=00f5759
+first=73be8eb
 # Of the commit before: a release is not its own predecessor.
 # In a checkout of another user's, too.
 git() { command git -c safe.directory='*' "$@"; }

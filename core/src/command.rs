@@ -312,7 +312,7 @@ impl AppChange {
         let (AppChange::Create(app) | AppChange::Update(app)) = &self else { return self };
         let stored = state.definition(&app.id, app.version);
         let same = |stored: &App| App { instances: app.instances, ..stored.clone() } == *app;
-        if state.level < crate::level::LARGE_INPUT || !stored.is_some_and(same) {
+        if !stored.is_some_and(same) {
             return self;
         }
         AppChange::Reuse { id: app.id.clone(), version: app.version, instances: app.instances }

@@ -26,6 +26,7 @@ pub mod place;
 mod readiness;
 mod resizing;
 pub mod scaling;
+mod secret_users;
 pub mod services;
 pub mod slip;
 pub mod taskenv;

@@ -69,8 +69,8 @@ impl Directory {
         let mut leader = self.leader.subscribe();
         // This fails only without the sender, which `self` has.
         while leader.changed().await.is_ok() {
-            if let Some(elected) = leader.borrow().clone().filter(|elected| Some(elected) != known)
-            {
+            let elected = leader.borrow().clone();
+            if let Some(elected) = elected.filter(|elected| Some(elected) != known) {
                 return elected;
             }
         }

@@ -1,6 +1,7 @@
 """What is measured on three masters and three agents."""
 
 import json
+import random
 import select
 import socket
 import statistics
@@ -29,6 +30,14 @@ def measure(binary, root, rows, quick, idle_seconds):
         raise
     finally:
         lab.close()
+    root = f"{root}/three"
+    lab = Lab(binary, root, masters=3, agents=0)
+    try:
+        lab.form()
+        idle_traffic(lab, rows, 5 if quick else 30)
+        leader_power_offs(lab, rows, 1 if quick else 7)
+    finally:
+        lab.close()
 
 
 def leader_kills(lab, rows, rounds):
@@ -37,7 +46,7 @@ def leader_kills(lab, rows, rounds):
     for round_number in range(rounds):
         leader = lab.wait("a leader", lab.leader)
         others = [host for host in lab.masters if host is not leader]
-        times.append(kill_and_write(leader, others, round_number))
+        times.append(kill_and_write(leader.kill, others, round_number))
         lab.start(leader)
         lab.wait("all in one cluster again", lab.is_formed)
         # What the return of a master sets off is not what is measured.
@@ -48,8 +57,8 @@ def leader_kills(lab, rows, rounds):
     rows.append(("  the slowest of them", f"{max(times):.2f} s", ""))
 
 
-def kill_and_write(leader, others, round_number):
-    """Seconds from the kill to the first write that any other master accepted."""
+def kill_and_write(kill, others, round_number):
+    """Seconds from `kill()` to the first write that any other master accepted."""
     accepted = threading.Event()
     first = []
 
@@ -65,7 +74,7 @@ def kill_and_write(leader, others, round_number):
             time.sleep(0.005)
 
     begin = time.monotonic()
-    leader.kill()
+    kill()
     writers = [threading.Thread(target=write, args=(host,)) for host in others]
     for writer in writers:
         writer.start()
@@ -76,27 +85,80 @@ def kill_and_write(leader, others, round_number):
     return min(first) - begin
 
 
+def places(master, app):
+    """The address of the host of each running task."""
+    status, answer = master.try_call("GET", f"/v2/apps/{app}/tasks")
+    tasks = answer["tasks"] if status == 200 else []
+    return [task["host"] for task in tasks if task["state"] == "TASK_RUNNING"]
+
+
+def spread(lab, app):
+    """Start two tasks on each host; gives their number."""
+    count = 2 * len(lab.hosts)
+    definition = {**APP, "id": app, "instances": count, "constraints": [["hostname", "GROUP_BY"]]}
+    lab.masters[0].call("POST", "/v2/apps", definition)
+    lab.wait(f"{count} tasks", lambda: len(places(lab.masters[0], app)) == count)
+    return count
+
+
+def until_moved(lab, master, app, count, gone):
+    lab.wait("the tasks elsewhere",
+             lambda: sum(host != gone.address for host in places(master, app)) == count, 0.02)
+
+
+def idle_traffic(lab, rows, seconds):
+    spread(lab, "idle")
+    # The connections that forming and deploying opened stay, as they would in use.
+    time.sleep(5)
+    leader = lab.wait("a leader", lab.leader)
+
+    def packets():
+        line = next(line for line in open(f"/proc/{leader.anchor.pid}/net/dev") if "eth0:" in line)
+        counters = line.split(":")[1].split()
+        return int(counters[1]) + int(counters[9])
+
+    before = packets()
+    time.sleep(seconds)
+    rows.append(("idle traffic of the leader of three nodes, both directions",
+                 f"{(packets() - before) / seconds:.0f} packets/s", "<= 60"))
+    lab.masters[0].call("DELETE", "/v2/apps/idle?force=true")
+
+
+def leader_power_offs(lab, rows, rounds):
+    lab.masters[0].call("POST", "/v2/apps", {"id": "written", **APP})
+    writes, moves = [], []
+    for round_number in range(rounds):
+        app = f"moved{round_number}"
+        count = spread(lab, app)
+        # Heartbeats are in no particular phase when power fails.
+        time.sleep(1 + random.random())
+        leader = lab.wait("a leader", lab.leader)
+        others = [host for host in lab.masters if host is not leader]
+        begin = time.monotonic()
+        writes.append(kill_and_write(leader.unplug, others, round_number))
+        leader.power_off()
+        until_moved(lab, others[0], app, count, leader)
+        moves.append(time.monotonic() - begin)
+        others[0].call("DELETE", f"/v2/apps/{app}?force=true")
+        leader.boot()
+        lab.start(leader)
+        lab.wait("all in one cluster again", lab.is_formed)
+    for name, times, target in (("write accepted", writes, 0.7), ("its tasks run elsewhere", moves, 3.5)):
+        rows.append((f"leader power-off to {name}, median of {rounds}",
+                     f"{statistics.median(times):.2f} s", f"<= {target} s; slowest {max(times):.2f}"))
+
+
 def power_offs(lab, rows, rounds):
     master = lab.masters[0]
-    count = 2 * len(lab.hosts)
-    app = {**APP, "id": "moved", "instances": count, "constraints": [["hostname", "GROUP_BY"]]}
-    master.call("POST", "/v2/apps", app)
-
-    def places():
-        status, answer = master.try_call("GET", "/v2/apps/moved/tasks")
-        tasks = answer["tasks"] if status == 200 else []
-        return [task["host"] for task in tasks if task["state"] == "TASK_RUNNING"]
-
-    lab.wait(f"{count} tasks", lambda: len(places()) == count)
+    count = spread(lab, "moved")
     times = []
     for _ in range(rounds):
         # One that holds some: after a first death, who comes back is empty until it is given work.
-        held = places()
-        victim = max(lab.agents, key=lambda host: held.count(host.name))
+        held = places(master, "moved")
+        victim = max(lab.agents, key=lambda host: held.count(host.address))
         begin = time.monotonic()
         victim.power_off()
-        elsewhere = lambda gone=victim.name: [host for host in places() if host != gone]
-        lab.wait("the tasks elsewhere", lambda here=elsewhere: len(here()) == count, 0.02)
+        until_moved(lab, master, "moved", count, victim)
         times.append(time.monotonic() - begin)
         victim.boot()
         lab.start(victim)
@@ -104,7 +166,7 @@ def power_offs(lab, rows, rounds):
     rows.append((f"agent power-off to running elsewhere, median of {rounds}",
                  f"{statistics.median(times):.1f} s", "<= 5 s (Swarm 17.5)"))
     master.call("DELETE", "/v2/apps/moved?force=true")
-    lab.wait("no task", lambda: not places())
+    lab.wait("no task", lambda: not places(master, "moved"))
 
 
 def secret_write(client, value):

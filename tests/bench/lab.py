@@ -82,9 +82,12 @@ class Host:
         self.process.send_signal(signal.SIGKILL)
         self.process.wait()
 
+    def unplug(self):
+        run("ip", "link", "set", f"p{self.number}", "down")
+
     def power_off(self):
         """End everything on the host; not even a goodbye leaves it."""
-        run("ip", "link", "set", f"p{self.number}", "down")
+        self.unplug()
         if self.process:
             self.kill()
         self.end_tasks()

@@ -41,8 +41,11 @@ enum Outcome {
 }
 
 fn state_files(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let metadata = entry.metadata().unwrap();
+    for entry in std::fs::read_dir(directory)
+        .expect("the file is accessible")
+        .map(|entry| entry.expect("an entry"))
+    {
+        let metadata = entry.metadata().expect("the file is accessible");
         if SKIPPED.iter().any(|name| entry.file_name() == *name) {
         } else if metadata.is_dir() {
             state_files(&entry.path(), found);
@@ -54,9 +57,9 @@ fn state_files(directory: &Path, found: &mut Vec<PathBuf>) {
 
 /// Damages the part of the file that holds data, and returns the position.
 fn damage(path: &Path, kind: Damage, rng: &mut StdRng) -> usize {
-    let bytes = std::fs::read(path).unwrap();
+    let bytes = std::fs::read(path).expect("the file is accessible");
     let at = rng.random_range(0..=bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0));
-    let file = std::fs::File::options().write(true).open(path).unwrap();
+    let file = std::fs::File::options().write(true).open(path).expect("the file is accessible");
     let block = at / BLOCK_BYTES * BLOCK_BYTES;
     match kind {
         Damage::FlipBit => file.write_all_at(&[bytes[at] ^ 1 << rng.random_range(0..8)], at as u64),
@@ -65,7 +68,7 @@ fn damage(path: &Path, kind: Damage, rng: &mut StdRng) -> usize {
             file.write_all_at(&vec![0; BLOCK_BYTES.min(bytes.len() - block)], block as u64)
         }
     }
-    .unwrap();
+    .expect("the file is accessible");
     at
 }
 
@@ -133,8 +136,8 @@ fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
 }
 
 fn sweep(masters: usize, mark: &str, default_cases: usize) -> BTreeMap<Outcome, usize> {
-    let cases =
-        std::env::var("BRAMBLE_CORRUPTION_CASES").map_or(default_cases, |n| n.parse().unwrap());
+    let cases = std::env::var("BRAMBLE_CORRUPTION_CASES")
+        .map_or(default_cases, |n| n.parse().expect("a number"));
     let mut cluster = populated(masters, mark);
     let tasks = cluster.until_sleep(mark, masters + 1);
     let mut rng = StdRng::seed_from_u64(masters as u64);
@@ -163,7 +166,7 @@ fn sweep(masters: usize, mark: &str, default_cases: usize) -> BTreeMap<Outcome, 
                         files.sort();
                         files.shuffle(&mut rng);
                         pending.extend(
-                            files.iter().map(|f| f.strip_prefix(&data_dir).unwrap().into()),
+                            files.iter().map(|f| f.strip_prefix(&data_dir).expect("inside").into()),
                         );
                     }
                 }
@@ -177,8 +180,11 @@ fn sweep(masters: usize, mark: &str, default_cases: usize) -> BTreeMap<Outcome, 
 
         let node = cluster.lab.node(victim);
         eventually("the node has the last write", || has_replicated(node, &label).then_some(()));
-        assert_eq!(node.get("/v2/apps")["apps"].as_array().unwrap().len(), IDLE_APPS + 2);
-        assert_eq!(node.get("/v1/bramble/images")[0]["agents"].as_array().unwrap().len(), masters);
+        assert_eq!(node.get("/v2/apps")["apps"].as_array().expect("a list").len(), IDLE_APPS + 2);
+        assert_eq!(
+            node.get("/v1/bramble/images")[0]["agents"].as_array().expect("a list").len(),
+            masters
+        );
         node.doctor_passes();
         assert_eq!(cluster.sleepers(mark), tasks, "the tasks keep running");
     }

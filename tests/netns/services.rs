@@ -1,6 +1,6 @@
 //! Service ports, asked at every machine.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, hosts};
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{has_tools, succeed};
 use serde_json::{Value, json};
@@ -159,4 +159,65 @@ fn a_port_that_the_firewall_opens_is_served() {
         (answers("10080", "tcp") && answers("10080", "udp")).then_some(())
     });
     assert!(!answers("10081", "tcp"), "a service port bypasses the firewall");
+}
+
+#[test]
+fn restrictions_of_a_route_hold_at_its_service_port() {
+    let test = "restricted service ports";
+    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+        return;
+    }
+    // The last host is a client outside the cluster.
+    let mut cluster = Cluster::of(hosts(1, 3), 1);
+    cluster.start_some(3);
+    let (node, outsider) = (cluster.lab.address(0), cluster.lab.address(3));
+    let cases = [
+        (json!({"HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL": "10.9.0.0/16"}), false),
+        (json!({"HAPROXY_0_ENABLED": "false"}), false),
+        (json!({"HAPROXY_0_VHOST": "a.test", "HAPROXY_0_AUTH": "realm:ann:$6$salt$hash"}), false),
+        (json!({"HAPROXY_0_VHOST": "b.test", "BRAMBLE_SERVICE": "route"}), false),
+        (json!({"HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL": outsider}), true),
+    ];
+    for (port, (labels, is_open)) in (9000..).zip(cases) {
+        let definition = app(&format!("/a{port}"), port, labels.clone());
+        cluster.write(&[0], "POST", "/v2/apps", &definition.to_string());
+        for kind in ["tcp", "udp"] {
+            let serves =
+                |client| !said(&cluster, client, &[node, &port.to_string(), kind]).is_empty();
+            cluster.awaited("another node is served", || serves(1).then_some(()));
+            assert_eq!(serves(3), is_open, "{kind} with {labels}");
+        }
+    }
+}
+
+#[test]
+fn service_ports_skip_a_node_that_cannot_be_reached() {
+    let test = "an unreachable backend";
+    if !can_set_up(test) || !has_tools(test, &["python3"]) {
+        return;
+    }
+    let cluster = Cluster::form(1, 2);
+    // Like NAT: the node connects out, but nothing reaches its tasks.
+    let nft = |rules: &str| {
+        let mut nft = cluster.lab.node(2).inside("nft");
+        nft.arg(rules);
+        succeed(nft)
+    };
+    nft("table inet closed { chain in { type filter hook input priority -10; \
+         iifname != lo meta l4proto { tcp, icmp } ct state new drop; }; }");
+    cluster.write(&[0], "POST", "/v2/apps", &app("/web", 9000, json!({})).to_string());
+    let node = cluster.lab.node(0);
+    node.doctor_reports(&format!("cannot reach the tasks at {}", cluster.lab.address(2)));
+    cluster.awaited("why names the node", || {
+        node.succeeds(&["why", "web"])
+            .contains("master1 cannot reach the tasks on agent2")
+            .then_some(())
+    });
+    let answer = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
+    for _ in 0..20 {
+        assert!(answer().starts_with(cluster.lab.address(1)));
+    }
+    nft("delete table inet closed");
+    cluster
+        .awaited("the task is used", || answer().starts_with(cluster.lab.address(2)).then_some(()));
 }

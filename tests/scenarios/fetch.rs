@@ -107,3 +107,15 @@ fn what_cannot_be_fetched_is_named() {
         assert!(node.tasks(id).is_empty());
     }
 }
+
+#[test]
+fn a_job_whose_command_is_a_url_is_downloaded_and_run() {
+    if !can_run_containers("fetch") {
+        return;
+    }
+    let node = Node::start();
+    let _server = serve(&node, &packed(&node));
+    let job = r#"{"command": "http://127.0.0.1:9000/bin/hello", "retries": 0}"#;
+    node.api("PUT", "/v1/bramble/jobs/script", Some(job)).expect(200);
+    assert!(node.succeeds(&["job", "run", "script"]).contains("hello from"));
+}

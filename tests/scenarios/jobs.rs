@@ -291,3 +291,51 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
 fn job_of(node: &Node, name: &str) -> Value {
     job(node, name)["runs"][0].clone()
 }
+
+#[test]
+fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
+    if !can_run_containers("job commands") {
+        return;
+    }
+    let node = Node::start();
+    let past = json!({"name": "old", "command": "true", "schedule": "R1/2020-01-01T00:00:00Z/P1D",
+        "epsilon": "PT30M", "container": {}});
+    node.api("POST", "/v1/scheduler/iso8601", Some(&past.to_string())).expect(204);
+    eventually("its run", || (job(&node, "old")["successes"] == 1).then_some(()));
+    let shown = node.succeeds(&["job", "show", "old"]);
+    assert!(
+        node.bramble_with_input(&["deploy", "-"], shown.as_bytes()).status.success(),
+        "{shown}"
+    );
+    assert_eq!(job(&node, "old")["runs"].as_array().map(Vec::len), Some(1));
+
+    node.api("PUT", "/v1/bramble/secrets/key", Some(r#"{"value": "x"}"#)).expect(201);
+    put(
+        &node,
+        "slow",
+        &json!({"command": "sleep 1000", "schedule": "@yearly", "maxCompletionTime": 1,
+        "environmentVariables": [{"name": "KEY", "value": {"secret": "key"}}]}),
+    );
+    assert!(node.succeeds(&["secret", "ls"]).contains("job:slow"));
+    assert_eq!(node.bramble(&["job", "run", "slow"]).status.code(), Some(137));
+    node.succeeds(&["job", "disable", "slow"]);
+    assert!(job(&node, "slow")["next"].is_null());
+    node.succeeds(&["job", "enable", "slow"]);
+    assert!(job(&node, "slow")["next"].is_string());
+    for command in ["logs", "rm"] {
+        let (code, _, error) = said(&node.bramble(&[command, "slow"]));
+        assert!(code == Some(1) && error.contains("slow is a job"), "{command}: {error}");
+    }
+    for (file, named) in [
+        (json!({"id": "t", "run": {"cmd": "true"}}), "Metronome"),
+        (json!({"name": "never", "command": "true", "schedule": "R0//P1D"}), "no starts left"),
+        (json!({"name": "x", "command": "true", "maxDisconnectSeconds": 9_000_000}), "7 days"),
+    ] {
+        let (_, _, error) =
+            said(&node.bramble_with_input(&["deploy", "-"], file.to_string().as_bytes()));
+        assert!(error.contains(named), "{error}");
+    }
+    assert!(node.api("GET", "/v1/jobs", None).expect(404).json().to_string().contains("Metronome"));
+    node.api("POST", "/v1/scheduler/iso8601", Some(r#"{"name": "..", "command": "true"}"#))
+        .expect(400);
+}

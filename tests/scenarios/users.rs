@@ -56,8 +56,17 @@ fn a_user_logs_in_from_another_machine() {
     let deployed = from_afar(&node, &["deploy", "-", "--wait"], app);
     assert!(deployed.status.success(), "{deployed:?}");
     assert!(said(&from_afar(&node, &["apps"], "")).contains("/web"));
-    let refused = said(&from_afar(&node, &["user", "ls"], ""));
+    let refused = said(&from_afar(&node, &["user", "rm", "ann"], ""));
     assert!(refused.contains("it needs the right 'admin' for /"), "{refused}");
+
+    // Users manage their own tokens, which do not outlast the login unless they give the password.
+    let limited = said(&from_afar(&node, &["user", "token", "joe", "ci"], ""));
+    assert!(limited.contains("expires with your login"), "{limited}");
+    let lasting = from_afar(&node, &["user", "token", "joe", "cd", "--confirm-password"], PASSWORD);
+    assert!(lasting.status.success() && lasting.stderr.is_empty(), "{lasting:?}");
+    assert!(from_afar(&node, &["user", "rm-token", "joe", "ci"], "").status.success());
+    let own = said(&from_afar(&node, &["user", "ls"], ""));
+    assert!(own.contains("cd, login-") && !own.contains("ci ("), "{own}");
 
     // Marathon's clients do without a login, by HTTP or HTTPS.
     let ca = node.root().join("ca.pem");

@@ -152,7 +152,7 @@ mod tests {
                 failed("Command exited with status 3", Some(3))
             }),
             ("executor died", running(), Some(Found::Dead), failed("executor died", None)),
-            ("vanished", running(), None, failed("executor died", None)),
+            ("run directory cleared", running(), None, killed("the machine was restarted")),
             ("went down and was not told", down(), None, killed("node went down")),
             ("rebooted", before(), None, killed("the machine was restarted")),
             ("rebooted, run dir on disk", before(), Some(Found::Dead), {

@@ -278,7 +278,7 @@ async fn a_successor_starts_only_after_the_task_on_its_volume_has_ended() {
     agent.assign(vec![stateful("db.2")]).await;
     agent.until_state("db.2", TaskState::Running).await;
     let at = |line: &str| machine.log().iter().position(|logged| logged == line).unwrap();
-    assert!(at("release db.1") < at("fetch db.2"), "{:?}", machine.log());
+    assert!(at("release db.1") < at("create db.2"), "{:?}", machine.log());
 }
 
 #[tokio::test]

@@ -136,19 +136,19 @@ fn the_start_keeps_its_hour_in_the_zone_and_is_written_back_so() {
 }
 
 #[test]
-fn a_new_job_leaves_out_what_is_long_past() {
+fn starts_in_the_past_use_up_no_repeats() {
     let begin = |text: &str, after: &str| {
         let read = parse(text, "", at("2026-01-01T00:00:00Z")).expect("a schedule");
-        let (next, left) = read.begin(at(after));
+        let (next, left) = read.begin(at(after), at(after));
         (next.map(|next| next.to_timestamp()), left)
     };
     let time = |text: &str| Some(format!("2026-01-{text}.000Z"));
     for (text, expected) in [
         ("R/2020-01-01T03:00:00Z/P1D", (time("02T03:00:00"), None)),
-        ("R5/2025-12-31T03:00:00Z/P1D", (time("02T03:00:00"), Some(3))),
-        ("R2/2025-12-31T03:00:00Z/P1D", (None, Some(0))),
+        ("R5/2025-12-31T03:00:00Z/P1D", (time("01T12:00:00"), Some(5))),
+        ("R0/2025-12-31T03:00:00Z/P1D", (None, Some(0))),
         ("R1/2026-02-01T03:00:00Z/P1D", (Some("2026-02-01T03:00:00.000Z".into()), Some(1))),
-        ("R1/2020-01-01T03:00:00Z/P1D", (None, Some(0))),
+        ("R1/2020-01-01T03:00:00Z/P1D", (time("01T12:00:00"), Some(1))),
     ] {
         assert_eq!(begin(text, "2026-01-01T12:00:00Z"), expected, "{text}");
     }

@@ -4,8 +4,9 @@ mod autoscale;
 mod rollout;
 
 pub use autoscale::{LABEL_AUTOSCALE_IDLE, is_for_scaling, policy};
+pub use rollout::duration_ms;
+pub(crate) use rollout::ready_after_ms;
 pub use rollout::{Asked, BadLabel, asked};
-pub(crate) use rollout::{duration_ms, ready_after_ms};
 
 use crate::model::{
     LABEL_BLUE_GREEN, LABEL_CANARY, LABEL_DEVICES, LABEL_ON_PARTITION, LABEL_READY_AFTER,

@@ -306,7 +306,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
         let needed = [previous, record.way_back().map(|app| app.version)];
         let mut bytes: usize = record.versions.iter().map(|app| app.size_bytes()).sum();
         record.versions.retain(|app| {
-            let keep = bytes <= APP_VERSIONS_BYTES_MAX
+            let keep = bytes <= APP_VERSIONS_BYTES_MAX as usize
                 || used.contains(&app.version)
                 || needed.contains(&Some(app.version));
             if !keep {

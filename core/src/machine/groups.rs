@@ -202,7 +202,7 @@ pub(super) fn remember(state: &mut State, draft: &Draft, changed: &BTreeSet<AppI
         let mut bytes = 0;
         let fitting = state.group_history.iter().rev().take_while(|change| {
             bytes += change.apps.values().flatten().map(|app| app.size_bytes()).sum::<usize>();
-            bytes <= GROUP_HISTORY_BYTES_MAX
+            bytes <= GROUP_HISTORY_BYTES_MAX as usize
         });
         let dropped = state.group_history.len() - fitting.count().max(1);
         state.group_history.drain(..dropped);

@@ -22,6 +22,9 @@ pub struct Patience {
     pub expunge: Option<Time>,
 }
 
+/// The feature level from which a killed run on an unreachable agent blocks the next one.
+const FENCED_RUNS_LEVEL: u32 = 5;
+
 const FOREVER: Patience = Patience { inactive: None, expunge: None };
 
 impl State {
@@ -57,7 +60,7 @@ impl State {
         let single = app.is_singleton();
         let over = if single { surely_over(since) } else { since };
         // The next run must wait for such a run, even after it was killed.
-        let fenced = self.level >= crate::level::JOB_QUEUE
+        let fenced = self.level >= FENCED_RUNS_LEVEL
             && !instance.owner.is_app()
             && app.labels.contains_key(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {

@@ -15,7 +15,7 @@ pub const GROUP_VERSIONS_MAX: u32 = 50;
 /// again and again must not fill the memory. The latest change is kept whatever its size.
 pub const GROUP_HISTORY_APPS_MAX: u32 = 4096;
 /// Total size of these definitions, with the same exception.
-pub const GROUP_HISTORY_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const GROUP_HISTORY_BYTES_MAX: u32 = 16 * 1024 * 1024;
 
 /// The data of a group besides its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

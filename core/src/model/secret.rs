@@ -4,10 +4,8 @@
 //! No type here can hold an unencrypted value; only masters and agents encrypt and decrypt.
 
 use super::{
-    App, AppId, EnvValue, JobName, NodeId, Pod, PodContainer, State, TaskSpec, Time, Volume,
-    VolumeSource,
+    App, EnvValue, NodeId, Pod, PodContainer, State, TaskSpec, Time, Volume, VolumeSource,
 };
-use crate::labels::LABEL_CERTIFICATE;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -204,19 +202,6 @@ impl State {
         missing.sort_unstable();
         missing.dedup();
         missing
-    }
-}
-
-impl State {
-    /// The apps and pods, and the jobs, whose definitions use a secret.
-    pub fn secret_users(&self, name: &str) -> (Vec<&AppId>, Vec<&JobName>) {
-        let uses = |app: &App| {
-            app.task_secrets().iter().any(|secret| secret.source == name)
-                || app.labels.get(LABEL_CERTIFICATE).is_some_and(|secret| secret.trim() == name)
-        };
-        let apps = self.apps.iter().filter(|(_, record)| uses(&record.app)).map(|(id, _)| id);
-        let jobs = self.jobs.iter().filter(|(_, record)| uses(&record.job.app));
-        (apps.collect(), jobs.map(|(name, _)| name).collect())
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub const APP_VERSIONS_MAX: u32 = 50;
 /// Total size of an app's earlier versions. The previous version, versions in use and the last one
 /// that worked are retained whatever their size.
-pub const APP_VERSIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const APP_VERSIONS_BYTES_MAX: u32 = 8 * 1024 * 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {

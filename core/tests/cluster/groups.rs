@@ -319,3 +319,18 @@ proptest! {
         prop_assert!(read == bench.state);
     }
 }
+
+#[test]
+fn a_long_chain_without_instances_takes_few_steps() {
+    let mut bench = crate::bench::Bench::with(Vec::new());
+    let link = |n: u32| {
+        let mut app = crate::bench::app(&format!("/chain/a{n}"), 0);
+        app.dependencies.extend(n.checked_sub(1).map(|before| AppId(format!("/chain/a{before}"))));
+        AppChange::Create(app)
+    };
+    let (deployment_id, changes) = (DeploymentId::new("chain"), (0..300).map(link).collect());
+    bench.must(Command::ChangeApps { deployment_id, changes, force: false });
+    let mut steps = 0;
+    bench.settle_with(|_, _, _| steps += 1);
+    assert_eq!((steps, bench.state.deployments.len()), (1, 0));
+}

@@ -467,3 +467,92 @@ proptest! {
         }
     }
 }
+
+/// End the running task of one job.
+fn end(bench: &mut Bench, job: &str, state: TaskState) {
+    bench.place();
+    let started = bench.state.runs_of(&name(job)).into_iter().find(|run| run.task.is_some());
+    let id = started.expect("it runs").id.clone();
+    bench.report(&id, TaskState::Running, None);
+    bench.report(&id, state, None);
+}
+
+fn next_hour(bench: &mut Bench) {
+    bench.clock += HOUR;
+    lead(bench);
+    bench.place();
+}
+
+#[test]
+fn a_queued_run_follows_changes_of_its_job() {
+    let mut bench = cluster();
+    let mut huge = hourly("a");
+    std::sync::Arc::make_mut(&mut huge.app).resources.mem_bytes = u64::MAX / 2;
+    put_times(&mut bench, huge, Some(5)).expect("it is made");
+    next_hour(&mut bench);
+    put_times(&mut bench, hourly("a"), Some(5)).expect("it is changed");
+    end(&mut bench, "a", TaskState::Finished);
+
+    (0..2).for_each(|_| next_hour(&mut bench));
+    assert_eq!(active(&bench, "a"), 2);
+    put_times(&mut bench, Job { disabled: true, ..hourly("a") }, Some(5)).expect("it is disabled");
+    assert_eq!(active(&bench, "a"), 1);
+    put_times(&mut bench, hourly("a"), Some(5)).expect("it is enabled");
+    assert_eq!(bench.state.jobs[&name("a")].left, Some(3));
+}
+
+#[test]
+fn only_a_run_uses_up_a_repeat() {
+    let mut bench = cluster();
+    put_times(&mut bench, hourly("a"), Some(4)).expect("it is made");
+    for _ in 0..4 {
+        (0..5).for_each(|_| next_hour(&mut bench));
+        end(&mut bench, "a", TaskState::Finished);
+    }
+    let record = &bench.state.jobs[&name("a")];
+    assert_eq!((record.counts.successes, record.left, active(&bench, "a")), (4, Some(0), 0));
+    assert!(!record.skips.is_empty());
+}
+
+#[test]
+fn a_start_waits_for_the_previous_run_until_it_is_late() {
+    let mut bench = cluster();
+    put(&mut bench, Job { missed: Missed::Skip, ..hourly("a") }).expect("it is made");
+    (0..2).for_each(|_| next_hour(&mut bench));
+    end(&mut bench, "a", TaskState::Finished);
+    lead(&mut bench);
+    assert_eq!((active(&bench, "a"), counts(&bench, "a").skipped), (1, 0));
+    next_hour(&mut bench);
+    bench.clock = due(&bench.state, bench.clock).next.expect("it becomes late").0;
+    lead(&mut bench);
+    assert_eq!(bench.state.jobs[&name("a")].skips, [Time(13 * HOUR)]);
+}
+
+#[test]
+fn a_new_run_of_a_parent_cancels_its_earlier_success() {
+    let mut bench = cluster();
+    put(&mut bench, hourly("a")).expect("it is made");
+    for (job, after) in [("b", &["a"][..]), ("c", &["a"]), ("d", &["b", "c"])] {
+        put(&mut bench, Job::new(name(job), parents(after), app("/x", 1))).expect("it is made");
+    }
+    next_hour(&mut bench);
+    end(&mut bench, "a", TaskState::Finished);
+    end(&mut bench, "b", TaskState::Finished);
+    end(&mut bench, "c", TaskState::Failed);
+    next_hour(&mut bench);
+    end(&mut bench, "a", TaskState::Finished);
+    end(&mut bench, "c", TaskState::Finished);
+    assert_eq!(active(&bench, "d"), 0);
+    end(&mut bench, "b", TaskState::Finished);
+    assert_eq!(active(&bench, "d"), 1);
+}
+
+#[test]
+fn removing_a_disabled_job_starts_none_of_its_children() {
+    let mut bench = cluster();
+    put(&mut bench, Job { disabled: true, ..hourly("a") }).expect("it is made");
+    put(&mut bench, Job::new(name("b"), parents(&["a"]), app("/x", 1))).expect("it is made");
+    bench.must(Command::RemoveJob { name: name("a") });
+    next_hour(&mut bench);
+    assert_eq!(active(&bench, "b"), 0);
+}

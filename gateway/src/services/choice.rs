@@ -125,7 +125,13 @@ mod tests {
         };
         let servers = (1..=5).map(server).collect();
         let options = PortOptions { balance, ..PortOptions::default() };
-        Target { app: Some(AppId::new("/web")), options, servers, kind: Kind::Any }
+        Target {
+            app: Some(AppId::new("/web")),
+            options,
+            servers,
+            kind: Kind::Any,
+            clients: Vec::new(),
+        }
     }
 
     #[test]

@@ -45,7 +45,7 @@ struct Peer {
 
 /// The machines that this one cannot reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Unreached {
+pub(crate) struct Unreached {
     pub all: BTreeSet<IpAddr>,
     /// Those that it has never reached: they are behind NAT or a firewall.
     pub never: BTreeSet<IpAddr>,
@@ -220,19 +220,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_machines_that_answered_before_fall_silent() {
+    fn a_machine_that_never_answered_pings_is_judged_by_a_connection() {
         let (mut peers, ip) = (Peers::default(), |last| Ipv4Addr::new(10, 0, 0, last));
-        peers.watch(&[ip(1), ip(2)].into());
-        peers.answered(ip(1));
+        let set = |all: &[u8]| all.iter().map(|last| IpAddr::V4(ip(*last))).collect();
+        peers.watch(&(1..=3).map(|last| (ip(last), Some(80))).collect());
+        peers.received(ip(1), Echo::Reply);
+        let mut probed = Vec::new();
         for _ in 0..=LOST {
-            assert!(peers.silent().is_empty());
-            [ip(1), ip(2)].into_iter().for_each(|ip| peers.asked(ip));
+            assert_eq!(peers.unreached(), Unreached::default());
+            probed.extend((1..=3).filter(|last| peers.turn(ip(*last)).1.is_some()));
         }
-        assert_eq!(peers.silent(), BTreeSet::from([IpAddr::V4(ip(1))]));
-        peers.answered(ip(1));
-        assert!(peers.silent().is_empty());
-        peers.watch(&BTreeSet::new());
-        assert!(peers.0.is_empty());
+        assert_eq!(probed, [2, 3]);
+        peers.probed(ip(2), true);
+        peers.probed(ip(3), false);
+        assert_eq!(peers.unreached(), Unreached { all: set(&[1, 3]), never: set(&[3]) });
+        assert!((0..PROBE_EVERY).all(|_| peers.turn(ip(2)).1.is_none()));
+        assert!((0..PROBE_EVERY).any(|_| peers.turn(ip(3)).1.is_some()));
+        // Its own pings do not show that a silent machine can be reached.
+        peers.received(ip(1), Echo::Request);
+        assert!(peers.turn(ip(1)).0);
+        [1, 3].into_iter().for_each(|last| peers.received(ip(last), Echo::Reply));
+        assert_eq!(peers.unreached(), Unreached::default());
+        peers.received(ip(1), Echo::Request);
+        assert_eq!([peers.turn(ip(1)).0, peers.turn(ip(1)).0], [false, true]);
     }
 
     #[test]
@@ -241,12 +251,12 @@ mod tests {
         packet.resize(12, 0);
         packet.extend([10, 0, 0, 7, 10, 0, 0, 1]);
         packet.extend([REPLY, 0, 0, 0, 1, 2, 0, 0]);
-        assert_eq!(answer(&packet, [1, 2]), Some(Ipv4Addr::new(10, 0, 0, 7)));
-        assert_eq!(answer(&packet, [1, 3]), None);
+        assert_eq!(echo(&packet, [1, 2]), Some((Ipv4Addr::new(10, 0, 0, 7), Echo::Reply)));
+        assert_eq!(echo(&packet, [1, 3]), None);
         packet[20] = REQUEST;
-        assert_eq!(answer(&packet, [1, 2]), None);
-        assert_eq!(answer(&packet[..22], [1, 2]), None);
-        assert_eq!(answer(&[], [1, 2]), None);
+        assert_eq!(echo(&packet, [1, 2]), Some((Ipv4Addr::new(10, 0, 0, 7), Echo::Request)));
+        assert_eq!(echo(&packet[..22], [1, 2]), None);
+        assert_eq!(echo(&[], [1, 2]), None);
         // The example of RFC 1071.
         assert_eq!(checksum(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]), !0xddf2);
     }

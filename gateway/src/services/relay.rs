@@ -3,6 +3,7 @@
 use super::choice::Connections;
 use super::http::{Visit, Web};
 use super::plan::{Kind, Plan, Target, Transport};
+use super::reach::Unreached;
 use super::wake::{LISTENS_AFTER, TRY_EVERY, Waker};
 use bramble_core::services::{Cidr, OpenTo};
 use bramble_net::forward_tcp;
@@ -11,7 +12,7 @@ use bramble_protocol::secret::Secret;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{Ip6tOriginalDst, OriginalDst};
 use socket2::{SockRef, TcpKeepalive};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -60,7 +61,7 @@ impl Known {
 
 impl Relay {
     /// `silent` are the machines that do not answer.
-    pub fn new(run_dir: &Path, silent: watch::Receiver<BTreeSet<IpAddr>>) -> Self {
+    pub fn new(run_dir: &Path, silent: watch::Receiver<Unreached>) -> Self {
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let (known, connections) = (Arc::<RwLock<Arc<Known>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));

@@ -231,7 +231,8 @@ mod tests {
             };
             let servers = servers.iter().map(server).collect();
             let app = Some(AppId::new("/web"));
-            let target = Target { app, options: *options, servers, kind: Kind::Any };
+            let target =
+                Target { app, options: *options, servers, kind: Kind::Any, clients: Vec::new() };
             ((Transport::Tcp, *port), target.into())
         };
         Plan { ports: ports.iter().map(target).collect(), ..Plan::default() }

@@ -202,8 +202,10 @@ impl Dispatcher {
         watched: &BTreeMap<AgentId, Watched>,
     ) {
         let is_back = |of: &Watched| of.absent.is_none() && of.heard.elapsed() < SUSPECT_AFTER;
-        let back: Vec<_> =
-            missed.extract_if(.., |id, _| watched.get(id).is_some_and(is_back)).collect();
+        let back: BTreeMap<_, _>;
+        (back, *missed) = std::mem::take(missed)
+            .into_iter()
+            .partition(|(id, _)| watched.get(id).is_some_and(is_back));
         for (agent_id, life) in back {
             let recordable = self.store.read(|state| state.level >= level::SETTINGS);
             if recordable && self.life(&agent_id) == Some(life) {
@@ -294,6 +296,7 @@ mod tests {
         let timeout = Duration::from_secs(10);
         assert_eq!(overdue(&all, timeout, now), [id("gone")]);
         assert_eq!(overdue(&all, timeout * 2, now), []);
-        assert_eq!(due(&all, timeout * 2, now), Some(start + timeout * 2));
+        assert_eq!(due(&all, timeout * 2, now), Some(now + SUSPECT_AFTER));
+        assert_eq!(due(&all, timeout * 2, now + SUSPECT_AFTER), Some(start + timeout * 2));
     }
 }

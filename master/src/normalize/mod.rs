@@ -11,6 +11,7 @@ mod defaults;
 pub mod group;
 pub mod job;
 pub mod job_fields;
+mod job_reader;
 mod network;
 mod pod;
 #[cfg(test)]

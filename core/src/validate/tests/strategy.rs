@@ -30,7 +30,7 @@ fn constraints_and_strategies_are_checked() {
         (
             constrained(Operator::Unlike, Some("((a{100}){100}){100}")),
             at,
-            "'((a{100}){100}){100}' is not a valid regular expression",
+            "the pattern is too large",
         ),
         (constrained(Operator::Is, Some("a b")), at, "IS requires"),
         (

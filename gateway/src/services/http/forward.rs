@@ -142,7 +142,7 @@ impl Web {
         answer: impl Future<Output = Sent>,
     ) -> Result<Response<Incoming>, Failure> {
         let (ip, mut silent) = (server.address.ip(), self.silent.clone());
-        let lost = async { silent.wait_for(|silent| silent.contains(&ip)).await.is_ok() };
+        let lost = async { silent.wait_for(|silent| silent.all.contains(&ip)).await.is_ok() };
         let answer = tokio::select! {
             answer = timeout(ANSWER_MAX, answer) => answer.map_err(|_| Failure::Slow)?,
             true = lost => return Err(Failure::Broken),

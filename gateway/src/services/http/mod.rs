@@ -13,6 +13,7 @@ mod users;
 
 use super::choice::Connections;
 use super::plan::Plan;
+use super::reach::Unreached;
 use super::relay::Known;
 use super::wake::Waker;
 use body::Answer;
@@ -28,9 +29,9 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pool::Pool;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -59,7 +60,7 @@ pub(super) struct Web {
     known: Arc<RwLock<Arc<Known>>>,
     connections: Connections,
     /// Machines that do not answer.
-    silent: watch::Receiver<BTreeSet<IpAddr>>,
+    silent: watch::Receiver<Unreached>,
     waker: Arc<Waker>,
     pool: Pool,
     users: Users,
@@ -83,7 +84,7 @@ impl Web {
     pub fn new(
         known: Arc<RwLock<Arc<Known>>>,
         connections: Connections,
-        silent: watch::Receiver<BTreeSet<IpAddr>>,
+        silent: watch::Receiver<Unreached>,
         waker: Arc<Waker>,
     ) -> Self {
         Self {

@@ -14,7 +14,7 @@ use crate::normalize::group::{GroupWork, check_alone, define, resolve_group_id, 
 use axum::body::Body;
 use bramble_core::command::{Command, GroupChange, Rejection};
 use bramble_core::event::Event;
-use bramble_core::machine;
+use bramble_core::{level, machine};
 use bramble_core::model::{AppId, DeploymentId, GroupId, Plan, Time};
 use bramble_protocol::rest::deployment::step;
 use bramble_protocol::rest::error::FieldError;
@@ -135,6 +135,9 @@ fn work(call: &Call, update: &GroupUpdate, id: &GroupId) -> Result<GroupWork, Ap
     check_alone(update).map_err(not_valid)?;
     let store = &call.api().store;
     let compact = |work: GroupWork| {
+        if store.read(|state| state.level) < level::LARGE_INPUT {
+            return work;
+        }
         let apps = work.apps.into_iter();
         let apps = store.read(|state| apps.map(|change| change.compact(state)).collect());
         GroupWork { apps, groups: work.groups }

@@ -172,7 +172,9 @@ async fn answer(
             write_frame(&mut send, &vec![step; 3]).await.unwrap();
         }
         StreamRequest::StageOs => load(send, receive, loaded).await,
-        StreamRequest::Probe(_) => unreachable!("no request asks for a look"),
+        StreamRequest::Probe(_) | StreamRequest::FetchImage { .. } => {
+            unreachable!("only the leader's loops send these")
+        }
     }
 }
 

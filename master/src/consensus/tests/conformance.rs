@@ -1,6 +1,8 @@
 //! openraft's own test suite for log stores and state machines, run on this crate's.
 
 use super::*;
+use crate::consensus::log_store::LogStore;
+use crate::consensus::state_machine::StateMachine;
 use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
@@ -9,7 +11,7 @@ struct InTempDir;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for InTempDir {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), types::StorageError> {
         let dir = tempfile::tempdir().expect("a directory");
-        let stores = open_stores(&config(dir.path(), 0), APPLY).expect("opens");
+        let stores = stores::open(&config(dir.path(), 0), APPLY).expect("opens");
         Ok((dir, LogStore::new(stores.disk), stores.machine))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::cluster::{Mesh, MeshLink};
 use super::*;
+use crate::consensus::snapshot::Contents;
 use bramble_core::model::{Agent, AgentId, Cluster, Resources};
 use std::collections::BTreeSet;
 

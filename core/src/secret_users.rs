@@ -1,0 +1,17 @@
+//! Which definitions refer to a secret.
+
+use crate::labels::LABEL_CERTIFICATE;
+use crate::model::{App, AppId, JobName, State};
+
+impl State {
+    /// The apps and pods, and the jobs, whose definitions use a secret.
+    pub fn secret_users(&self, name: &str) -> (Vec<&AppId>, Vec<&JobName>) {
+        let uses = |app: &App| {
+            app.task_secrets().iter().any(|secret| secret.source == name)
+                || app.labels.get(LABEL_CERTIFICATE).is_some_and(|secret| secret.trim() == name)
+        };
+        let apps = self.apps.iter().filter(|(_, record)| uses(&record.app)).map(|(id, _)| id);
+        let jobs = self.jobs.iter().filter(|(_, record)| uses(&record.job.app));
+        (apps.collect(), jobs.map(|(name, _)| name).collect())
+    }
+}

@@ -1,0 +1,305 @@
+//! Reads the fields of a job in Chronos' JSON, and collects all errors.
+
+use bramble_core::jobs;
+use bramble_core::model::{JobName, Missed, Rule, RunCounts, Schedule, Time, Trigger};
+use bramble_protocol::rest::error::FieldError;
+use bramble_protocol::{chronos, timestamp};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+const NAME_CHARS_MAX: usize = 200;
+
+/// Reads fields, and notes what is wrong. Numbers may be written as texts.
+pub(super) struct Reader<'a> {
+    pub object: &'a Map<String, Value>,
+    pub errors: Vec<FieldError>,
+}
+
+impl<'a> Reader<'a> {
+    pub fn refuse(&mut self, field: &str, error: impl Into<String>) {
+        self.errors.push(FieldError::new(format!("/{field}"), error));
+    }
+
+    pub fn get(&self, field: &str) -> Option<&'a Value> {
+        self.object.get(field).filter(|value| !value.is_null())
+    }
+
+    pub fn text(&mut self, field: &str) -> String {
+        match self.get(field) {
+            None => String::new(),
+            Some(Value::String(text)) => text.clone(),
+            Some(other) => {
+                self.refuse(field, format!("must be a text, not {other}"));
+                String::new()
+            }
+        }
+    }
+
+    pub fn texts(&mut self, field: &str) -> Vec<String> {
+        let list = self.get(field).map(chronos::words);
+        list.unwrap_or_else(|| Some(Vec::new())).unwrap_or_else(|| {
+            self.refuse(field, "must be a list of texts");
+            Vec::new()
+        })
+    }
+
+    pub fn flag(&mut self, field: &str, usual: bool) -> bool {
+        let written = |value: &Value| match value {
+            Value::Bool(value) => Some(*value),
+            Value::String(text) => text.to_ascii_lowercase().parse().ok(),
+            _ => None,
+        };
+        match self.get(field).map(written) {
+            None => usual,
+            Some(Some(value)) => value,
+            Some(None) => {
+                self.refuse(field, "must be true or false");
+                usual
+            }
+        }
+    }
+
+    /// A number as JSON has it, also from a text.
+    fn figure(&mut self, field: &str) -> Option<f64> {
+        let value = self.get(field)?;
+        let number = match value {
+            Value::String(text) if text.trim().is_empty() => return None,
+            Value::String(text) => text.trim().parse().ok(),
+            value => value.as_f64(),
+        };
+        let number = number.filter(|number: &f64| number.is_finite() && *number >= 0.0);
+        if number.is_none() {
+            self.refuse(field, format!("must be a number of at least 0, not {value}"));
+        }
+        number
+    }
+
+    pub fn number(&mut self, field: &str, usual: u64) -> u64 {
+        let Some(number) = self.figure(field) else { return usual };
+        if number.fract() != 0.0 || number > f64::from(i32::MAX) {
+            self.refuse(field, format!("must be a whole number up to {}", i32::MAX));
+            return usual;
+        }
+        number as u64
+    }
+
+    /// A size; 0 stands for the usual one.
+    pub fn amount(&mut self, field: &str, usual: f64) -> f64 {
+        self.figure(field).filter(|number| *number > 0.0).unwrap_or(usual)
+    }
+
+    /// A time like `PT60S`, in milliseconds.
+    pub fn period(&mut self, field: &str, usual: u64) -> u64 {
+        let text = self.text(field);
+        match text.trim() {
+            "" => usual,
+            text => jobs::period_ms(text).unwrap_or_else(|| {
+                self.refuse(field, format!("'{text}' is no time, for example PT60S"));
+                usual
+            }),
+        }
+    }
+
+    pub fn name(&mut self, allows_spaces: bool) -> JobName {
+        let name = self.text("name");
+        let fits = |c: char| match c {
+            ' ' | '#' => allows_spaces,
+            c => c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'),
+        };
+        if name.is_empty() {
+            self.refuse("name", "is missing");
+        } else if !name.chars().all(fits) {
+            self.refuse("name", "the job's name is invalid. Allowed names: '([\\w\\.-]+)'");
+        } else if matches!(name.as_str(), "." | "..") {
+            self.refuse("name", "must not be '.' or '..', which cannot be part of a URL");
+        } else if name.len() > NAME_CHARS_MAX {
+            self.refuse("name", format!("must have at most {NAME_CHARS_MAX} characters"));
+        }
+        JobName(name)
+    }
+
+    pub fn trigger(
+        &mut self,
+        kept: Option<Schedule>,
+        now: Time,
+        begins: Time,
+    ) -> (Trigger, Option<Time>, Option<u32>) {
+        let (schedule, zone) = (self.text("schedule"), self.text("scheduleTimeZone"));
+        let parents: BTreeSet<JobName> = self.texts("parents").into_iter().map(JobName).collect();
+        if !parents.is_empty() {
+            if !schedule.trim().is_empty() {
+                self.refuse("schedule", "a job has a schedule or parents, not both");
+            }
+            return (Trigger::Parents(parents), None, None);
+        }
+        if schedule.trim().is_empty() {
+            return (Trigger::Request, None, None);
+        }
+        match kept.map_or_else(|| jobs::parse(&schedule, &zone, now), Ok) {
+            Ok(read) => {
+                let begins = match &read.rule {
+                    Rule::Every { .. } => begins,
+                    Rule::Cron(_) => begins.max(now),
+                };
+                let (next, left) = read.begin(begins, now);
+                (Trigger::Schedule(read), next, left)
+            }
+            Err(error) => {
+                let field = match error {
+                    jobs::ScheduleError::Zone(_) => "scheduleTimeZone",
+                    _ => "schedule",
+                };
+                let text = error.to_string();
+                let text = text.split_once(": ").filter(|(named, _)| *named == field);
+                self.refuse(field, text.map_or_else(|| error.to_string(), |(_, rest)| rest.into()));
+                (Trigger::Request, None, None)
+            }
+        }
+    }
+
+    /// Chronos 2 had `epsilon`: what is later than that is left out.
+    pub fn missed(&mut self) -> Missed {
+        match self.text("missed").to_ascii_lowercase().as_str() {
+            "" if self.get("epsilon").is_some() => Missed::Skip,
+            "" | "once" => Missed::Once,
+            "skip" => Missed::Skip,
+            "all" => Missed::All,
+            other => {
+                self.refuse("missed", format!("must be skip, once or all, not {other}"));
+                Missed::Once
+            }
+        }
+    }
+
+    /// The items of a list.
+    fn items(&mut self, field: &str) -> &'a [Value] {
+        match self.get(field) {
+            None => &[],
+            Some(Value::Array(items)) => items,
+            Some(other) => {
+                self.refuse(field, format!("must be a list, not {other}"));
+                &[]
+            }
+        }
+    }
+
+    pub fn container(&mut self) -> Option<Value> {
+        let container = self.get("container")?;
+        let Some(container) = container.as_object() else {
+            self.refuse("container", format!("must be an object, not {container}"));
+            return None;
+        };
+        let docker = container.get("docker");
+        let get = |key: &str| {
+            let own = container.get(key).filter(|value| !value.is_null());
+            own.or_else(|| docker?.get(key).filter(|value| !value.is_null()))
+        };
+        let Some(image) = get("image").filter(|image| image.as_str() != Some("")) else {
+            let is_empty = |value: &Value| value.is_null() || value == "" || value == &json!([]);
+            if !container.values().all(is_empty) {
+                let told =
+                    "is missing; without a container, a job uses the programs of the machine";
+                self.refuse("container/image", told);
+            }
+            return None;
+        };
+        let kind = get("type").cloned().unwrap_or_else(|| "DOCKER".into());
+        let kinds = ["DOCKER", "MESOS"];
+        if !kind.as_str().is_some_and(|kind| kinds.contains(&kind.to_ascii_uppercase().as_str())) {
+            self.refuse("container/type", format!("must be DOCKER or MESOS, not {kind}"));
+        }
+        let of = |key: &str, usual: Value| get(key).cloned().unwrap_or(usual);
+        let is_docker = kind.as_str().is_none_or(|kind| !kind.eq_ignore_ascii_case("MESOS"));
+        let mut docker = json!({
+            "image": image,
+            "forcePullImage": of("forcePullImage", false.into()),
+        });
+        if is_docker {
+            docker["network"] = of("network", "HOST".into());
+            docker["parameters"] = of("parameters", json!([]));
+            docker["privileged"] = of("privileged", false.into());
+        }
+        Some(json!({ "type": kind, "docker": docker, "volumes": of("volumes", json!([])) }))
+    }
+
+    /// `uris` is the older form of `fetch`.
+    pub fn fetch(&mut self) -> Value {
+        let uris = self.texts("uris").into_iter();
+        let uris = uris.map(|uri| json!({ "uri": uri, "extract": true }));
+        let named = |one: &Value| {
+            let mut one = one.clone();
+            if let Some(object) = one.as_object_mut()
+                && let Some(file) = object.remove("output_file")
+            {
+                object.insert("destPath".into(), file);
+            }
+            one
+        };
+        let fetch = self.items("fetch").iter().map(named);
+        // A list that Chronos printed has the same files in both fields.
+        let mut all: Vec<Value> = fetch.collect();
+        let uri = |one: &Value| one.get("uri").cloned();
+        let more: Vec<Value> =
+            uris.filter(|own| !all.iter().any(|other| uri(other) == uri(own))).collect();
+        all.extend(more);
+        Value::Array(all)
+    }
+
+    pub fn constraints(&mut self) -> Value {
+        let mut read = Vec::new();
+        for rule in self.items("constraints") {
+            let words: Vec<&str> =
+                rule.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+            match words.as_slice() {
+                [field, operator, value] => {
+                    let operator = operator.to_ascii_uppercase();
+                    let operator = if operator == "EQUALS" { "IS".into() } else { operator };
+                    read.push(json!([field, operator, value]));
+                }
+                _ => {
+                    let told = format!("{rule} must be [attribute, EQUALS|LIKE|UNLIKE, value]");
+                    self.refuse("constraints", told);
+                }
+            }
+        }
+        Value::Array(read)
+    }
+
+    /// Variables, and the secrets that they name: the value may be `{"secret": "name"}`.
+    pub fn environment(&mut self) -> (Map<String, Value>, Map<String, Value>) {
+        let (mut env, mut secrets) = (Map::new(), Map::new());
+        let pairs = self.items("environmentVariables").iter().map(|one| {
+            let name = one.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
+            name.zip(one.get("value"))
+        });
+        for pair in pairs {
+            let Some((name, value)) = pair else {
+                self.refuse("environmentVariables", "each needs a name and a value");
+                continue;
+            };
+            if let Some(source) = value.get("secret").and_then(Value::as_str) {
+                secrets.insert(source.to_string(), json!({ "source": source }));
+            }
+            let value = match value {
+                Value::Number(_) | Value::Bool(_) => Value::String(value.to_string()),
+                value => value.clone(),
+            };
+            env.entry(name.to_string()).or_insert(value);
+        }
+        (env, secrets)
+    }
+
+    pub fn counts(&mut self) -> RunCounts {
+        let count = |read: &mut Self, field| u32::try_from(read.number(field, 0)).unwrap_or(0);
+        let time = |read: &mut Self, field| timestamp::parse(&read.text(field));
+        RunCounts {
+            successes: count(self, "successCount"),
+            errors: count(self, "errorCount"),
+            errors_since_success: count(self, "errorsSinceLastSuccess"),
+            last_success: time(self, "lastSuccess"),
+            last_error: time(self, "lastError"),
+            skipped: 0,
+        }
+    }
+}
+

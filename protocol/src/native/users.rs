@@ -1,0 +1,53 @@
+//! Users and their tokens.
+
+use bramble_core::model::Rights;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Answer to `GET /v1/bramble/whoami`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WhoAmI {
+    /// Absent for somebody on the machine itself, and with `open-api`: everything is allowed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// By group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rights: Rights,
+}
+
+/// Answer to `GET /v1/bramble/users`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Users {
+    pub users: Vec<UserView>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UserView {
+    pub name: String,
+    pub rights: Rights,
+    pub has_password: bool,
+    pub tokens: Vec<TokenView>,
+    pub created_at: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TokenView {
+    pub name: String,
+    pub created_at: String,
+    /// Absent if it lasts until it is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+}
+
+/// Answer to `PUT /v1/bramble/users/{user}/tokens/{token}`. It is the only one with the token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NewToken {
+    pub user: String,
+    pub name: String,
+    pub token: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+}

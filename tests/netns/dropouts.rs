@@ -1,0 +1,94 @@
+//! Nodes whose network fails for a moment keep their tasks, and a job never runs twice.
+
+use crate::cluster::Cluster;
+use bramble_tests::lab::can_set_up;
+use bramble_tests::throughout;
+use nix::sys::signal::Signal;
+use serde_json::json;
+use std::time::Duration;
+
+/// Longer than it takes to give up a wired node, and than a QUIC connection lasts in silence.
+const DROPOUT: Duration = Duration::from_secs(7);
+
+/// Start a task on each of three nodes. Any of them may also run elsewhere.
+fn spread(cluster: &Cluster, mark: &str) {
+    let app = json!({"id": "web", "cmd": format!("exec sleep {mark}"), "cpus": 0.05, "mem": 16,
+        "instances": 3, "constraints": [["hostname", "GROUP_BY"]]});
+    cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
+    assert_eq!(cluster.until_sleep(mark, 3).len(), 3);
+}
+
+fn survives_a_dropout(cluster: &Cluster, host: usize, mark: &str) {
+    let before = cluster.until_sleep(mark, 3);
+    cluster.lab.mute(host, true);
+    throughout(DROPOUT, "no task is replaced", || cluster.sleepers(mark) == before);
+    cluster.lab.mute(host, false);
+    cluster.until_whole();
+    assert_eq!(cluster.sleepers(mark), before);
+}
+
+#[test]
+fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
+    const MARK: &str = "77121";
+    if !can_set_up("dropout tolerance") {
+        return;
+    }
+    let cluster = Cluster::form(1, 2);
+    spread(&cluster, MARK);
+    let node = cluster.lab.node(0);
+    let refused = node.bramble(&["settings", "dropout-tolerance=soon"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("60s or 5m"), "{refused:?}");
+    assert!(node.succeeds(&["settings", "dropout-tolerance=5m"]).contains("300s"));
+    survives_a_dropout(&cluster, 2, MARK);
+    node.succeeds(&["settings", "dropout-tolerance=1s"]);
+    cluster.lab.mute(2, true);
+    cluster.until_sleep(MARK, 4);
+    node.doctor_reports("agent2");
+}
+
+#[test]
+fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
+    const MARK: &str = "77122";
+    const RECORDED: &str = "returned from a network dropout";
+    if !can_set_up("repeated dropouts") {
+        return;
+    }
+    let mut cluster = Cluster::form(1, 2);
+    cluster.lab.power_off(1);
+    cluster.lab.node(0).doctor_reports("agent1");
+    cluster.lab.power_on(1);
+    cluster.until_whole();
+    cluster.lab.mute(2, true);
+    cluster.lab.node(0).doctor_reports("agent2");
+    cluster.lab.mute(2, false);
+    cluster.until_whole();
+    let recorded = || cluster.lab.node(0).log().matches(RECORDED).count();
+    cluster.awaited("the dropout is recorded", || (recorded() > 0).then_some(()));
+    spread(&cluster, MARK);
+    assert_eq!(recorded(), 1);
+    survives_a_dropout(&cluster, 2, MARK);
+}
+
+#[test]
+fn a_run_without_a_master_ends_before_the_next_one_starts() {
+    const MARK: &str = "77123";
+    if !can_set_up("a disconnected run") {
+        return;
+    }
+    let mut cluster = Cluster::form(1, 2);
+    let job = json!({"schedule": "R//PT1S", "command": format!("exec sleep {MARK}"), "cpus": 0.05,
+        "mem": 16, "disk": 1, "retryDelaySeconds": 1, "maxDisconnectSeconds": 5,
+        "constraints": [["hostname", "LIKE", "agent."]]});
+    cluster.write(&[0], "PUT", "/v1/bramble/jobs/backup", &job.to_string());
+    let first = cluster.until_sleep(MARK, 1);
+    let host = *first.keys().next().expect("it runs");
+    // Without its agent, only the executor can stop the run.
+    cluster.lab.cut(host);
+    cluster.lab.node_mut(host).stop(Signal::SIGKILL);
+    throughout(Duration::from_secs(5), "the run continues", || cluster.sleepers(MARK) == first);
+    cluster.awaited("a run on the other node", || {
+        let running = cluster.sleepers(MARK);
+        assert!(running.len() <= 1, "two runs at once: {running:?}");
+        (running.len() == 1 && running != first).then_some(())
+    });
+}

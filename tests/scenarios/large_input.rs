@@ -1,0 +1,75 @@
+//! No accepted input takes a node down, or controls the terminal of whoever looks at it.
+
+use bramble_tests::{Node, can_run_containers, eventually};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+#[test]
+fn a_node_runs_tasks_whose_definitions_exceed_a_frame() {
+    if !can_run_containers("large environments") {
+        return;
+    }
+    let mut node = Node::start();
+    let env: Value = (0..5).map(|n| (format!("V{n}"), "x".repeat(100_000))).collect();
+    let app = json!({"id": "large", "cmd": "exec sleep 1000", "cpus": 0.02, "mem": 16, "instances": 20, "env": env});
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.running("large", 20);
+    // A new session begins with all assignments at once.
+    node.stop(Signal::SIGTERM);
+    node.up();
+    node.api("DELETE", "/v2/apps/large?force=true", None).expect(200);
+    node.wait_clean();
+    assert!(node.log().contains("sending a large message in chunks"));
+}
+
+#[test]
+fn a_large_group_is_scaled_and_rolled_back() {
+    if !can_run_containers("a large group") {
+        return;
+    }
+    let node = Node::start();
+    // Together they exceed the size of one change. No node has this much memory.
+    for part in 0..3 {
+        let app =
+            json!({"cmd": "true", "mem": 9_000_000, "labels": {"NOTE": "x".repeat(2_000_000)}});
+        node.api("PUT", &format!("/v2/apps/big/part{part}"), Some(&app.to_string())).expect(201);
+    }
+    let before = node.get("/v2/groups/big/versions")[0].clone();
+    for (change, instances) in [(json!({"scaleBy": 2}), 2), (json!({"version": before}), 1)] {
+        node.api("PUT", "/v2/groups/big?force=true", Some(&change.to_string())).expect(200);
+        assert_eq!(node.get("/v2/apps/big/part2")["app"]["instances"], instances);
+    }
+}
+
+#[test]
+fn control_characters_reach_neither_terminals_nor_the_log() {
+    if !can_run_containers("control characters") {
+        return;
+    }
+    let node = Node::start();
+    let labels =
+        json!({"HAPROXY_0_VHOST": "Bücher.test", "BRAMBLE_CERTIFICATE": "x\nforged \u{1b}[2J"});
+    let command = "echo '\u{1b}[2J\u{9b}2J' >&2; exit 1";
+    let app = json!({"id": "crash", "cmd": command, "cpus": 0.05, "mem": 16, "labels": labels});
+    node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
+    node.api("PUT", "/v1/bramble/jobs/odd", Some(&json!({"command": command}).to_string()))
+        .expect(200);
+    eventually("why shows the output", || {
+        node.succeeds(&["why", "crash"]).contains(r"\u001b[2J").then_some(())
+    });
+    eventually("the host in Punycode", || {
+        node.succeeds(&["certificates"]).contains("xn--bcher-kva.test").then_some(())
+    });
+    let commands = [
+        "why crash",
+        "why crash --json",
+        "versions crash",
+        "history crash",
+        "jobs",
+        "certificates",
+    ];
+    let printed = commands.map(|words| node.succeeds(&words.split(' ').collect::<Vec<_>>()));
+    for text in printed.iter().chain([&node.log()]) {
+        assert!(!text.contains(['\u{1b}', '\u{9b}']) && !text.contains("\nforged"), "{text:?}");
+    }
+}

@@ -1,0 +1,98 @@
+//! Compose projects keep their own apps and data.
+
+use bramble_tests::{
+    BusyboxImage, Node, can_run_containers, eventually, previous, say_skipped, succeed,
+};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+/// Write `PROJECT/docker/compose.yaml`. Each start of `db` appends the project's name to its volume.
+fn compose_file(node: &Node, project: &str, others: &[&str]) -> String {
+    let mut text = format!(
+        "name: {project}\nservices:\n  db:\n    image: app\n    volumes: ['data:/data']\n    \
+         command: sh -c 'echo {project} >> /data/log; exec sleep 1000'\n"
+    );
+    others.iter().for_each(|name| text += &format!("  {name}:\n    image: app\n"));
+    let directory = node.root().join(project).join("docker");
+    std::fs::create_dir_all(&directory).expect("the file is accessible");
+    std::fs::write(directory.join("compose.yaml"), text).expect("the file is accessible");
+    directory.join("compose.yaml").display().to_string()
+}
+
+fn app_ids(node: &Node) -> Vec<Value> {
+    node.get("/v2/apps")["apps"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|app| app["id"].clone())
+        .collect()
+}
+
+fn data(node: &Node, app: &str) -> String {
+    eventually("the volume's content", || {
+        let output = node.bramble(&["exec", app, "--", "cat", "/data/log"]);
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    })
+}
+
+#[test]
+fn projects_in_directories_of_one_name_stay_apart_and_keep_orphans() {
+    if !can_run_containers("Compose projects") {
+        return;
+    }
+    let node = Node::start();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    node.succeeds(&["deploy", &compose_file(&node, "photos", &["web", "worker"]), "--wait"]);
+    let papers = compose_file(&node, "papers", &[]);
+    node.succeeds(&["deploy", &papers, "--wait"]);
+    assert_eq!([data(&node, "photos/db"), data(&node, "papers/db")], ["photos\n", "papers\n"]);
+    let mut named = node.verb(&["deploy", &papers, "--wait"]);
+    named.env("COMPOSE_PROJECT_NAME", "test");
+    succeed(named);
+
+    let smaller = compose_file(&node, "photos", &["web"]);
+    let deployed = node.bramble(&["deploy", &smaller, "--wait"]);
+    let notes = String::from_utf8_lossy(&deployed.stderr);
+    assert!(
+        deployed.status.success() && notes.contains("/photos/worker is not in the file"),
+        "{notes}"
+    );
+    assert_eq!(
+        app_ids(&node),
+        ["/papers/db", "/photos/db", "/photos/web", "/photos/worker", "/test/db"]
+    );
+    node.succeeds(&["deploy", &smaller, "--wait", "--remove-orphans"]);
+    assert_eq!(app_ids(&node), ["/papers/db", "/photos/db", "/photos/web", "/test/db"]);
+}
+
+#[test]
+fn a_project_of_the_previous_release_keeps_its_id_and_data() {
+    if !can_run_containers("an earlier Compose project") {
+        return;
+    }
+    let Some(previous) = previous() else {
+        return say_skipped("an earlier Compose project", "git has no previous release");
+    };
+    let mut node = Node::builder().prepare();
+    node.set_program(&previous);
+    node.up();
+    node.load(&BusyboxImage::new("app", &["sleep", "1000"]));
+    let photos = compose_file(&node, "photos", &["web"]);
+    let mut deploy = node.inside(&previous.display().to_string());
+    deploy.arg("--run-dir").arg(node.run_dir()).args(["deploy", &photos, "--wait"]);
+    succeed(deploy);
+    let task = node.running("docker/db", 1)[0]["id"].clone();
+    node.stop(Signal::SIGTERM);
+    node.set_program(&bramble_tests::bramble());
+    node.set_variable("BRAMBLE_UPDATE_GRACE", "1s");
+    node.up();
+    eventually("the new feature level", || {
+        node.bramble(&["settings", "dropout-tolerance=auto"]).status.success().then_some(())
+    });
+
+    node.succeeds(&["deploy", &photos, "--wait"]);
+    assert_eq!(node.running("docker/db", 1)[0]["id"], task, "an unchanged file restarts nothing");
+    node.succeeds(&["deploy", &compose_file(&node, "papers", &["web"]), "--wait"]);
+    assert_eq!(app_ids(&node), ["/docker/db", "/docker/web", "/papers/db", "/papers/web"]);
+    assert_eq!([data(&node, "docker/db"), data(&node, "papers/db")], ["photos\n", "papers\n"]);
+}
