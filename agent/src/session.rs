@@ -115,9 +115,7 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
         // That this node was removed is final once the leader has said it to any part of the node.
         let removed = *endpoint.verdict().borrow() == Some(Dismissal::Removed);
         let ended = match ended {
-            Err(SessionError::TurnedAway(_)) if removed => {
-                Err(SessionError::Dismissal(Dismissal::Removed))
-            }
+            Err(_) if removed => Err(SessionError::Dismissal(Dismissal::Removed)),
             ended => ended,
         };
         match ended {

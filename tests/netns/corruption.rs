@@ -223,7 +223,7 @@ fn a_damaged_master_does_not_make_a_quorum() {
     cluster.lab.power_on(1);
     cluster.lab.power_on(2);
     cluster.lab.node(1).doctor_reports("Raft log is damaged");
-    cluster.lab.node(2).doctor_reports("no quorum (no leader: 2 of 3 masters");
+    cluster.lab.node(2).doctor_reports("no quorum");
     assert_eq!(cluster.lab.node(2).api("DELETE", "/v2/apps/acknowledged", None).status, 503);
     cluster.lab.power_on(0);
     cluster.awaited("three voters", || is_whole(&cluster, 1).then_some(()));

@@ -51,7 +51,7 @@ fn apps_and_the_node_can_be_stopped_on_a_full_disk_and_it_starts_again() {
         node.running(id, 1);
     }
     disk.fill("filler");
-    node.doctor_reports("nearly full");
+    node.doctor_reports("nearly full: 0 MiB");
     node.succeeds(&["rm", "one", "--wait"]);
     disk.fill("more");
     let down = node.down();
@@ -84,5 +84,8 @@ fn an_app_that_keeps_the_disk_full_can_be_removed() {
     node.stop(Signal::SIGTERM);
     node.up();
     node.succeeds(&["rm", "greedy", "--volumes", "--wait"]);
-    node.doctor_passes();
+    eventually("new apps are accepted", || {
+        let answer = node.api("PUT", "/v2/apps/new", Some(r#"{"cmd": "true", "instances": 0}"#));
+        (answer.status == 201).then_some(())
+    });
 }

@@ -5,8 +5,13 @@ use crate::{Node, eventually};
 impl Node {
     /// Waits until `doctor` exits with 1 and prints `fault`; returns its output.
     pub fn doctor_reports(&self, fault: &str) -> String {
+        let mut last = String::new();
         eventually(&format!("doctor reports {fault:?}"), || {
             let (code, report) = self.doctor();
+            if report != last {
+                println!("doctor: {report}");
+                last.clone_from(&report);
+            }
             (code == Some(1) && report.contains(fault)).then_some(report)
         })
     }

@@ -99,7 +99,7 @@ texts! {
     throttled_remedy: "Cool it, or use a stronger power supply.", "냉각하거나 더 강한 전원을 사용하세요.", "请加强散热或换用更强的电源。", "冷却するか、より強力な電源を使ってください。";
     disk_full: "disk almost full", "디스크가 거의 가득 참", "磁盘快满了", "ディスクの空きがほとんどありません";
     disk_full_remedy: "Remove images and volumes that are not needed.", "필요 없는 이미지와 볼륨을 삭제하세요.", "请删除不需要的镜像和卷。", "不要なイメージとボリュームを削除してください。";
-    network_broken: "its firewall or kernel breaks container networking", "방화벽 또는 커널 때문에 컨테이너 네트워크가 동작하지 않음", "防火墙或内核导致容器网络故障", "ファイアウォールまたはカーネルがコンテナのネットワークを妨げています";
+    network_broken: "container networking is degraded", "컨테이너 네트워크에 문제가 있습니다", "容器网络异常", "コンテナのネットワークに問題があります";
     storage_damaged: "data on its disk is missing or damaged", "디스크의 데이터가 없거나 손상됨", "磁盘上的数据丢失或损坏", "ディスク上のデータが失われたか破損しています";
     network_broken_remedy: "Run bramble doctor for the fix.", "해결 방법은 bramble doctor로 확인하세요.", "请运行 bramble doctor 查看解决方法。", "対処方法は bramble doctor で確認してください。";
     fails: "fails", "실패", "失败", "失敗しています";

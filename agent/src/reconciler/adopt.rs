@@ -55,7 +55,10 @@ pub(super) fn recovery<C>(
             Recovery::Report(judge(&ending, &assignment.spec, reason))
         }
         // A dead executor leaves its run directory behind, so the whole of /run was cleared.
-        None if facts.is_some_and(|facts| facts.state == TaskState::Running) => {
+        None if facts.is_some_and(|facts| {
+            facts.state == TaskState::Running && facts.stop_reason.is_none()
+        }) =>
+        {
             Recovery::Report(machine_restarted())
         }
         Some(Found::Dead) | None => gone(facts, boot_id),

@@ -168,7 +168,10 @@ async fn a_restart_adopts_reports_and_discards() {
     let ended = agent.until_state("ended", TaskState::Failed).await;
     assert_eq!(ended.message, "Command exited with status 1");
     assert_eq!(agent.until_state("died", TaskState::Failed).await.message, "executor died");
-    assert_eq!(agent.until_state("vanished", TaskState::Killed).await.message, "the machine was restarted");
+    assert_eq!(
+        agent.until_state("vanished", TaskState::Killed).await.message,
+        "the machine was restarted"
+    );
     assert_eq!(agent.handle.roster.seen(&TaskId::new("lives")), Some(Seen::Running));
     agent.until_logged("clean stranger").await;
     let log = machine.log();

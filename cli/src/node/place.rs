@@ -4,7 +4,8 @@ use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{Read, Seek, Write};
+use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -16,8 +17,13 @@ pub struct Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         // The pid in the file is only for messages; the lock itself ends with the process.
-        let _ = self.file.set_len(0);
+        let _ = write_pid(&self.file, 0);
     }
+}
+
+/// Overwrites in place: a truncated file would lose its block, which a full disk does not give back.
+fn write_pid(file: &File, pid: u32) -> std::io::Result<()> {
+    file.write_all_at(format!("{pid:<10}").as_bytes(), 0)
 }
 
 /// Create both directories (0700) and claim the data directory.
@@ -81,10 +87,8 @@ pub fn try_claim(data_dir: &Path) -> Result<Result<Claim, i32>> {
         .open(&path)
         .with_context(|| format!("opening {}", path.display()))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-        Ok(mut file) => {
-            file.set_len(0).context("writing the lock")?;
-            file.rewind().context("writing the lock")?;
-            write!(file, "{}", std::process::id()).context("writing the lock")?;
+        Ok(file) => {
+            write_pid(&file, std::process::id()).context("writing the lock")?;
             Ok(Ok(Claim { file }))
         }
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {

@@ -2,8 +2,8 @@
 //! app's, so that the same rules hold, and the same errors are found.
 
 use super::job_fields::KEPT;
-use super::normalize;
 use super::job_reader::Reader;
+use super::normalize;
 use bramble_core::model::*;
 use bramble_core::validate;
 use bramble_protocol::rest::error::{FieldError, fields};
@@ -59,7 +59,9 @@ pub fn job(
     let known =
         known(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
     // A job keeps its name, wherever it is changed.
-    let name = known.as_ref().map_or_else(|| read.name(dialect == Dialect::Chronos2), |known| known.job.name.clone());
+    let name = known
+        .as_ref()
+        .map_or_else(|| read.name(dialect == Dialect::Chronos2), |known| known.job.name.clone());
     let shell = read.flag("shell", true);
     let command = read.text("command");
     let arguments = read.texts("arguments");
@@ -292,14 +294,13 @@ fn written(object: &Map<String, Value>) -> Map<String, Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_protocol::timestamp;
     use bramble_protocol::chronos::JobView;
+    use bramble_protocol::timestamp;
 
     #[test]
     fn a_job_that_is_sent_as_it_was_shown_keeps_its_day() {
         let now = timestamp::parse("2027-02-10T00:00:00.000Z").expect("a time");
-        let body =
-            json!({"name": "a b", "command": "true", "schedule": "R/2027-01-31T00:00Z/P1M"});
+        let body = json!({"name": "a b", "command": "true", "schedule": "R/2027-01-31T00:00Z/P1M"});
         let JobRequest { job: first, next, left, counts } =
             job(&body, Dialect::Chronos2, now, |_| None).expect("a job");
         let (succeeded_parents, runs) = Default::default();

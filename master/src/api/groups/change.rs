@@ -14,8 +14,8 @@ use crate::normalize::group::{GroupWork, check_alone, define, resolve_group_id, 
 use axum::body::Body;
 use bramble_core::command::{Command, GroupChange, Rejection};
 use bramble_core::event::Event;
-use bramble_core::{level, machine};
 use bramble_core::model::{AppId, DeploymentId, GroupId, Plan, Time};
+use bramble_core::{level, machine};
 use bramble_protocol::rest::deployment::step;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::event::EventBody;

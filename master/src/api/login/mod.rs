@@ -158,12 +158,30 @@ pub(crate) enum Authentication {
     Token { expires_at: Option<Time> },
 }
 
+impl Authentication {
+    /// The expiry of a new token, which must not outlast the token that creates it.
+    pub(crate) fn limit(self, wanted: Option<Time>) -> Option<Time> {
+        match self {
+            Authentication::Password => wanted,
+            Authentication::Token { expires_at } => wanted.into_iter().chain(expires_at).min(),
+        }
+    }
+}
+
 /// # Errors
 /// The request's token has been removed meanwhile.
 pub(crate) fn authentication(call: &Call, login: &Login) -> Result<Authentication, ApiError> {
-    let hash = Credentials::of(&call.headers).and_then(|credentials| credentials.token_hash());
+    kind_of(&call.shared, login, Credentials::of(&call.headers))
+}
+
+fn kind_of(
+    shared: &Shared,
+    login: &Login,
+    credentials: Option<Credentials>,
+) -> Result<Authentication, ApiError> {
+    let hash = credentials.and_then(|credentials| credentials.token_hash());
     let Some(hash) = hash else { return Ok(Authentication::Password) };
-    call.shared.api.store.read(|state| {
+    shared.api.store.read(|state| {
         let mut tokens = state.users.get(&login.name).into_iter().flat_map(|u| u.tokens.values());
         let token = tokens.find(|token| token.sha256 == hash).ok_or(ApiError::WrongLogin)?;
         Ok(Authentication::Token { expires_at: token.expires_at })
@@ -222,7 +240,7 @@ async fn verify(
     login.ok_or(ApiError::WrongLogin)
 }
 
-/// Check a name and a password that a user has typed.
+/// Check a name and a password or token that a user has typed.
 ///
 /// # Errors
 /// They are wrong, or the client has to wait.
@@ -231,14 +249,12 @@ pub(crate) async fn typed(
     peer: Peer,
     name: &str,
     password: &str,
-) -> Result<Arc<Login>, ApiError> {
+) -> Result<(Arc<Login>, Authentication), ApiError> {
     let password = Secret::new(password.as_bytes().to_vec());
     let credentials = Credentials::Password { name: name.to_string(), password };
-    // A token must not pass for the password: it could be exchanged for one that lasts longer.
-    if credentials.token_hash().is_some() {
-        return Err(ApiError::WrongLogin);
-    }
-    verify(shared, peer, &credentials).await
+    let login = verify(shared, peer, &credentials).await?;
+    let authentication = kind_of(shared, &login, Some(credentials))?;
+    Ok((login, authentication))
 }
 
 fn login(state: &State, name: &str) -> Option<Arc<Login>> {
@@ -290,11 +306,12 @@ fn question(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
 
 /// Read the response to a [`question`].
 async fn identity(answer: Reply) -> Result<Who, ApiError> {
+    let unavailable = || ApiError::NoMaster("no master could check the credentials".into());
     if answer.status().is_server_error() {
-        return Err(ApiError::NoLeader);
+        return Err(unavailable());
     }
     let answers = answer.status().is_success();
-    let body = answer.into_body().collect().await.map_err(|_| ApiError::NoLeader)?.to_bytes();
+    let body = answer.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
     let who = serde_json::from_slice(&body).ok().filter(|_| answers);
     let WhoAmI { user, rights } = who.ok_or(ApiError::WrongLogin)?;
     Ok(match user {

@@ -174,11 +174,7 @@ pub(in crate::api) async fn put_token(
     }
     let created_at = call.api().store.now();
     let expires_at = days.map(|days| Time(created_at.0 + u64::from(days) * DAY_MS));
-    let limit = match confirm(call, current_password).await? {
-        Authentication::Password => None,
-        Authentication::Token { expires_at } => expires_at,
-    };
-    let expires_at = expires_at.into_iter().chain(limit).min();
+    let expires_at = confirm(call, current_password).await?.limit(expires_at);
     let token = login::new_token();
     let kept = UserToken { sha256: login::token_hash(&token), created_at, expires_at };
     commit(call, user, UserChange::PutToken { name: name.into(), token: kept }).await?;
@@ -238,7 +234,7 @@ async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication
         (Some(user), None) => login::authentication(call, user),
         (Some(user), Some(password)) => {
             match login::typed(&call.shared, call.peer, &user.name, &password).await {
-                Ok(_) => Ok(Authentication::Password),
+                Ok((_, authentication)) => Ok(authentication),
                 Err(ApiError::WrongLogin) => {
                     Err(ApiError::Forbidden("the current password is wrong"))
                 }

@@ -82,21 +82,21 @@ pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
     let next = field("next");
-    let login = match login::typed(&call.shared, call.peer, field("user"), field("password")).await
-    {
-        Ok(login) => login,
-        Err(ApiError::WrongLogin) => {
-            let wrong = texts(&call.headers).wrong_login;
-            return Ok(page(
-                StatusCode::FORBIDDEN,
-                show(call, next, Some((wrong, field("user"))))?,
-            ));
-        }
-        Err(error) => return Err(error),
-    };
+    let (login, authentication) =
+        match login::typed(&call.shared, call.peer, field("user"), field("password")).await {
+            Ok(login) => login,
+            Err(ApiError::WrongLogin) => {
+                let wrong = texts(&call.headers).wrong_login;
+                return Ok(page(
+                    StatusCode::FORBIDDEN,
+                    show(call, next, Some((wrong, field("user"))))?,
+                ));
+            }
+            Err(error) => return Err(error),
+        };
     let (token, created_at) = (login::new_token(), call.api().store.now());
     let sha256 = login::token_hash(&token);
-    let expires_at = Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS));
+    let expires_at = authentication.limit(Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
     let change = UserChange::PutToken {
         name: format!("page-{}", &sha256[..8]),
         token: UserToken { sha256, created_at, expires_at },
