@@ -163,6 +163,7 @@ fn main() -> ExitCode {
             _ => {}
         }
     }
+    bramble_net::restart_on_unreadable_store();
     let cli = Cli::parse();
     match run(cli) {
         Ok(code) => ExitCode::from(code),

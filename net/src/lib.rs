@@ -33,6 +33,7 @@ mod reserve;
 mod resolver;
 mod seal;
 mod spare_copy;
+mod store_panic;
 mod tls;
 mod token;
 mod transport;
@@ -76,6 +77,7 @@ pub use reserve::Reserve;
 pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
 pub use seal::{SealError, SealingKey};
 pub use spare_copy::SpareCopy;
+pub use store_panic::{OpeningStore, restart_on_unreadable_store};
 pub use token::{JoinToken, TokenError, short_ca};
 pub use watermark::{WatermarkFile, record_checksum};
 pub use web_authority::{

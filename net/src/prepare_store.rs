@@ -24,6 +24,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// ([`io::ErrorKind::WouldBlock`]), or files cannot be read or changed. A missing store is fine.
 pub fn prepare_store(store: &Path) -> io::Result<()> {
     wait_until_closed(&store.join(LOCKED))?;
+    crate::store_panic::check(store)?;
     remove_half_written(store)
 }
 

@@ -209,6 +209,31 @@ fn one_of_three_masters_is_repaired_by_the_others() {
 }
 
 #[test]
+fn a_store_on_which_sled_panics_is_set_aside() {
+    // A log of 2 MiB with one zeroed block: "tried to serialize Uninitialized".
+    const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/netns/format/sled-panic.tar.xz");
+    const MARK: &str = "77115";
+    if !can_set_up("corruption") {
+        return;
+    }
+    let mut cluster = populated(1, MARK);
+    let tasks = cluster.until_sleep(MARK, 2);
+    for (file, outcome) in [(LOG, Outcome::ReportedAndRestored), (LEDGER, Outcome::RepairedLocally)]
+    {
+        cluster.lab.node_mut(0).stop(Signal::SIGTERM);
+        let store = cluster.lab.node(0).data_dir().join(file).with_file_name("");
+        std::fs::remove_dir_all(&store).unwrap();
+        std::fs::create_dir(&store).unwrap();
+        let mut tar = cluster.lab.node(0).inside("tar");
+        tar.args(["-xJf", STORE, "-C"]).arg(&store);
+        bramble_tests::succeed(tar);
+        assert_eq!(restart_and_heal(&mut cluster, 0), outcome);
+        assert_eq!(cluster.sleepers(MARK), tasks);
+    }
+    assert_eq!(cluster.lab.node(0).log().matches("sled cannot read a store").count(), 2);
+}
+
+#[test]
 fn a_damaged_master_does_not_make_a_quorum() {
     if !can_set_up("corruption") {
         return;

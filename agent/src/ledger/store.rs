@@ -181,6 +181,7 @@ fn open_verified(
     location: &Location,
     stored: Option<Watermark>,
 ) -> Result<(sled::Db, Records), LedgerError> {
+    let _opening = bramble_net::OpeningStore::new(&location.database());
     let (directory, reserve) = (location.database(), location.reserve());
     // sled's periodic flush would need one more thread; every write here is flushed.
     let settings =

@@ -96,6 +96,7 @@ fn open_verified(
     apply: Apply,
     stored: Option<Watermark>,
 ) -> Result<Stores, ConsensusError> {
+    let _opening = bramble_net::OpeningStore::new(&config.dir.join(LOG_DIR));
     let disk = Disk::open(&config.dir.join(LOG_DIR), config.reserve());
     let disk = Arc::new(disk.map_err(ConsensusError::OpenLog)?);
     let dir = config.dir.join(SNAPSHOTS_DIR);

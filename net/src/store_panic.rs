@@ -1,0 +1,58 @@
+//! Turns a panic of sled on a damaged file into an ordinary report of damage.
+//!
+//! A release aborts on panic, so the panic cannot be caught, and the node would crash at every
+//! start. Instead, the panic hook marks the store and executes the program again.
+
+use std::cell::RefCell;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs, io, panic};
+
+/// The marker is inside the store, so it is set aside with it.
+const MARKER: &str = "unreadable";
+
+thread_local! {
+    static OPENING: RefCell<Option<PathBuf>> = const { RefCell::new(None) };
+}
+
+/// While this exists, a panic of sled on this thread means that the store is damaged.
+pub struct OpeningStore(());
+
+impl OpeningStore {
+    pub fn new(store: &Path) -> Self {
+        OPENING.set(Some(store.to_path_buf()));
+        Self(())
+    }
+}
+
+impl Drop for OpeningStore {
+    fn drop(&mut self) {
+        OPENING.set(None);
+    }
+}
+
+/// Install the panic hook. Other panics, and those whose store cannot be marked, take their course.
+pub fn restart_on_unreadable_store() {
+    let default = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        let in_sled = panic.location().is_some_and(|place| place.file().contains("sled-"));
+        if let Some(store) = OPENING.take().filter(|_| in_sled)
+            && fs::File::create_new(store.join(MARKER)).is_ok()
+            && let Ok(program) = env::current_exe()
+        {
+            tracing::error!(store = %store.display(), "sled cannot read a store; restarting to set it aside");
+            let error = Command::new(program).args(env::args_os().skip(1)).exec();
+            tracing::error!(%error, "failed to restart");
+        }
+        default(panic);
+    }));
+}
+
+/// Fails with [`io::ErrorKind::InvalidData`] if the hook has marked the store.
+pub(crate) fn check(store: &Path) -> io::Result<()> {
+    match store.join(MARKER).exists() {
+        true => Err(io::Error::new(io::ErrorKind::InvalidData, "its file is unreadable")),
+        false => Ok(()),
+    }
+}
