@@ -72,6 +72,11 @@ pub trait Masters: Send + Sync + 'static {
     /// Connect to the API of a master.
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a>;
 
+    /// The number of packets received on the connection to a master's API; `None` if unknown.
+    fn packets(&self, _node: &NodeId) -> Option<u64> {
+        None
+    }
+
     /// The reason why no master can answer, as a text for users: `no leader: 1 of 3 masters
     /// answers`.
     fn absence(&self) -> AbsenceFuture<'_>;

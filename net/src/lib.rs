@@ -66,7 +66,7 @@ pub use join::{
     Admit, AdmitFuture, Admitted, Applicant, Candidate, JoinError, Joined, Refusal, answer_join,
     join,
 };
-pub use links::{LinkError, Links};
+pub use links::{LinkError, Links, consume_end};
 pub use memory::trim_memory;
 pub use nft::{NftError, has_table, nft, remove_table};
 pub use port::Port;

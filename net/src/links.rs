@@ -8,8 +8,8 @@ use super::dismissal::Dismissal;
 use super::endpoint::{Alpn, Endpoint, EndpointError};
 use super::frame::{FrameError, read_frame, write_frame};
 use bramble_core::model::NodeId;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -197,6 +197,7 @@ impl Links {
         // If this fails, reading the answer gives the better error.
         let _ = send.finish();
         let answer = read_frame(&mut receive).await.map_err(failed)?;
+        consume_end(&mut receive);
         answer.ok_or_else(|| spoken(LinkError::NoAnswer(node.clone())))
     }
 
@@ -265,6 +266,14 @@ impl Links {
         (all.into_iter().filter_map(elsewhere).collect(), ids)
     }
 
+    /// The number of packets received on the open link to `node`.
+    pub fn packets(&self, node: &NodeId, alpn: Alpn) -> Option<u64> {
+        match &*self.slot(node, alpn).borrow() {
+            Slot::Up(link) => Some(link.stats().udp_rx.datagrams),
+            _ => None,
+        }
+    }
+
     /// Close every link to `node`, for example after its removal.
     pub fn drop_links(&self, node: &NodeId, reason: &str) {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
@@ -315,6 +324,12 @@ impl Links {
             });
         });
     }
+}
+
+/// Read the end of a stream if it has arrived. Dropping the stream without that would send a
+/// STOP_SENDING frame, which costs a packet for every heartbeat.
+pub fn consume_end(receive: &mut RecvStream) {
+    let _ = receive.read(&mut [0]).now_or_never();
 }
 
 /// Connect to all addresses, each a little after the one before; the first where the node answers

@@ -120,6 +120,10 @@ impl Masters for Others {
         open(&self.links, node)
     }
 
+    fn packets(&self, node: &NodeId) -> Option<u64> {
+        self.links.packets(node, Alpn::Api)
+    }
+
     fn absence(&self) -> AbsenceFuture<'_> {
         Box::pin(async move {
             // Locked during the count: other callers wait and get the same answer.

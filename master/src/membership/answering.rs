@@ -68,6 +68,7 @@ impl Answering {
             let connection = link.connection.clone();
             tokio::spawn(async move {
                 let asked = read_frame::<Asked<PeerRequest>>(&mut receive).await;
+                bramble_net::consume_end(&mut receive);
                 let Asked { life, request } = match asked {
                     Ok(Some(asked)) => asked,
                     Err(FrameError::Codec(error)) => return answering.cannot_read(&peer, &error),

@@ -24,6 +24,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Pass a request on to `node`.
@@ -96,13 +97,19 @@ fn request(call: &Call, kept: &mut Kept, aim: Aim) -> Request<Body> {
 
 /// Returns once another master leads and `node` has had time to answer earlier requests.
 async fn lost(call: &Call, node: &NodeId) {
-    let mut lead = call.api().masters.lead();
+    let masters = &call.api().masters;
+    let (mut lead, sent, packets) = (masters.lead(), Instant::now(), masters.packets(node));
     loop {
         if lead.wait_for(|lead| !lead.is_through(node)).await.is_err() {
             // This node is shutting down, which ends the connection too.
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(LOST_LEADER_GRACE).await;
+        // A host that has not even acknowledged the request in that time will not answer it.
+        let noticed = Instant::now();
+        sleep_until(sent + LOST_LEADER_GRACE).await;
+        if packets.is_none() || masters.packets(node) != packets {
+            sleep_until(noticed + LOST_LEADER_GRACE).await;
+        }
         if !lead.borrow().is_through(node) {
             return;
         }
