@@ -17,6 +17,8 @@ const HEADROOM_BYTES: u64 = 2 << 20;
 const PLENTY: u64 = 4;
 /// The smallest allocation that is tried.
 const ALLOCATION_BYTES_MIN: u64 = 64 << 10;
+/// The part of the ballast that is freed for each attempt to open a store on a full disk.
+const SLICE_BYTES: u64 = 256 << 10;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
 
@@ -35,7 +37,7 @@ impl Reserve {
 
     /// The bytes that the store can still write on a full disk.
     pub fn available(&self) -> u64 {
-        self.headroom() + fs::metadata(&self.ballast).map_or(0, |ballast| ballast.len())
+        self.headroom() + self.ballast_left()
     }
 
     /// The free bytes of the file system; `None` if it cannot be queried.
@@ -52,7 +54,7 @@ impl Reserve {
             self.take_free_space();
         }
         let plenty = || self.free().is_some_and(|free| free / PLENTY > self.ballast_bytes);
-        if !self.ballast.exists() && plenty() {
+        if self.ballast_left() < self.ballast_bytes && plenty() {
             // On a file system that cannot reserve space, the file stays empty.
             let created = File::create(&self.ballast);
             let _empty =
@@ -60,10 +62,36 @@ impl Reserve {
         }
     }
 
+    /// Opens the store, which writes a new file. On a full disk the ballast is freed in slices,
+    /// because a task that keeps writing may take any one of them first.
+    ///
+    /// # Errors
+    /// The last error of `open`.
+    pub fn open<T, E>(&self, open: impl Fn() -> Result<T, E>) -> Result<T, E> {
+        loop {
+            match open() {
+                Err(_) if self.is_full() && self.release_slice() => {}
+                opened => return opened.inspect(|_| self.refill()),
+            }
+        }
+    }
+
+    fn release_slice(&self) -> bool {
+        let (left, file) = (self.ballast_left(), File::options().write(true).open(&self.ballast));
+        left > 0 && file.and_then(|file| file.set_len(left.saturating_sub(SLICE_BYTES))).is_ok()
+    }
+
+    fn ballast_left(&self) -> u64 {
+        fs::metadata(&self.ballast).map_or(0, |ballast| ballast.len())
+    }
+
+    fn is_full(&self) -> bool {
+        self.free().is_some_and(|free| free < HEADROOM_BYTES)
+    }
+
     /// Deletes the ballast if the disk is full, and returns whether it did.
-    pub fn release(&self) -> bool {
-        let full = self.free().is_some_and(|free| free < HEADROOM_BYTES);
-        let released = full && fs::remove_file(&self.ballast).is_ok();
+    fn release(&self) -> bool {
+        let released = self.is_full() && fs::remove_file(&self.ballast).is_ok();
         if released {
             tracing::warn!(path = %self.ballast.display(), "the disk is full; using reserved space");
         }
@@ -71,7 +99,7 @@ impl Reserve {
     }
 
     /// Turns the space of a released ballast into headroom.
-    pub fn take_free_space(&self) {
+    fn take_free_space(&self) {
         let mut more = self.ballast_bytes.min(self.free().unwrap_or(0));
         while more >= ALLOCATION_BYTES_MIN && !self.allocate(self.headroom() + more) {
             more /= 2;

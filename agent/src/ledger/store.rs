@@ -188,10 +188,7 @@ fn open_verified(
         sled::Config::new().path(&directory).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     let open =
         || prepare_store(&directory).map_err(sled::Error::from).and_then(|()| settings.open());
-    let db = match open() {
-        Err(_) if reserve.release() => open().inspect(|_| reserve.take_free_space()),
-        db => db,
-    };
+    let db = reserve.open(open);
     let db = db.map_err(|source| LedgerError::Open { path: directory.clone(), source })?;
     let records = db.iter().map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec())));
     let records: Records = records.collect::<Result<_, _>>().map_err(LedgerError::Read)?;

@@ -158,14 +158,8 @@ impl Disk {
             .flush_every_ms(None);
         let open = || prepare_store(dir).map_err(sled::Error::from).and_then(|()| settings.open());
         // sled writes a snapshot when it opens a store.
-        let db = match open() {
-            Err(_) if reserve.as_ref().is_some_and(Reserve::release) => {
-                open().inspect(|_| reserve.iter().for_each(Reserve::take_free_space))
-            }
-            db => db,
-        };
+        let db = reserve.as_ref().map_or_else(open, |reserve| reserve.open(open));
         let db = db.map_err(|source| DiskError::Open { path: dir.to_path_buf(), source })?;
-        reserve.iter().for_each(Reserve::refill);
         db.flush().map_err(DiskError::Flush)?;
         let opened = |path: PathBuf| {
             File::open(&path).map_err(|source| DiskError::OpenToSync { path, source })

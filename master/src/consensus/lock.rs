@@ -75,8 +75,8 @@ impl DirLock {
             }
             Err((_, source)) => return Err(LockError::Take { path, source }),
         };
-        file.set_len(0)
-            .and_then(|()| file.write_all(format!("{}\n", std::process::id()).as_bytes()))
+        // In place: a truncated file would lose its block, which a full disk does not give back.
+        file.write_all(format!("{:<10}\n", std::process::id()).as_bytes())
             .map_err(|source| LockError::Write { path, source })?;
         Ok(Self { _file: file })
     }
