@@ -12,6 +12,8 @@ from lab import Lab
 
 APP = {"cmd": "sleep 100000", "cpus": 0.01, "mem": 16, "instances": 0}
 CLIENTS = 64
+# Excluded from idle traffic: mDNS repeats its announcements after a start, and no event marks the last.
+WARM_UP_S = 5
 
 
 def measure(binary, root, rows, quick, idle_seconds):
@@ -108,8 +110,7 @@ def until_moved(lab, master, app, count, gone):
 
 def idle_traffic(lab, rows, seconds):
     spread(lab, "idle")
-    # The connections that forming and deploying opened stay, as they would in use.
-    time.sleep(5)
+    time.sleep(WARM_UP_S)
     leader = lab.wait("a leader", lab.leader)
 
     def packets():
@@ -118,6 +119,7 @@ def idle_traffic(lab, rows, seconds):
         return int(counters[1]) + int(counters[9])
 
     before = packets()
+    # This is the measurement window, not a wait for an event.
     time.sleep(seconds)
     rows.append(("idle traffic of the leader of three nodes, both directions",
                  f"{(packets() - before) / seconds:.0f} packets/s", "<= 60"))
@@ -130,7 +132,7 @@ def leader_power_offs(lab, rows, rounds):
     for round_number in range(rounds):
         app = f"moved{round_number}"
         count = spread(lab, app)
-        # Heartbeats are in no particular phase when power fails.
+        # Waits 1 to 2 s, so that the power fails at a random phase of heartbeats and keep-alives.
         time.sleep(1 + random.random())
         leader = lab.wait("a leader", lab.leader)
         others = [host for host in lab.masters if host is not leader]

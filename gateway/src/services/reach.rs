@@ -192,7 +192,7 @@ impl Pings {
     }
 }
 
-/// Who sent a packet, if it is a ping or answers one with this id.
+/// Parses an ICMP echo request, or an echo reply with this id, and returns its source address.
 fn echo(packet: &[u8], id: [u8; 2]) -> Option<(Ipv4Addr, Echo)> {
     let head = usize::from(packet.first()? & 0xf) * 4;
     let message = packet.get(head.max(IP_HEAD_BYTES)..)?;

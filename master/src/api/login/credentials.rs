@@ -84,7 +84,7 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     all.find_map(|one| one.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
 }
 
-/// What the cluster keeps of a token. It is random, so a fast hash is enough.
+/// The stored hash of a token. Tokens are random, so a fast hash is sufficient.
 pub(crate) fn token_hash(token: &Secret) -> String {
     Sha256::digest(token.expose()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
