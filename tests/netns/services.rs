@@ -214,8 +214,11 @@ fn service_ports_skip_a_node_that_cannot_be_reached() {
             .then_some(())
     });
     let answer = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
+    // The task may be running before its server listens.
+    cluster.awaited("agent1 serves", || answer().starts_with(cluster.lab.address(1)).then_some(()));
     for _ in 0..20 {
-        assert!(answer().starts_with(cluster.lab.address(1)));
+        let response = answer();
+        assert!(response.starts_with(cluster.lab.address(1)), "{response:?}");
     }
     nft("delete table inet closed");
     cluster

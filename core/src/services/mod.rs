@@ -114,10 +114,19 @@ impl Service {
     /// The backends that clients are sent to: those that are ready; without any, all that run, unless
     /// clients can wait for a better one.
     pub fn serving(&self) -> impl Iterator<Item = &Backend> {
-        let ready = self.backends.iter().any(|backend| backend.readiness == Readiness::Ready);
+        self.serving_among(|_| true)
+    }
+
+    /// Like [`Service::serving`], as if the service had only the backends that are `usable`.
+    pub fn serving_among(
+        &self,
+        usable: impl Fn(&Backend) -> bool + Copy,
+    ) -> impl Iterator<Item = &Backend> {
+        let backends = self.backends.iter().filter(move |backend| usable(backend));
+        let ready = backends.clone().any(|backend| backend.readiness == Readiness::Ready);
         let awaits_checks = self.ports.iter().any(|port| port.options.awaits_checks);
         let wakes = self.wakes();
-        self.backends.iter().filter(move |backend| match backend.readiness {
+        backends.filter(move |backend| match backend.readiness {
             Readiness::Ready => true,
             Readiness::Starting => !ready && !awaits_checks,
             Readiness::Draining => !ready && !wakes,

@@ -190,13 +190,10 @@ impl Node<'_> {
                 (fingerprint(task.task_id.as_str()), task.weight.clamp(1, WEIGHT_MAX));
             Some(Server { address, task: id, weight })
         };
-        let mut servers: Vec<Server> = service.serving().filter_map(server).collect();
-        let answers = |server: &Server| !self.seen.silent.contains(&server.address.ip());
-        // Without any other, one that does not answer may be worth a try.
-        if servers.iter().any(answers) {
-            servers.retain(answers);
-        }
-        servers
+        let reachable = |task: &Backend| !self.seen.silent.contains(&task.ip);
+        let servers: Vec<Server> = service.serving_among(reachable).filter_map(server).collect();
+        // An unreachable backend is still worth a try if there is no other.
+        if servers.is_empty() { service.serving().filter_map(server).collect() } else { servers }
     }
 
     /// Where this node reaches a port of a task.

@@ -133,3 +133,12 @@ fn machines_that_do_not_answer_are_left_out_while_others_do() {
     };
     assert_eq!([found(&[]), found(&[2]), found(&[2, 3])], [Some(2), Some(1), Some(2)]);
 }
+
+#[test]
+fn a_starting_backend_is_preferred_to_a_ready_one_that_is_unreachable() {
+    let mut service = service(tcp(80), &[([10, 0, 0, 2], 31_005), ([10, 0, 0, 3], 31_006)]);
+    service.backends[0].readiness = Readiness::Starting;
+    let seen = Seen { silent: [IpAddr::from([10, 0, 0, 3])].into(), ..Seen::default() };
+    let plan = plan(vec![service], &machine(), &seen);
+    assert_eq!(servers(&plan, 80), Some(vec!["10.0.0.2:31005".to_string()]));
+}
