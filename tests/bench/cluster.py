@@ -21,10 +21,11 @@ def measure(binary, root, rows, quick, idle_seconds):
     lab = Lab(binary, root, masters=3, agents=3)
     try:
         rows.append(("six nodes, start to formed", f"{lab.form():.1f} s", "<= 5 s (Swarm 8.1)"))
+        # This comes first: after many changes, an automatic backup is deferred for up to ten minutes.
+        idle_writes(lab, rows, idle_seconds)
         leader_kills(lab, rows, 3 if quick else 10)
         power_offs(lab, rows, 1 if quick else 5)
         replicated_writes(lab, rows, 3 if quick else 10)
-        idle_writes(lab, rows, idle_seconds)
     except Exception:
         for host in lab.hosts:
             print(f"--- {host.name}")
@@ -279,3 +280,4 @@ def idle_writes(lab, rows, seconds):
                for host, start in zip(lab.hosts, before)]
     rows.append((f"idle writes per node and day, from {seconds} s, most and median",
                  f"{max(per_day):.2f} MB, {statistics.median(per_day):.2f}", "<= 1 MB"))
+    lab.masters[0].call("DELETE", "/v2/apps/idle?force=true")
