@@ -59,6 +59,16 @@ fn a_user_logs_in_from_another_machine() {
     let refused = said(&from_afar(&node, &["user", "rm", "ann"], ""));
     assert!(refused.contains("it needs the right 'admin' for /"), "{refused}");
 
+    // Jobs belong to no group, so the error names the permission that would cover them.
+    let added = node.bramble_with_input(&["user", "add", "sam", "operate:/shop"], b"sam-password");
+    assert!(added.status.success(), "{added:?}");
+    let job = r#"{"name": "report", "command": "true", "schedule": "R//P1D"}"#;
+    let mut curl = node.inside("curl");
+    curl.args(["-sS", "-u", "sam:sam-password", "-H", "Content-Type: application/json", "-d", job]);
+    curl.arg(format!("http://{ADDRESS}:8080/v1/scheduler/iso8601"));
+    let refused = succeed(curl);
+    assert!(refused.contains("'operate' for /") && !refused.contains("@jobs"), "{refused}");
+
     // Users manage their own tokens, which do not outlast the login unless they give the password.
     let limited = said(&from_afar(&node, &["user", "token", "joe", "ci"], ""));
     assert!(limited.contains("expires with your login"), "{limited}");

@@ -253,3 +253,16 @@ async fn a_stick_that_comes_and_goes_is_told() {
     watcher.look().await;
     assert!(seen.borrow_and_update().devices.is_empty());
 }
+
+#[test]
+fn the_uplink_is_wifi_only_without_a_wired_link() {
+    let tree = Tree::new();
+    let uplink = || tree.read().attributes().remove("uplink");
+    tree.put(&[("class/net/eth0/device/id", ""), ("class/net/eth0/operstate", "down")]);
+    tree.put(&[("class/net/bramble0/operstate", "up")]);
+    assert_eq!(uplink(), None);
+    tree.put(&[("class/net/wlan0/device/id", ""), ("class/net/wlan0/phy80211/name", "phy0")]);
+    assert_eq!(uplink().as_deref(), Some("wifi"));
+    tree.put(&[("class/net/eth0/operstate", "up")]);
+    assert_eq!(uplink(), None);
+}

@@ -37,3 +37,24 @@ impl State {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wifi_and_recent_dropouts_raise_the_automatic_tolerance() {
+        let [wired, wifi, flaky] = ["wired", "wifi", "flaky"].map(AgentId::new);
+        let mut state = State::default();
+        let attributes = &mut state.agent_settings.entry(wifi.clone()).or_default().attributes;
+        attributes.insert("uplink".into(), Some("wifi".into()));
+        state.dropouts.insert(flaky.clone(), Time(0));
+        let tolerances = |state: &State, now| {
+            [&wired, &wifi, &flaky].map(|id| state.dropout_tolerance_ms(id, Time(now)))
+        };
+        assert_eq!(tolerances(&state, 1), [0, 20_000, 20_000]);
+        assert_eq!(tolerances(&state, DROPOUT_MEMORY_MS), [0, 20_000, 0]);
+        state.settings.dropout_tolerance_ms = Some(5_000);
+        assert_eq!(tolerances(&state, 1), [5_000; 3]);
+    }
+}

@@ -89,7 +89,10 @@ mod tests {
             let value = HeaderValue::from_str(&value).expect("text");
             HeaderMap::from_iter([(AUTHORIZATION, value)])
         };
-        assert!(users.knows(&given("joe:secret"), &user(hash)).await);
+        // A browser sends its first requests at the same time.
+        let (headers, joe) = (given("joe:secret"), user(hash));
+        let first = || users.knows(&headers, &joe);
+        assert_eq!(tokio::join!(first(), first(), first()), (true, true, true));
         assert!(users.knows(&given("joe:secret"), &user(hash)).await, "remembered");
         for wrong in ["joe:secre", "joe:secret ", "jo:secret", "joe", "joe:", ""] {
             assert!(!users.knows(&given(wrong), &user(hash)).await, "{wrong}");
