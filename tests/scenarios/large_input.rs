@@ -42,6 +42,23 @@ fn a_large_group_is_scaled_and_rolled_back() {
 }
 
 #[test]
+fn a_large_definition_must_request_memory_for_its_copies() {
+    if !can_run_containers("a large definition") {
+        return;
+    }
+    let node = Node::start();
+    let app = |mem: u32| {
+        let labels = json!({"NOTE": "x".repeat(1_000_000)});
+        json!({"id": "big", "cmd": "true", "mem": mem, "instances": 0, "labels": labels})
+            .to_string()
+    };
+    let refused = node.api("POST", "/v2/apps", Some(&app(1)));
+    assert!(refused.json().to_string().contains("mem must be at least 16"), "{refused:?}");
+    node.api("POST", "/v2/apps", Some(&app(16))).expect(201);
+    node.api("PUT", "/v2/apps/big?force=true", Some(r#"{"mem": 1}"#)).expect(422);
+}
+
+#[test]
 fn control_characters_reach_neither_terminals_nor_the_log() {
     if !can_run_containers("control characters") {
         return;

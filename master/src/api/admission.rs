@@ -12,6 +12,11 @@ use bramble_protocol::rest::error::FieldError;
 const DEFINITIONS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Changes that add less are not counted: the sum takes time, and small fixes must stay possible.
 const GROWTH_BYTES_MIN: usize = 8 * 1024;
+/// Each task costs its node and the leader several copies of its definition. A large definition
+/// must therefore request this multiple of its size as memory, which bounds the total on any node.
+const MEMORY_PER_BYTE: u64 = 16;
+/// Smaller definitions cost less than the task's executor.
+const LARGE_BYTES: usize = 64 * 1024;
 
 /// # Errors
 /// The definitions would be too large together, or not every master can evaluate them.
@@ -24,6 +29,9 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
         let message = "this pattern requires all masters to be upgraded; until then, write \
                        [a-zA-Z0-9_] for \\w";
         return refuse("/constraints", message.into());
+    }
+    if let Some(message) = definitions.iter().find_map(|app| lacks_memory(state, app)) {
+        return refuse("/mem", message);
     }
     let replaced = definitions.iter().filter_map(|app| state.apps.get(&app.id)).map(|r| &*r.app);
     let replaced = match command {
@@ -46,6 +54,25 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
         return refuse("/", message);
     }
     Ok(())
+}
+
+/// Why `app` requests too little memory for its size. A deployed app may stay as it is.
+fn lacks_memory(state: &State, app: &App) -> Option<String> {
+    let (bytes, memory) = (app.size_bytes(), app.resources.mem_bytes);
+    let needed = bytes as u64 * MEMORY_PER_BYTE;
+    let is_no_worse = |old: &App| old.size_bytes() >= bytes && old.resources.mem_bytes <= memory;
+    let accepted = bytes <= LARGE_BYTES
+        || memory >= needed
+        || state.apps.get(&app.id).is_some_and(|record| is_no_worse(&record.app));
+    (!accepted).then(|| {
+        format!(
+            "the definition of {} has {} KiB, so mem must be at least {}. Raise it, or move large \
+             values from env and labels into files",
+            app.id,
+            bytes >> 10,
+            needed.div_ceil(1 << 20)
+        )
+    })
 }
 
 fn size<'a>(definitions: impl IntoIterator<Item = &'a App>) -> usize {
