@@ -110,7 +110,7 @@ impl Cluster {
     fn group_for(&self, file: &[Value], named: Option<&str>, directory: &str) -> Result<String> {
         let (wanted, deployed) = (services(file), services(self.apps_in(directory)));
         let same = wanted.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
-        let is_alike = !deployed.is_empty() && same == wanted.len().min(deployed.len());
+        let is_alike = !deployed.is_empty() && wanted == deployed;
         let has_data = |group: &str| wanted.keys().any(|service| self.has_data(group, service));
         let name = named.unwrap_or(directory);
         if let Some(owner) = self.owner(name).filter(|owner| *owner != name) {
@@ -126,7 +126,8 @@ impl Cluster {
         };
         if name == directory {
             let shared = wanted.keys().filter(|service| deployed.contains_key(*service)).count();
-            let is_foreign = shared < wanted.len() && shared * 2 <= deployed.len() && shared > 0;
+            let is_foreign = shared > 0
+                && (same == 0 || (shared < wanted.len() && shared * 2 <= deployed.len()));
             return if is_foreign && has_data(directory) {
                 ambiguous("NAME")
             } else {
@@ -172,13 +173,8 @@ mod tests {
     fn a_file_is_deployed_to_the_group_of_its_own_project() {
         let photos = "web=immich:1 db=postgres:15";
         for (owner, deployed, named, file, group) in [
-            (
-                None,
-                photos,
-                Some("photos"),
-                "web=immich:2 db=postgres:15 cache=redis",
-                Some("docker"),
-            ),
+            (None, photos, Some("photos"), "web=immich:2 db=postgres:15", Some("docker")),
+            (None, photos, Some("papers"), "db=postgres", None),
             (None, photos, Some("papers"), "web=paperless db=postgres", None),
             (None, photos, Some("papers"), "ocr=tika", Some("papers")),
             (None, "", Some("photos"), photos, None),
@@ -186,7 +182,8 @@ mod tests {
             (Some("photos"), photos, Some("papers"), photos, Some("papers")),
             (Some("photos"), photos, None, photos, None),
             (Some("docker"), photos, None, "db=postgres", Some("docker")),
-            (Some("docker"), photos, None, "web=other db=mysql cache=redis", Some("docker")),
+            (Some("docker"), photos, None, "web=other db=postgres cache=redis", Some("docker")),
+            (Some("docker"), photos, None, "web=wordpress db=mysql", None),
             (Some("docker"), photos, None, "ocr=paperless db=postgres", None),
         ] {
             let with_data = ["/docker/db".to_string()].into();
