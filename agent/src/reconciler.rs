@@ -260,7 +260,7 @@ impl<P: Performer> Reconciler<P> {
     async fn take_set(&mut self, mut set: AssignmentSet) -> Result<Followed, ReconcileError> {
         let sealed = self.performer.seal(&mut set, &self.book.assignments);
         sealed.map_err(ReconcileError::Seal)?;
-        self.waive_leases(&mut set.put);
+        self.settle_leases(&mut set.put);
         let (generation, reported) = (set.generation, std::mem::take(&mut set.reported));
         let (put, mut remove) = match follow(self.book.generation, &self.book.assignments, set) {
             Follow::Older => return Ok(Followed::Older),

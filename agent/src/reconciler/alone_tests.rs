@@ -291,3 +291,14 @@ async fn a_task_that_was_started_under_a_lease_keeps_it() {
     agent.assign(vec![stateful("db.1")]).await;
     assert!(agent.handle.held.borrow().leased);
 }
+
+#[tokio::test]
+async fn a_fenced_run_keeps_its_lease_under_an_older_leader() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
+    let mut run = assignment("run", true);
+    run.spec.alone.fenced = true;
+    agent.assign(vec![run]).await;
+    agent.assign(vec![assignment("run", true)]).await;
+    assert!(agent.handle.held.borrow().leased);
+}

@@ -8,12 +8,13 @@ use bramble_core::model::{Assignment, TaskId};
 use std::sync::Arc;
 
 impl<P: Performer> Reconciler<P> {
-    /// Waives the lease of irreplaceable tasks. A task that an older version started keeps its
-    /// lease, because its executor enforces the deadline.
-    pub(super) fn waive_leases(&self, assignments: &mut [Assignment]) {
-        for task in assignments.iter_mut().filter(|task| task.spec.alone.irreplaceable) {
-            let held = self.book.assignments.get(&task.task_id);
-            if held.is_none_or(|held| !held.spec.alone.leased) {
+    /// Waives the lease of irreplaceable tasks. A task that was started with a lease keeps it whatever
+    /// a leader of another version sends, because its executor enforces the deadline.
+    pub(super) fn settle_leases(&self, assignments: &mut [Assignment]) {
+        for task in assignments {
+            let held = self.book.assignments.get(&task.task_id).map(|held| &held.spec.alone);
+            task.spec.alone.fenced |= held.is_some_and(|held| held.fenced);
+            if task.spec.alone.irreplaceable && held.is_none_or(|held| !held.leased) {
                 task.spec.waive_lease();
             }
         }
