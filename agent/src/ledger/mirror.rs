@@ -4,11 +4,15 @@
 //! them. Each record is a file: the length of the key, the key and the value.
 
 use super::store::Records;
+use rustix::fs::{StatVfs, statvfs};
 use sha2::{Digest, Sha256};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
+
+/// The mirror is dropped when less is free, because no task can start in a full run directory.
+const FREE_BYTES_MIN: u64 = 16 << 20;
 
 pub(super) struct Mirror(pub PathBuf);
 
@@ -32,6 +36,10 @@ impl Mirror {
 
     /// Writes or removes a record. A failure only costs the redundancy.
     pub fn set(&self, key: &[u8], value: Option<&[u8]>) {
+        let is_low = |disk: StatVfs| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN;
+        if statvfs(&self.0).is_ok_and(is_low) {
+            let _absent = fs::remove_dir_all(&self.0);
+        }
         let path = self.0.join(hex::encode(Sha256::digest(key)));
         let length = u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes();
         match value.map(|value| fs::write(&path, [&length, key, value].concat())) {
