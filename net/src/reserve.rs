@@ -62,16 +62,24 @@ impl Reserve {
         }
     }
 
-    /// Opens the store, which writes a new file. On a full disk the ballast is freed in slices,
-    /// because a task that keeps writing may take any one of them first.
+    /// Opens the store, which writes a new file, and fills the reserve.
     ///
     /// # Errors
     /// The last error of `open`.
     pub fn open<T, E>(&self, open: impl Fn() -> Result<T, E>) -> Result<T, E> {
+        self.create(open).inspect(|_| self.refill())
+    }
+
+    /// Creates a small file. On a full disk the ballast is freed in slices, because a task that
+    /// keeps writing may take any one of them first.
+    ///
+    /// # Errors
+    /// The last error of `create`.
+    pub fn create<T, E>(&self, create: impl Fn() -> Result<T, E>) -> Result<T, E> {
         loop {
-            match open() {
+            match create() {
                 Err(_) if self.is_full() && self.release_slice() => {}
-                opened => return opened.inspect(|_| self.refill()),
+                created => return created,
             }
         }
     }

@@ -7,11 +7,12 @@
 //! record, and a full disk does not prevent a write.
 
 use super::durable::write_private;
+use super::prepare_store::is_read_failure;
 use bramble_protocol::codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -37,17 +38,21 @@ pub struct WatermarkFile {
 }
 
 impl WatermarkFile {
-    /// Opens or creates the file, and returns its latest intact record.
+    /// Opens or creates the file, and returns its latest intact record. A file with an unreadable
+    /// block is replaced.
     ///
     /// # Errors
     /// The file cannot be read or created.
     pub fn open<T: DeserializeOwned>(path: &Path) -> io::Result<(Self, Option<T>)> {
-        let mut bytes = match fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            bytes => bytes?,
-        };
-        if bytes.len() != SLOTS * SLOT_BYTES {
-            bytes.resize(SLOTS * SLOT_BYTES, 0);
+        let (mut bytes, mut intact) = (vec![0; SLOTS * SLOT_BYTES], true);
+        for (slot, offset) in bytes.chunks_mut(SLOT_BYTES).zip((0..).step_by(SLOT_BYTES)) {
+            match File::open(path).and_then(|file| file.read_exact_at(slot, offset)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => intact = false,
+                Err(error) if is_read_failure(&error) => intact = false,
+                read => read?,
+            }
+        }
+        if !intact {
             write_private(path, &bytes).map_err(io::Error::other)?;
         }
         let latest =
@@ -95,6 +100,7 @@ fn read_slot(slot: &[u8]) -> Option<(u64, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     #[test]
     fn a_damaged_slot_yields_the_previous_record() {

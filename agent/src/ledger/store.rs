@@ -80,7 +80,8 @@ impl Store {
     /// Opens the database and returns its content.
     pub fn open(location: &Location) -> Result<(Self, Contents), LedgerError> {
         let (directory, path) = (location.database(), location.agent_dir.join("ledger.watermark"));
-        let (watermark_file, stored) = WatermarkFile::open(&path).map_err(io_error(&path))?;
+        let opened = location.reserve().create(|| WatermarkFile::open(&path));
+        let (watermark_file, stored) = opened.map_err(io_error(&path))?;
         let mirror = Mirror(location.run_dir.join("ledger"));
         let (db, records) = match open_verified(location, stored) {
             Err(error) if is_damage(&error) => {

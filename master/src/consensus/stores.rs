@@ -31,7 +31,8 @@ pub(super) struct Stores {
 /// as lost; without one, damage is an error.
 pub(super) fn open(config: &ConsensusConfig, apply: Apply) -> Result<Stores, ConsensusError> {
     let Some(path) = &config.watermark else { return open_verified(config, apply, None) };
-    let (mut file, stored) = WatermarkFile::open::<Watermark>(path).map_err(io_error(path))?;
+    let opened = config.space().reserve.create(|| WatermarkFile::open::<Watermark>(path));
+    let (mut file, stored) = opened.map_err(io_error(path))?;
     let stores = match stored {
         Some(lost @ Watermark { lost: Some(_), .. }) => start_empty(config, apply, lost)?,
         stored => match open_or_rebuild(config, apply, stored) {
