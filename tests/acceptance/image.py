@@ -8,6 +8,7 @@ import time
 import containers
 import release
 import stick
+import storage
 import timing
 import workload
 from lan import Lan
@@ -52,6 +53,7 @@ def run(work):
         node.ssh("bramble check-kernel")
     workload.check_doctor(client)
 
+    storage.truncate_stores(nodes["n2"])
     for node in nodes.values():
         node.cut_power()
     # A master that leads with a clock in 2040 would take the cluster's time there.
@@ -60,6 +62,7 @@ def run(work):
         node.power_on()
     wait_for_cluster(client)
     step("the cluster is back after a power cut")
+    storage.check_repaired(nodes["n2"])
     workload.check_serving(addresses)
     workload.check_note(client)
 

@@ -8,6 +8,7 @@ from steps import WAIT_SECONDS_MAX, attempt, output_of, run, until
 DISK_BYTES = 2 << 30
 SSH_OPTIONS = ("StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "IdentitiesOnly=yes",
                "BatchMode=yes", "ConnectTimeout=60", "LogLevel=ERROR")
+SSH_ARGUMENTS = [word for option in SSH_OPTIONS for word in ("-o", option)]
 
 
 def flash(lan, tool, image, name, *options):
@@ -57,8 +58,10 @@ class Node:
         return self.vm.wait(STATUS, connected)[1]
 
     def try_ssh(self, command, **options):
-        words = [word for option in SSH_OPTIONS for word in ("-o", option)]
-        return attempt("ssh", *words, "-i", self.lan.key, f"root@{self.address}", command, **options)
+        return attempt("ssh", *SSH_ARGUMENTS, "-i", self.lan.key, f"root@{self.address}", command, **options)
+
+    def upload(self, source, target):
+        run("scp", *SSH_ARGUMENTS, "-i", self.lan.key, source, f"root@{self.address}:{target}")
 
     def ssh(self, command, stdin="", seconds=WAIT_SECONDS_MAX):
         return output_of(self.try_ssh(command, stdin=stdin, seconds=seconds))

@@ -7,6 +7,7 @@ import subprocess
 
 import lan as network
 import release
+import storage
 import workload
 from nodes import Node, x86
 from steps import attempt, step, until
@@ -33,6 +34,8 @@ def run(work, docker):
     check_workload(host, client, firewall=docker)
     check_restart(host, client)
     check_isolation(host, client)
+    if not docker:
+        check_storage(host, client)
     resolve_in_debian_13(host)
     host.ssh("apt-get purge -y bramble; test ! -e /var/lib/bramble")
     step("purge has removed the data")
@@ -125,6 +128,13 @@ def check_restart(host, client):
     step("systemctl restart keeps the tasks, and systemd reports no left-over processes")
 
 
+def check_storage(host, client):
+    before = executors(host)
+    storage.check_restore(host, client)
+    storage.check_full_disk(host, client)
+    assert executors(host) == before, "tasks were replaced"
+
+
 def check_isolation(host, client):
     for option, script in (("--device=/dev/vda:/dev/disk:r", "head -c 0 /dev/disk && : >> /dev/disk"),
                            ("--volume=/dev:/host", "head -c 0 /host/null && head -c 0 /host/vda")):
@@ -158,8 +168,7 @@ def resolve_in_debian_13(host):
 
 
 def upgrade(host):
-    execute("scp", "-q", "-i", host.lan.key, "-o", "StrictHostKeyChecking=no", "-o",
-            "UserKnownHostsFile=/dev/null", release.previous("bramble.deb"), f"root@{host.address}:/tmp/")
+    host.upload(release.previous("bramble.deb"), "/tmp/")
     host.ssh("dpkg -i /tmp/bramble.deb && systemctl enable --now bramble")
     until("the previous release", lambda: "connected" in host.try_ssh("bramble --json agents").stdout)
     client = log_in(host)
