@@ -66,6 +66,32 @@ fn projects_in_directories_of_one_name_stay_apart_and_keep_orphans() {
 }
 
 #[test]
+fn an_unnamed_project_does_not_take_over_the_data_of_another() {
+    if !can_run_containers("unnamed Compose projects") {
+        return;
+    }
+    let node = Node::start();
+    let [photos, papers] = ["photos", "papers"].map(|project| {
+        node.load(&BusyboxImage::new(project, &["sleep", "1000"]));
+        let path = compose_file(&node, project, &[]);
+        let text = std::fs::read_to_string(&path).unwrap();
+        let text =
+            text.split_once('\n').unwrap().1.replace("image: app", &format!("image: {project}"));
+        std::fs::write(&path, text).unwrap();
+        path
+    });
+    let is_refused = || {
+        let deployed = node.bramble(&["deploy", &papers]);
+        !deployed.status.success()
+            && String::from_utf8_lossy(&deployed.stderr).contains("--project-name")
+    };
+    node.succeeds(&["deploy", &photos, "--wait"]);
+    assert!(is_refused());
+    node.succeeds(&["deploy", &papers, "--wait", "--project-name", "papers"]);
+    assert_eq!([data(&node, "docker/db"), data(&node, "papers/db")], ["photos\n", "papers\n"]);
+}
+
+#[test]
 fn a_project_of_the_previous_release_keeps_its_id_and_data() {
     if !can_run_containers("an earlier Compose project") {
         return;

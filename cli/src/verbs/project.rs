@@ -10,6 +10,7 @@ use crate::output::note;
 use anyhow::{Context, Result, bail};
 use bramble_core::labels::LABEL_PROJECT;
 use bramble_master::translate::{self, Translation, project_id};
+use bramble_protocol::native::VolumeView;
 use clap::Args;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,8 +89,14 @@ impl Cluster {
         let apps = list(&client.get("/v2/apps").await?, "apps").to_vec();
         // Users of one group may not list volumes; their deployed apps still count.
         let volumes = client.get("/v1/bramble/volumes").await.unwrap_or_default();
-        let with_data = list(&volumes, "volumes").iter().map(|volume| text(volume, "app").into());
-        Ok(Self { apps, with_data: with_data.collect() })
+        let volumes: Vec<VolumeView> = serde_json::from_value(volumes).unwrap_or_default();
+        let is_stateful = |app: &&Value| {
+            list(&app["container"], "volumes").iter().any(|volume| volume["persistent"].is_object())
+        };
+        let stateful = apps.iter().filter(is_stateful).map(|app| text(app, "id").to_string());
+        let with_data =
+            volumes.into_iter().filter_map(|volume| volume.app).chain(stateful).collect();
+        Ok(Self { apps, with_data })
     }
 
     fn apps_in(&self, group: &str) -> Vec<&Value> {
