@@ -192,6 +192,15 @@ fn restrictions_of_a_route_hold_at_its_service_port() {
 
 #[test]
 fn service_ports_skip_a_node_that_cannot_be_reached() {
+    a_blocked_node_is_skipped("tcp, icmp");
+}
+
+#[test]
+fn service_ports_skip_a_node_that_only_responds_to_pings() {
+    a_blocked_node_is_skipped("tcp");
+}
+
+fn a_blocked_node_is_skipped(blocked: &str) {
     let test = "an unreachable backend";
     if !can_set_up(test) || !has_tools(test, &["python3"]) {
         return;
@@ -203,8 +212,10 @@ fn service_ports_skip_a_node_that_cannot_be_reached() {
         nft.arg(rules);
         succeed(nft)
     };
-    nft("table inet closed { chain in { type filter hook input priority -10; \
-         iifname != lo meta l4proto { tcp, icmp } ct state new drop; }; }");
+    nft(&format!(
+        "table inet closed {{ chain in {{ type filter hook input priority -10; \
+         iifname != lo meta l4proto {{ {blocked} }} ct state new drop; }}; }}"
+    ));
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 9000, json!({})).to_string());
     let node = cluster.lab.node(0);
     node.doctor_reports(&format!("cannot reach the tasks at {}", cluster.lab.address(2)));

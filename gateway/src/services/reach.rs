@@ -1,14 +1,14 @@
 //! Which machines answer this one: long before the cluster counts a machine as away, no client is sent there.
 //!
-//! The kernel of a machine answers pings itself, also while bramble is stopped there. A machine that has never
-//! answered may only filter pings, so a TCP connection to one of its tasks decides.
+//! The kernel of a machine answers pings itself, also while bramble is stopped there. Pings
+//! and TCP may be filtered separately, so a TCP probe of one of its tasks decides at first.
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -19,7 +19,7 @@ const PING_EVERY: Duration = Duration::from_millis(400);
 const AT_ONCE: usize = 20;
 /// So many unanswered pings in a row make a machine silent.
 const LOST: u32 = 3;
-/// Unanswered pings between two TCP probes, and the time that a probe may take.
+/// Turns between two TCP probes, and the time that a probe may take.
 const PROBE_EVERY: u32 = 12;
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Types of ICMP messages.
@@ -37,6 +37,7 @@ struct Peer {
     unanswered: u32,
     /// It has pinged this machine since the last turn, which saves a ping in return.
     heard: bool,
+    turns: u32,
     /// A TCP port of one of its tasks.
     port: Option<u16>,
     /// The result of the last TCP probe.
@@ -67,13 +68,14 @@ impl Peers {
     /// Count a turn of a machine. Returns whether to ping it, and the port to probe if that is due.
     fn turn(&mut self, ip: Ipv4Addr) -> (bool, Option<u16>) {
         let peer = self.0.entry(ip).or_default();
-        if std::mem::take(&mut peer.heard) && peer.answers && peer.unanswered == 0 {
-            return (false, None);
+        peer.turns = peer.turns.wrapping_add(1);
+        // The probes stop after one success, so that an overloaded task does not exclude its node.
+        let is_due = peer.connects != Some(true) && peer.turns % PROBE_EVERY == LOST;
+        let is_known_up = std::mem::take(&mut peer.heard) && peer.answers && peer.unanswered == 0;
+        if !is_known_up {
+            peer.unanswered = peer.unanswered.wrapping_add(1);
         }
-        peer.unanswered = peer.unanswered.wrapping_add(1);
-        // After one success the probes stop: some servers count connections that send nothing.
-        let undecided = !peer.answers && peer.connects != Some(true);
-        (true, peer.port.filter(|_| undecided && peer.unanswered % PROBE_EVERY == LOST))
+        (!is_known_up, peer.port.filter(|_| is_due))
     }
 
     fn received(&mut self, ip: Ipv4Addr, echo: Echo) {
@@ -92,8 +94,9 @@ impl Peers {
         let those = |test: fn(&Peer) -> bool| -> BTreeSet<IpAddr> {
             self.0.iter().filter(|(_, peer)| test(peer)).map(|(ip, _)| IpAddr::V4(*ip)).collect()
         };
-        let never = those(|peer| !peer.answers && peer.connects == Some(false));
-        Unreached { all: &those(|peer| peer.answers && peer.unanswered > LOST) | &never, never }
+        let is_down = |peer: &Peer| peer.answers && peer.unanswered > LOST;
+        let (down, blocked) = (those(is_down), those(|peer| peer.connects == Some(false)));
+        Unreached { all: &down | &blocked, never: &blocked - &down }
     }
 }
 
@@ -104,8 +107,16 @@ enum Echo {
 }
 
 /// Whether packets get to a port and back. A refusal shows that, too.
+///
+/// The handshake ends with a reset in place of its last ACK, so the task never sees a connection.
 async fn connects(ip: Ipv4Addr, port: u16) -> bool {
-    match timeout(PROBE_MAX, TcpStream::connect((ip, port))).await {
+    let probe = async {
+        let socket = TcpSocket::new_v4()?;
+        SockRef::from(&socket).set_tcp_quickack(false)?;
+        SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
+        socket.connect((ip, port).into()).await
+    };
+    match timeout(PROBE_MAX, probe).await {
         Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
         connected => connected.is_ok(),
     }
@@ -220,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_that_never_answered_pings_is_judged_by_a_connection() {
+    fn a_node_is_judged_by_a_tcp_probe_and_then_by_pings() {
         let (mut peers, ip) = (Peers::default(), |last| Ipv4Addr::new(10, 0, 0, last));
         let set = |all: &[u8]| all.iter().map(|last| IpAddr::V4(ip(*last))).collect();
         peers.watch(&(1..=3).map(|last| (ip(last), Some(80))).collect());
@@ -230,7 +241,8 @@ mod tests {
             assert_eq!(peers.unreached(), Unreached::default());
             probed.extend((1..=3).filter(|last| peers.turn(ip(*last)).1.is_some()));
         }
-        assert_eq!(probed, [2, 3]);
+        assert_eq!(probed, [1, 2, 3]);
+        peers.probed(ip(1), true);
         peers.probed(ip(2), true);
         peers.probed(ip(3), false);
         assert_eq!(peers.unreached(), Unreached { all: set(&[1, 3]), never: set(&[3]) });
@@ -240,6 +252,8 @@ mod tests {
         peers.received(ip(1), Echo::Request);
         assert!(peers.turn(ip(1)).0);
         [1, 3].into_iter().for_each(|last| peers.received(ip(last), Echo::Reply));
+        assert_eq!(peers.unreached().never, set(&[3]), "pings do not open its TCP ports");
+        peers.probed(ip(3), true);
         assert_eq!(peers.unreached(), Unreached::default());
         peers.received(ip(1), Echo::Request);
         assert_eq!([peers.turn(ip(1)).0, peers.turn(ip(1)).0], [false, true]);
