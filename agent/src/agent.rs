@@ -312,6 +312,7 @@ impl Agent {
             held: reconciling.held.clone(),
             damaged_ledger: streams.meter.data_dir.join("agent").join(DAMAGED_DIR),
             sysfs: streams.meter.sysfs.clone(),
+            run_dir: streams.meter.run_dir.clone(),
             alerts: watcher.alerts(),
         };
         let monitoring = tokio::spawn(monitor.run());

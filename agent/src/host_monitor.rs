@@ -7,6 +7,7 @@ use crate::reconciler::Held;
 use crate::runtime::Runtime;
 use crate::volumes::Volumes;
 use bramble_core::model::{HostAlert, HostAlertKind};
+use bramble_protocol::{ALERTS_FILE, codec};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub(crate) struct HostMonitor {
     /// The directory to which a damaged ledger is moved.
     pub damaged_ledger: PathBuf,
     pub sysfs: PathBuf,
+    pub run_dir: PathBuf,
     pub alerts: watch::Sender<Vec<HostAlert>>,
 }
 
@@ -64,6 +66,10 @@ impl HostMonitor {
             alerts.sort();
             alerts.dedup();
             let known = self.alerts.send_replace(alerts.clone());
+            if pass == 0 || alerts != known {
+                let encoded = codec::to_bytes(&alerts).unwrap_or_default();
+                let _also_logged = std::fs::write(self.run_dir.join(ALERTS_FILE), encoded);
+            }
             for alert in alerts.iter().filter(|alert| !known.contains(alert)) {
                 tracing::warn!(fix = alert.remedy(), "{}", alert.describe());
             }

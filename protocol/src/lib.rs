@@ -37,3 +37,7 @@ pub fn is_cluster_secret(name: &str) -> bool {
 pub fn ordered_certificate(host: &str) -> String {
     format!("acme-certificate/{host}")
 }
+
+/// The file in a node's run directory with its agent's current alerts, as CBOR. `bramble doctor`
+/// reads it when no leader can be reached.
+pub const ALERTS_FILE: &str = "alerts";

@@ -267,7 +267,10 @@ fn after_a_power_cut_a_damaged_ledger_is_rebuilt_and_volumes_stay() {
     cluster.until_sleep(MARK, 1);
     cluster.lab.power_off(1);
     std::fs::write(cluster.lab.node(1).data_dir().join(LEDGER), b"").unwrap();
+    cluster.lab.power_off(0);
     cluster.lab.power_on(1);
+    cluster.lab.node(1).doctor_reports("ledger");
+    cluster.lab.power_on(0);
     cluster.until_sleep(MARK, 1);
     let node = cluster.lab.node(0);
     eventually("both starts are in the volume", || {

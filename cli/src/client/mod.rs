@@ -174,6 +174,11 @@ impl Client {
         Self { target, authorization: Some(format!("Basic {both}")) }
     }
 
+    /// Whether the client talks to the node on this host.
+    pub fn is_local(&self) -> bool {
+        matches!(self.target, Target::Socket(_))
+    }
+
     async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
         let unreachable = |source| ClientError::Unreachable { target: self.target.name(), source };
         match &self.target {

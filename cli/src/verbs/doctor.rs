@@ -5,7 +5,9 @@ use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use anyhow::{Context, Result};
 use bramble_core::attention::Concern;
+use bramble_core::model::HostAlert;
 use bramble_protocol::native::{AgentView, AttentionView, HardwareView, Status};
+use bramble_protocol::{ALERTS_FILE, codec};
 use http::StatusCode;
 use serde_json::json;
 
@@ -38,7 +40,10 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
     // The other alerts are about apps, or repeat what `examine` finds.
     let alerts = alerts.into_iter().filter(|alert| !Concern::KINDS.contains(&alert.kind.as_str()));
     let alerts = alerts.map(|a| Finding { host: a.subject, what: a.what, advice: a.remedy });
-    let found: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
+    let mut found: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
+    if agents.is_empty() && client.is_local() {
+        found.extend(local_findings(common));
+    }
     if common.json {
         let finding = |f: &Finding| json!({ "host": f.host, "what": f.what, "advice": f.advice });
         print_json(&found.iter().map(finding).collect())?;
@@ -46,6 +51,17 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         print(&told(&found, agents.len()))?;
     }
     Ok(if found.is_empty() { 0 } else { EXIT_FOUND })
+}
+
+/// The alerts of this host's agent, which it cannot report without a leader.
+fn local_findings(common: &Common) -> impl Iterator<Item = Finding> {
+    let bytes = std::fs::read(common.run_dir().join(ALERTS_FILE)).unwrap_or_default();
+    let alerts: Vec<HostAlert> = codec::from_bytes(&bytes).unwrap_or_default();
+    alerts.into_iter().map(|alert| Finding {
+        host: "this node".into(),
+        what: alert.describe(),
+        advice: alert.remedy(),
+    })
 }
 
 fn told(found: &[Finding], agents: usize) -> String {
