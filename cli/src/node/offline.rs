@@ -78,7 +78,7 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
     }
     let mut text = format!(
         "{} is now the only master of cluster {}, as of {made_at}: {} apps, {} secrets\n",
-        config.name, restored.cluster_id, restored.apps, restored.secrets
+        restored.name, restored.cluster_id, restored.apps, restored.secrets
     );
     if !restored.agents.is_empty() {
         text.push_str(&returning(&restored.agents));

@@ -61,10 +61,18 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
     ended
 }
 
+const CLOSED: &str =
+    "the connection closed before the command exited: the node stopped, or your access was revoked";
+
 /// Print output until the command has ended.
 async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
     loop {
         let said = frame::read_frame::<ExecOutput>(down).await;
+        if let Err(frame::FrameError::Read(error)) = &said
+            && error.kind() == std::io::ErrorKind::UnexpectedEof
+        {
+            bail!(CLOSED);
+        }
         match said.context("the connection broke off")? {
             Some(ExecOutput::Stdout(bytes)) => {
                 if !write(&bytes)? {
@@ -75,7 +83,7 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
             Some(ExecOutput::Stderr(bytes)) => drop(std::io::stderr().write_all(&bytes)),
             Some(ExecOutput::Exited(code)) => return Ok(u8::try_from(code).unwrap_or(1)),
             Some(ExecOutput::Failed(reason)) => bail!("{reason}"),
-            None => bail!("the connection closed before the command ended"),
+            None => bail!(CLOSED),
         }
     }
 }

@@ -16,6 +16,7 @@ pub struct Restored {
     pub cluster_id: String,
     /// This node, the only master.
     pub node: NodeId,
+    pub name: String,
     /// Masters of the old cluster, with their names: none of them may ever run again with its old
     /// data.
     pub removed: Vec<(NodeId, String)>,
@@ -69,11 +70,20 @@ pub async fn restore(
         public_key: key.public_key().to_vec(),
         admitted_at: known.map_or(state.now, |known| known.admitted_at),
     };
-    let (log, role) = (ConsensusConfig::of_node(data_dir, node_id.clone()), node.role);
+    let log = ConsensusConfig::of_node(data_dir, node_id.clone());
+    let (name, role) = (node.name.clone(), node.role);
     let enter = |state: &mut State| enter(state, node, copy);
     let removed = plant(&log, image, clock, enter).await?;
     let keys = Keys::restore(data_dir, key, ca, token, role)?;
-    Ok(Restored { cluster_id: keys.cluster_id, node: node_id, removed, agents, apps, secrets })
+    Ok(Restored {
+        cluster_id: keys.cluster_id,
+        node: node_id,
+        name,
+        removed,
+        agents,
+        apps,
+        secrets,
+    })
 }
 
 /// Make the node a member that can decrypt secrets.
