@@ -23,7 +23,8 @@ pub use reserved::without_reserved;
 pub use run::why_a_run_waits;
 
 use crate::model::{
-    AgentId, App, AppId, Closed, Demand, InstanceId, Offer, ROLE_ANY, Resources, TaskPlace, Time,
+    AgentId, App, AppId, Closed, Demand, InstanceId, Offer, ROLE_ANY, Resources, State, TaskPlace,
+    Time,
 };
 use constraint::{Host, Rules, Tally};
 use devices::FreeDevices;
@@ -106,6 +107,15 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
         }
     }
     placement
+}
+
+/// Drops the offers of agents that are recorded as unreachable.
+///
+/// A returning agent sends offers before its return is committed. Until then its replaced tasks do
+/// not count for constraints, so a placement there could violate them.
+pub fn of_reachable_agents(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> {
+    offers.retain(|offer| state.agents.get(&offer.agent_id).is_some_and(|agent| agent.reachable));
+    offers
 }
 
 type Objections = Vec<(AgentId, Vec<Reason>)>;

@@ -5,6 +5,7 @@ use bramble_core::command::Command;
 use bramble_core::deploy;
 use bramble_core::event::Event;
 use bramble_core::model::*;
+use bramble_core::place::of_reachable_agents;
 
 const SECOND: u64 = 1000;
 
@@ -136,6 +137,17 @@ fn one_that_returns_before_its_replacement_works_goes_on() {
     reachable(&mut bench, "n2", true);
     run(&mut bench);
     assert_eq!(tasks(&bench), before);
+}
+
+#[test]
+fn the_offer_of_a_returning_agent_is_unused_until_it_is_recorded_as_reachable() {
+    let mut bench = spread(after(0, 600));
+    let offers = bench.offers();
+    let usable = |bench: &Bench| of_reachable_agents(&bench.state, offers.clone()).len();
+    reachable(&mut bench, "n2", false);
+    assert_eq!(usable(&bench), 1);
+    reachable(&mut bench, "n2", true);
+    assert_eq!(usable(&bench), 2);
 }
 
 #[test]

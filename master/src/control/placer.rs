@@ -57,7 +57,7 @@ fn look(control: &Control, turn: u64) -> Look {
         // Use the clock, because a launch delay may end while no entry is applied.
         let now = control.store.now();
         let demands = state.demands(now);
-        let offers = place::without_reserved(state, offers);
+        let offers = place::without_reserved(state, place::of_reachable_agents(state, offers));
         let offers = place::with_what_is_known(state, offers, &demands);
         let placement = place::place(&offers, &demands, &Policy { port_seed: turn });
         let needs = demands
