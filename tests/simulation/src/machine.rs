@@ -27,6 +27,8 @@ const REFUSED_PERCENT: u32 = 2;
 pub struct Process {
     pub app_id: String,
     pub resources: Resources,
+    /// The agent has restarted the task under the same id, without a master.
+    pub restarted: bool,
     started: bool,
     /// When it ends, and how.
     ends: Option<(Duration, ExitRecord)>,
@@ -48,6 +50,7 @@ pub struct Machine(Arc<Inner>);
 
 struct Inner {
     processes: Mutex<BTreeMap<TaskId, Process>>,
+    created: Mutex<BTreeSet<TaskId>>,
     /// Counts boots, because each has its own id.
     boots: Mutex<u32>,
     changed: watch::Sender<u64>,
@@ -55,8 +58,8 @@ struct Inner {
 
 impl Machine {
     pub fn new() -> Self {
-        let (processes, boots) = (Mutex::default(), Mutex::new(1));
-        Self(Arc::new(Inner { processes, boots, changed: watch::Sender::new(0) }))
+        let (processes, created, boots) = (Mutex::default(), Mutex::default(), Mutex::new(1));
+        Self(Arc::new(Inner { processes, created, boots, changed: watch::Sender::new(0) }))
     }
 
     fn processes(&self) -> MutexGuard<'_, BTreeMap<TaskId, Process>> {
@@ -206,12 +209,15 @@ impl Performer for Machine {
     async fn create(&self, task: &Assignment, (): ()) -> Result<Held, TaskEnd> {
         let takes = rand::rng().random_range(0..=CREATE_MS_MAX);
         tokio::time::sleep(Duration::from_millis(takes)).await;
+        let created = || self.0.created.lock().unwrap_or_else(PoisonError::into_inner);
+        let restarted = !created().insert(task.task_id.clone());
         if rand::rng().random_ratio(REFUSED_PERCENT, 100) {
             return Err(TaskEnd::failed("no such program"));
         }
         let made = Process {
             app_id: task.app_id.as_str().to_string(),
             resources: task.spec.resources,
+            restarted,
             started: false,
             ends: None,
             ended: None,

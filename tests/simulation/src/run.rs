@@ -121,6 +121,8 @@ impl Run {
                 }
             }
             for _ in 0..SETTLED_TICKS {
+                // A removal that was proposed just before the faults ended may commit only now.
+                self.world.readmit_removed();
                 self.tick()?;
             }
         }

@@ -20,7 +20,9 @@ impl Invariant for OneAgent {
                 if let Some(other) = places.insert(id.clone(), agent) {
                     return Err(format!("task {id} runs on agents {other} and {agent}"));
                 }
-                if Kind::of(&process.app_id) != Some(Kind::Once) {
+                // A master may have recorded the exit that a disconnected agent has withdrawn. Only
+                // a lease excludes that; see docs/internals/partitions.md.
+                if Kind::of(&process.app_id) != Some(Kind::Once) || process.restarted {
                     continue;
                 }
                 if let Some(other) = once.insert(process.app_id.clone(), id.clone()) {
