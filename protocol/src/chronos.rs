@@ -49,7 +49,7 @@ pub struct JobView {
     pub schedule_time_zone: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parents: Option<Vec<String>>,
-    /// bramble's own fields are there only if they are not as usual.
+    /// bramble-specific fields are included only if they differ from the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,7 +64,7 @@ pub struct JobView {
 pub const NO_METRONOME: &str = "Metronome (DC/OS jobs, /v1/jobs) is not supported. Write the job in Chronos' \
     format: \"id\" becomes \"name\", \"run.cmd\" becomes \"command\", and a cron expression goes into \"schedule\"";
 
-/// The empty text for never.
+/// Formats a timestamp, or returns an empty string for `None`.
 pub fn moment(time: Option<Time>) -> String {
     time.map(timestamp::format).unwrap_or_default()
 }
@@ -199,7 +199,8 @@ pub fn status(record: &JobRecord) -> &'static str {
     }
 }
 
-/// A list of texts in a job. Forms have one field for all of them.
+/// Parses a list of strings from an array, or from one comma- or space-separated string as forms
+/// send it.
 pub fn words(value: &Value) -> Option<Vec<String>> {
     if let Value::String(text) = value {
         let words = text.split([',', ' ']).map(str::trim).filter(|word| !word.is_empty());

@@ -18,16 +18,16 @@ pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Bytes before the body: length and version.
 pub const FRAME_HEAD_BYTES: usize = 5;
 
-/// Lists and maps inside each other.
+/// Maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 128;
 
 pub type DecodeError = ciborium::de::Error<std::io::Error>;
 
 #[derive(Debug, Error)]
 pub enum CodecError {
-    #[error("encoding a value as CBOR")]
+    #[error("failed to encode a value as CBOR")]
     Encode(#[source] serde_cbor::Error),
-    #[error("decoding {bytes} bytes of CBOR")]
+    #[error("failed to decode {bytes} bytes of CBOR")]
     Decode {
         bytes: usize,
         #[source]
@@ -35,7 +35,7 @@ pub enum CodecError {
     },
     #[error("a frame of {bytes} bytes is over the limit of {FRAME_BYTES_MAX}")]
     TooLarge { bytes: usize },
-    #[error("frame version {0} is not understood (this is version {FRAME_VERSION})")]
+    #[error("unsupported frame version {0} (expected {FRAME_VERSION})")]
     Version(u8),
 }
 

@@ -83,7 +83,7 @@ pub struct ExecutorSpec {
     /// different ones.
     #[serde(default)]
     pub owners: Vec<(String, u32, u32, u32)>,
-    /// Run a first process that reaps orphans and passes signals on to the program.
+    /// Run an init process that reaps orphans and forwards signals to the command.
     #[serde(default)]
     pub init: bool,
     /// The container may use swap.
@@ -172,18 +172,18 @@ pub enum FromExecutor {
     },
 }
 
-/// How a container ended.
+/// How a container exited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
     /// Exit code, or 128 + signal.
     pub code: i32,
     /// The kernel killed at least one of its processes for memory.
     pub oom: bool,
-    /// The container ended because it was asked to stop.
+    /// The container exited because it was asked to stop.
     pub stopped: bool,
     /// The reason, if the container never ran.
     pub failure: Option<String>,
-    /// The container was stopped because its lease was over.
+    /// The container was stopped because its lease expired.
     #[serde(default)]
     pub lease_over: bool,
 }

@@ -16,33 +16,33 @@ pub const DNS_PORT: u16 = 53;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToGateway {
-    /// The addresses at which to answer DNS. Replaces the earlier list.
+    /// The addresses on which to serve DNS. Replaces the previous list.
     Names(Vec<NamesAt>),
     Services(ServiceNews),
     /// The certificates for HTTPS, by host: chain and private key in PEM. Replaces the earlier ones.
     Certificates(BTreeMap<String, Secret>),
-    /// What the gateway has to know about its machine. Replaces the earlier message.
+    /// The node's network configuration. Replaces the previous message.
     Machine(Machine),
-    /// Answer with [`FromGateway::Traffic`].
+    /// Requests a [`FromGateway::Traffic`] response.
     Traffic,
-    /// The same, without the latest requests.
+    /// Like `Traffic`, but without the access log.
     Counts,
-    /// From a newer gateway: send it the listening sockets, and end. The answer is
-    /// [`FromGateway::HandsOver`], then the sockets themselves.
+    /// Sent by a newer gateway to take over the listening sockets, after which this gateway exits.
+    /// The response is [`FromGateway::HandsOver`], followed by the sockets.
     HandOver,
     Stop,
 }
 
-/// The machine of a gateway.
+/// The network configuration of a gateway's node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// The table of the kernel's rules for service ports; `None`: the node answers at none.
+    /// The nftables table for service ports; `None` if the node serves no service ports.
     pub services: Option<String>,
-    /// Who may use them.
+    /// The clients that may use the service ports.
     pub open_to: OpenTo,
-    /// Its address for others, if it has a network.
+    /// The node's advertised address, if it has a network.
     pub reach: Option<IpAddr>,
-    /// The bridge of its containers: own address and length of the prefix.
+    /// The container bridge's address and prefix length.
     pub bridge: Option<(Ipv4Addr, u8)>,
     /// Published ports of containers, with the containers' own addresses.
     pub published: Vec<Published>,
@@ -50,7 +50,7 @@ pub struct Machine {
     pub held: Vec<u16>,
 }
 
-/// A host port that leads to a container.
+/// A host port that is forwarded to a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Published {
     pub udp: bool,
@@ -58,52 +58,52 @@ pub struct Published {
     pub to: SocketAddrV4,
 }
 
-/// An address at which the gateway answers DNS.
+/// An address on which the gateway serves DNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamesAt {
     pub ip: IpAddr,
     pub clients: Clients,
 }
 
-/// Whose questions the gateway answers at an address.
+/// The clients whose DNS queries the gateway serves on an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Clients {
-    /// Everybody's, for names of the cluster.
+    /// Any client, for cluster names only.
     Anyone,
-    /// For all names, but only of clients whose address begins with the same bits, so many: of containers and
-    /// of this machine.
+    /// All names, but only for clients in the same subnet with this prefix length: containers and
+    /// the host.
     Near(u8),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromGateway {
-    /// Where it answers now. Sent after every [`ToGateway::Names`], and when it changes.
+    /// The current DNS listen addresses. Sent after every [`ToGateway::Names`] and on every change.
     Listens {
         at: Vec<IpAddr>,
-        /// Where it should, but another program has the port.
+        /// Requested addresses whose port is in use by another process.
         taken: Vec<IpAddr>,
     },
-    /// It leads connections by the table with this number.
+    /// The gateway routes connections with the service table of this number.
     Serves(u64),
-    /// Service ports at which it does not answer, because programs of the machine have them.
+    /// Service ports that the gateway cannot serve because other host processes use them.
     Occupied(Vec<u16>),
     /// The addresses of the sockets that follow: for each one the UDP socket, then the TCP socket.
     HandsOver(Vec<SocketAddr>),
     Traffic(Box<Traffic>),
-    /// After the sockets: what the gateway knows. It goes on with its open connections, and wants to hear
-    /// everything that its successor hears.
+    /// The gateway's state, sent after the sockets. The old gateway keeps serving its open
+    /// connections and needs every update that its successor receives.
     Knows(Box<Knowledge>),
     /// Why the gateway cannot write its nftables rules; `None` when it can.
     Alert(Option<HostAlert>),
 }
 
-/// The requests that a gateway has answered.
+/// Statistics of the requests that a gateway has served.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
-    /// Seconds for which it has counted.
+    /// Length of the counting period in seconds.
     pub seconds: u64,
     pub apps: BTreeMap<AppId, AppTraffic>,
-    /// The latest ones, oldest first.
+    /// The most recent requests, oldest first.
     pub log: Vec<Access>,
 }
 
@@ -121,7 +121,7 @@ pub struct Access {
     pub app: Option<AppId>,
 }
 
-/// What a gateway leaves to the next one.
+/// State that a gateway hands over to its successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knowledge {
     pub table: ServiceTable,

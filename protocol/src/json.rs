@@ -1,4 +1,4 @@
-//! Reads JSON from files that users write, with error messages that they understand.
+//! Parses user-written JSON files, with helpful error messages.
 
 use bramble_core::text;
 use serde_json::Value;
@@ -23,7 +23,7 @@ pub fn read(bytes: &[u8]) -> Result<Value, NotJson> {
 /// The explanation for common mistakes in definitions that users copied or edited.
 fn fix(text: &str, line: usize, column: usize) -> Option<&'static str> {
     if text.trim_start().starts_with("```") {
-        return Some("leave out the lines with ``` around it");
+        return Some("remove the surrounding ``` lines");
     }
     let line = text.lines().nth(line.checked_sub(1)?)?;
     // The column counts bytes, and the error is at the last byte that was read.
@@ -33,13 +33,13 @@ fn fix(text: &str, line: usize, column: usize) -> Option<&'static str> {
     }
     let rest = &line[at..];
     match rest.chars().next()? {
-        '/' | '#' => Some("JSON has no comments, leave it out"),
+        '/' | '#' => Some("JSON does not allow comments"),
         '\u{201c}' | '\u{201d}' | '\u{201e}' | '\u{2018}' | '\u{2019}' => {
-            Some("write plain quotes (\"), not typographic ones")
+            Some("use straight quotes (\"), not typographic ones")
         }
-        '\'' => Some("write double quotes (\")"),
+        '\'' => Some("use double quotes (\")"),
         '}' | ']' if line[..at].trim_end().ends_with(',') || line[..at].trim().is_empty() => {
-            Some("leave out the comma before it")
+            Some("remove the trailing comma")
         }
         _ => None,
     }

@@ -16,13 +16,13 @@ pub mod setting;
 pub mod timestamp;
 pub mod usage;
 
-/// The secret with the authority that signs certificates for HTTPS.
+/// Name of the secret with the CA that signs HTTPS certificates.
 pub const HTTPS_AUTHORITY: &str = "https-authority";
 
-/// The secret with the code for the first user of a cluster.
+/// Name of the secret with the setup code for creating the first user.
 pub const FIRST_USER_CODE: &str = "first-user-code";
 
-/// Stands for a host where the certificate for the API of all nodes is meant.
+/// Placeholder host name for the API certificate that all nodes share.
 pub const API_HOST: &str = "";
 
 /// Name of the secret with the key of the ACME account.
@@ -33,7 +33,7 @@ pub fn is_cluster_secret(name: &str) -> bool {
     [HTTPS_AUTHORITY, FIRST_USER_CODE, ACME_ACCOUNT].contains(&name)
 }
 
-/// The secret with the certificate of a host that a server for ACME gave.
+/// Returns the name of the secret that holds a host's ACME certificate.
 pub fn ordered_certificate(host: &str) -> String {
     format!("acme-certificate/{host}")
 }

@@ -1,9 +1,9 @@
-//! Puts a prefix before each line of an output that arrives in pieces.
+//! Prefixes each line of output that arrives in chunks.
 
-/// A line without an end is given in pieces of this size in bytes.
+/// An unterminated line is flushed once it exceeds this many bytes.
 const OPEN_MAX: usize = 64 * 1024;
 
-/// See the module. Without a prefix, bytes are not changed.
+/// Buffers output and prefixes complete lines. With an empty prefix, bytes pass through unchanged.
 pub struct Lines {
     prefix: String,
     open: Vec<u8>,
@@ -14,7 +14,7 @@ impl Lines {
         Self { prefix: prefix.into(), open: Vec::new() }
     }
 
-    /// Take a piece; gives the lines that are whole now.
+    /// Appends a chunk and returns the lines that are now complete.
     pub fn take(&mut self, data: &[u8]) -> Vec<u8> {
         if self.prefix.is_empty() {
             return data.to_vec();
@@ -27,7 +27,7 @@ impl Lines {
         self.marked(&whole)
     }
 
-    /// What is left at the end.
+    /// Returns the remaining unterminated line.
     pub fn rest(&mut self) -> Vec<u8> {
         let rest = std::mem::take(&mut self.open);
         self.marked(&rest)

@@ -26,7 +26,7 @@ const NEWS_TASKS_MAX: usize = 5000;
 /// Messages from an agent on its session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToMaster {
-    /// First frame. The master commits the agent before it answers [`ToAgent::Welcome`].
+    /// First frame. The master commits the agent before it responds with [`ToAgent::Welcome`].
     Hello {
         agent: Agent,
         /// A random number that each process chooses at its start: two numbers at the same time
@@ -36,18 +36,18 @@ pub enum ToMaster {
         /// The agent wants [`ToAgent::Services`], which older agents do not know.
         #[serde(default)]
         services: bool,
-        /// Its gateway leads connections: it wants [`ToAgent::Certificates`], and says by [`ToMaster::Serves`]
-        /// which table it follows.
+        /// The agent's gateway routes connections. The agent wants [`ToAgent::Certificates`] and
+        /// reports the active service table with [`ToMaster::Serves`].
         #[serde(default)]
         serves: bool,
     },
-    /// The gateway leads connections by the table with this number.
+    /// The gateway routes connections with the service table of this number.
     Serves(u64),
     /// Replaces the agent's earlier offer.
     Offer(Offer),
     /// Re-sent on every new session until acknowledged.
     Statuses(Vec<TaskStatus>),
-    /// A difference did not match the agent's last set: ask for a complete one.
+    /// A delta did not match the agent's last assignment set, so the agent requests a full set.
     Resync,
     /// The data of these volumes has been removed.
     VolumesRemoved(Vec<VolumeId>),
@@ -59,7 +59,7 @@ pub enum ToMaster {
     Images(Vec<HeldImage>),
     /// Ask which other nodes have an image. Answered by [`ToAgent::Holders`].
     WhoHolds {
-        /// Chosen by the agent, repeated in the answer.
+        /// Request ID, chosen by the agent and echoed in the response.
         inquiry: u64,
         /// Normalised, with a tag or a digest.
         reference: String,
@@ -75,11 +75,11 @@ pub enum ToAgent {
     Assignments(AssignmentSet),
     /// These reports are committed: the agent may drop them from its ledger.
     Acknowledge(Vec<StatusKey>),
-    /// The whole list of volumes that were given up: remove their data. A volume that is not named
-    /// here is never removed.
+    /// The full list of released volumes, whose data must be removed. A volume that is not listed
+    /// is never removed.
     RemoveVolumes(Vec<VolumeId>),
-    /// Answers [`ToMaster::Renew`], and only from a leader that has proven, after the request, that
-    /// it leads: tasks that need a lease may run until `asked_ms + ttl_ms` on the agent's clock.
+    /// Response to [`ToMaster::Renew`], sent only after the leader has confirmed its leadership
+    /// since the request. Leased tasks may run until `asked_ms + ttl_ms` on the agent's clock.
     Lease {
         asked_ms: u64,
         ttl_ms: u64,
@@ -90,7 +90,7 @@ pub enum ToAgent {
         inquiry: u64,
         holders: Vec<Sighting>,
     },
-    /// Sent instead of a welcome: this master does not lead. The stream ends after it.
+    /// Sent instead of a welcome if this master is not the leader. The stream then closes.
     NotLeading {
         /// The leader, if this master knows it.
         leader: Option<NodeId>,
@@ -103,10 +103,10 @@ pub enum ToAgent {
     Members {
         /// Every master: accepted by its key, whichever CA issued its certificate.
         masters: Vec<NodeId>,
-        /// Every removed node: the agent must not answer it.
+        /// All removed nodes. The agent must reject their requests.
         removed: Vec<NodeId>,
     },
-    /// What has changed in the service table; the first message of a session has all of it.
+    /// A service table update. The first message of a session has the full table.
     Services(ServiceNews),
     /// The certificates for HTTPS that have changed.
     Certificates(CertificateNews),
@@ -117,7 +117,7 @@ pub enum ToAgent {
     },
 }
 
-/// A change of the service table. The messages of one session follow each other without a gap.
+/// A service table update. Updates within a session are sequential, with no gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceNews {
     /// Begin with an empty table.
@@ -126,12 +126,12 @@ pub struct ServiceNews {
     pub remove: Vec<AppId>,
     /// `None`: as before.
     pub nodes: Option<Arc<Vec<NodeAddress>>>,
-    /// Further messages belong to the same change: only after the last one, the table holds.
+    /// More messages belong to this update. The table is valid only after the last one.
     pub more: bool,
-    /// Of the table after this change; 0: an older leader does not number them.
+    /// The table's number after this update; 0 from older leaders, which do not number tables.
     #[serde(default)]
     pub number: u64,
-    /// Of the table after this change.
+    /// The table's host proof after this update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<HostProof>,
 }
@@ -179,7 +179,7 @@ impl CertificateNews {
     }
 }
 
-/// Puts the messages of a change together.
+/// Reassembles service table updates that span several messages.
 #[derive(Debug, Default)]
 pub struct FollowedServices(Option<ServiceTable>);
 
@@ -255,7 +255,7 @@ impl ServiceNews {
     }
 }
 
-/// An image that an agent can give to others.
+/// An image that an agent can serve to peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldImage {
     /// Normalised.
@@ -338,8 +338,8 @@ pub enum StreamRequest {
     RemoveImages { references: Vec<String> },
     /// The reply is followed by one `Measured` frame. Older agents do not support this request.
     Measure,
-    /// The reply is followed by one `Vec<UsageStep>` frame, the latest step first: of an app, or of the
-    /// machine. Older agents do not support this request.
+    /// The reply is followed by one `Vec<UsageStep>` frame for an app or the node, newest step
+    /// first. Older agents do not support this request.
     Usage { app: Option<AppId>, span: Span },
     /// Fetch a loaded image from other nodes; the reply is sent when that has ended. Older agents do
     /// not support this request.
@@ -370,7 +370,7 @@ pub enum OsReply {
     Refused(String),
 }
 
-/// The two systems of a node; slots are `a` and `b`.
+/// A node's A/B system slots, named `a` and `b`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OsSlots {
@@ -382,7 +382,7 @@ pub struct OsSlots {
     /// The slot that is booted by default.
     pub lasting: String,
     pub spare_version: Option<String>,
-    /// Seconds until the node returns to the lasting slot, if the running one is on trial.
+    /// Seconds until the node rolls back to the default slot, if the running slot is unconfirmed.
     pub trial_seconds_left: Option<u64>,
     /// Whether an update is being written to the other slot.
     #[serde(default)]
@@ -500,7 +500,7 @@ mod tests {
         };
         let frame = crate::codec::to_frame(&ToAgent::Services(news.clone())).expect("encodes");
         assert!(frame.len() < 1024, "{} bytes", frame.len());
-        // An empty cluster has a table, too: what the agent held before is gone.
+        // An empty cluster also sends a table, which clears the agent's previous one.
         assert_eq!(ServiceNews::between(None, &ServiceTable::default()).len(), 1);
     }
 }

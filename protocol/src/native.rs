@@ -1,6 +1,5 @@
-//! JSON of bramble's own endpoints under `/v1/bramble/`: the master's answers, which the commands
-//! of the client read. Amounts are in Marathon's units (cores, MiB), so that one table can show
-//! both.
+//! JSON types of bramble's own endpoints under `/v1/bramble/`, served by the master and read by the
+//! CLI. Amounts use Marathon's units (cores, MiB), so one table can show both.
 //!
 //! Types of the Marathon-compatible API do not belong here.
 
@@ -28,15 +27,15 @@ pub const EXEC_UPGRADE: &str = "bramble-exec/1";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// `None`: not founded yet.
+    /// `None` until the cluster is bootstrapped.
     pub cluster: Option<String>,
-    /// Name of the node that answers.
+    /// Name of the responding node.
     pub node: String,
     /// Version of bramble.
     pub version: String,
     /// `host:port` of the leader's API; `None` while there is none.
     pub leader: Option<String>,
-    /// Whether the node that answers leads.
+    /// Whether the responding node is the leader.
     pub elected: bool,
     pub uptime_seconds: u64,
     pub agents: Vec<AgentView>,
@@ -49,23 +48,23 @@ pub struct Status {
     /// Set if this node may no longer take part in the cluster, with instructions for the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
-    /// Nodes whose key is also used by a second machine.
+    /// Nodes whose key is also used by a second host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clones: Vec<CloneView>,
-    /// What needs a person.
+    /// Active alerts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attention: Vec<AttentionView>,
 }
 
-/// Something that needs a person.
+/// An alert: a condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttentionView {
     /// For example `machine-away` or `app-fails`.
     pub kind: String,
-    /// The machine or the app.
+    /// The affected node, app or job.
     pub subject: String,
     pub what: String,
-    /// What to do.
+    /// The suggested fix.
     pub remedy: String,
 }
 
@@ -102,13 +101,13 @@ impl From<&Attention> for AttentionView {
     }
 }
 
-/// A second machine with the key of a node; it is refused while the first one is running.
+/// A second host with the same key as a node. It is rejected while the first host is running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CloneView {
     pub id: String,
     pub name: String,
-    /// The addresses of the first and of the second machine.
+    /// The addresses of the first and the second host.
     pub address: String,
     pub refused: String,
     pub seconds_ago: u64,
@@ -122,36 +121,36 @@ pub struct AgentView {
     pub name: String,
     /// As recorded in the cluster's state.
     pub reachable: bool,
-    /// Whether the answering master has a session with the agent.
+    /// Whether the responding master has a session with the agent.
     pub connected: bool,
     pub total: Amounts,
     /// The resources of tasks that have not ended.
     pub used: Amounts,
     /// Tasks that have not ended.
     pub tasks: u64,
-    /// Host ports that the agent lends, as inclusive ranges.
+    /// Host ports that the agent offers, as inclusive ranges.
     pub ports: Vec<(u16, u16)>,
     /// As the agent reports them, with the changes of users.
     pub attributes: BTreeMap<String, String>,
-    /// The roles that the agent lends to; `*` = all.
+    /// The roles that the agent offers resources to; `*` = all.
     #[serde(default)]
     pub roles: Vec<String>,
     /// `draining` while tasks are left that have to move away, `drained` after that; absent if the
     /// agent is not drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<String>,
-    /// The condition of its machine; absent while the answering master has no report.
+    /// Hardware readings; absent until the responding master has a report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hardware: Option<HardwareView>,
     /// Devices that tasks can ask for by the label `BRAMBLE_DEVICES`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceView>,
-    /// Service ports at which it does not answer, because other programs or tasks have them.
+    /// Service ports that the node cannot serve because other processes or tasks use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub occupied_ports: Vec<u16>,
 }
 
-/// Answer to `GET /v1/bramble/history/{app}`.
+/// Response to `GET /v1/bramble/history/{app}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppHistory {
     /// The latest one first.
@@ -161,24 +160,24 @@ pub struct AppHistory {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppChange {
     pub at: String,
-    /// Absent for somebody on the machine itself, and with `open-api`.
+    /// Absent for a local user on the node, and with `open-api`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// The client's address.
     pub from: String,
     /// `created`, `changed`, `restarted`, `taken back`, `promoted` or `tasks stopped`.
     pub what: String,
-    /// What differs from the version before, for example `instances: 1 -> 3`.
+    /// Differences from the previous version, for example `instances: 1 -> 3`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<String>,
 }
 
-/// Answer to `POST /v1/bramble/translate`.
+/// Response to `POST /v1/bramble/translate`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TranslatedDefinition {
     /// An app, a group or an array of apps, to be sent to Marathon's endpoints.
     pub definition: serde_json::Value,
-    /// What is different or missing, a sentence each.
+    /// One sentence for each setting that was changed or dropped.
     pub notes: Vec<String>,
 }
 
@@ -191,27 +190,27 @@ pub struct MachineUsage {
     pub measured: Measured,
 }
 
-/// Answer to `POST /v1/bramble/first-user`.
+/// Response to `POST /v1/bramble/first-user`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstUser {
-    /// Whoever types it into the page adds the first user.
+    /// The setup code that creates the first user in the web UI.
     pub code: String,
 }
 
-/// Answer to `GET /v1/bramble/https-authority`.
+/// Response to `GET /v1/bramble/https-authority`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpsAuthority {
     /// PEM.
     pub certificate: String,
 }
 
-/// Answer to `GET /v1/bramble/certificates`.
+/// Response to `GET /v1/bramble/certificates`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostCertificates {
     pub certificates: Vec<HostCertificate>,
 }
 
-/// The certificate that gateways show for a host.
+/// The certificate that gateways present for a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HostCertificate {
@@ -224,12 +223,12 @@ pub struct HostCertificate {
     /// Absent if it cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<String>,
-    /// Why the server for ACME gave none yet.
+    /// Why the ACME server has not issued a certificate yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// Readings of an agent's machine; values without a sensor are absent.
+/// Hardware readings of a node. Values without a sensor are absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HardwareView {
@@ -242,7 +241,7 @@ pub struct HardwareView {
     /// The same values: whether the CPU is slowed down because of heat or low voltage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub throttled: Option<String>,
-    /// Percent of its memory card's life that is used, as the card estimates it.
+    /// Percentage of the SD card's lifetime used, as estimated by the card.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_wear: Option<u8>,
     /// GiB written to its disks since it started.
@@ -253,7 +252,7 @@ pub struct HardwareView {
     /// Whether the memory limits of tasks are enforced; if not, the kernel runs without its memory
     /// controller.
     pub memory_limits: bool,
-    /// MiB left on the disk of the node's data, if that is little.
+    /// Free MiB on the node's data disk; present only when space is low.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_left: Option<u64>,
     /// Problems in the host's configuration.
@@ -274,7 +273,7 @@ pub struct DeviceView {
     pub tasks: Vec<String>,
 }
 
-/// Answer of `GET`, `POST` and `DELETE /v1/bramble/agents/{agent}/drain`.
+/// Response to `GET`, `POST` and `DELETE /v1/bramble/agents/{agent}/drain`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
@@ -307,7 +306,7 @@ pub struct AgentPatch {
     /// `null` removes an attribute.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, Option<String>>,
-    /// Empty: lend to all roles.
+    /// Empty: offer resources to all roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<Vec<String>>,
 }
@@ -335,7 +334,7 @@ pub struct ImageView {
     pub agents: Vec<String>,
 }
 
-/// One line of the answer to `POST /v1/bramble/images`. The last one is `Done`, `Failed` or
+/// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failed` or
 /// `Lost`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -350,7 +349,8 @@ pub enum LoadLine {
     Lost(String),
 }
 
-/// Answer to `GET /v1/bramble/node`: the node that got the request, even if it does not lead.
+/// Response to `GET /v1/bramble/node`: the node that received the request, even if it is not the
+/// leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnNode {
@@ -371,10 +371,10 @@ pub struct OsView {
     /// Whether the node is only a master: it has no agent that could be drained.
     #[serde(default)]
     pub master_only: bool,
-    /// `None`: the node did not answer this.
+    /// `None` if the node did not report its slots.
     pub slots: Option<OsSlots>,
-    /// The reason for that: the node is away, its version does not support the request, or it does
-    /// not run from a system image.
+    /// Why `slots` is missing: the node is unreachable, its version does not support the request,
+    /// or it does not run from a system image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
@@ -391,7 +391,7 @@ pub struct VolumeView {
     pub state: VolumeState,
     /// The size that is reserved for it; nothing prevents a task from writing more.
     pub reserved_bytes: u64,
-    /// The size of its files; `None` while its agent does not answer.
+    /// The size of its files; `None` while its agent is unreachable.
     pub used_bytes: Option<u64>,
     /// For a removed app: when its data is removed too, unless the app is created again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -411,7 +411,7 @@ pub enum VolumeState {
     LeftOver,
 }
 
-/// One item of `GET /v1/bramble/masters`, as the answering node sees it.
+/// One item of `GET /v1/bramble/masters`, as seen by the responding node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MasterView {
@@ -420,9 +420,10 @@ pub struct MasterView {
     /// `voter`, `learner` or `outside` (admitted, not yet in the log's membership).
     pub standing: String,
     pub leader: bool,
-    /// Whether this is the answering master.
+    /// Whether this is the responding master.
     pub answers: bool,
-    /// Seconds since it last answered the answering master; `None`: never, or it is the same one.
+    /// Seconds since the responding master last heard from it; `None` if never, or if it is the
+    /// responding master.
     pub heard_seconds_ago: Option<u64>,
     /// How many entries it is behind; only the leader knows that.
     pub lag: Option<u64>,
@@ -433,7 +434,7 @@ pub struct MasterView {
     pub same_name: Vec<String>,
 }
 
-/// Answer to `DELETE /v1/bramble/nodes/{node}`.
+/// Response to `DELETE /v1/bramble/nodes/{node}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedNode {
@@ -457,7 +458,7 @@ pub struct Secrets {
     pub secrets: Vec<SecretView>,
 }
 
-/// A secret without its value; also the answer to a `PUT` of one.
+/// A secret without its value; also the response to `PUT` of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretView {
@@ -488,7 +489,7 @@ pub struct DeploymentView {
     pub total_steps: u32,
     /// Whether a user has to promote or withdraw it.
     pub waiting: bool,
-    /// The deployment that this one takes back.
+    /// The deployment that this one rolls back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<UndoView>,
     pub apps: Vec<RolloutView>,
@@ -513,7 +514,7 @@ pub struct RolloutView {
     pub new: SetView,
     /// Instances of either version that are still stopping.
     pub stopping: u32,
-    /// When the deployment is taken back if not all new instances are ready.
+    /// When the deployment is rolled back unless all new instances are ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<String>,
 }
@@ -524,7 +525,7 @@ pub struct RolloutView {
 pub struct SetView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// How many instances are wanted in the present phase.
+    /// Desired number of instances in the current phase.
     pub wanted: u32,
     /// Instances that are not stopping.
     pub instances: u32,
@@ -534,7 +535,7 @@ pub struct SetView {
     pub live: bool,
 }
 
-/// Body of every refusal under `/v1/bramble/`.
+/// Body of every error response under `/v1/bramble/`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     pub message: String,

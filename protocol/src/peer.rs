@@ -25,8 +25,8 @@ pub enum PeerRequest {
         digest: String,
         offset: u64,
     },
-    /// A request that a leader normally sends to an agent with a session, for machines without one;
-    /// the answer is the same, from [`crate::message::StreamReply`] on. Masters may send
+    /// A request that the leader normally sends over an agent session, for nodes without a session.
+    /// The response is the same, starting with [`crate::message::StreamReply`]. Masters may send
     /// [`StreamRequest::Os`] and `StageOs` to a master without an agent, and a node may send any
     /// request to itself.
     Machine(StreamRequest),
@@ -47,10 +47,10 @@ pub enum PeerReply {
     NotUnderstood,
 }
 
-/// An image that the answering node has completely. Only the digests can be trusted.
+/// An image that the responding node has in full. Only the digests can be trusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerImage {
-    /// The answering node's name, for users.
+    /// The responding node's display name.
     pub node_name: String,
     /// The node's platform, as `linux/arm64`.
     pub host: String,

@@ -1,9 +1,10 @@
-//! Texts about a node's settings, for messages to the users who may change them.
+//! Hints about node settings for user-facing messages.
 
-/// How to turn on a switch of `bramble up`, also if the user does not type that command.
+/// Explains how to enable a flag of `bramble up`, including on nodes where the user does not run
+/// that command.
 pub fn turn_on(switch: &str) -> String {
     format!(
-        "start bramble with --{switch} (a node on a card of its own: `bramble-image configure CARD \
-         --set {switch}=true`)"
+        "start bramble with --{switch} (for a node booted from a bramble image: \
+         `bramble-image configure CARD --set {switch}=true`)"
     )
 }

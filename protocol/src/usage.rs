@@ -1,22 +1,22 @@
-//! What machines and tasks use, as their agents measure it. Never in the replicated state.
+//! Resource usage of nodes and tasks, as measured by agents. Never stored in the replicated state.
 
 use bramble_core::model::{AppId, TaskId, Vitals};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What has been used so far. All counters begin with the machine, the task or the gateway.
+/// Cumulative usage. Counters start when the host, task or gateway starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Measured {
     pub machine: MachineUse,
     pub tasks: Vec<TaskUse>,
-    /// What tasks had used that ended since the agent started.
+    /// CPU time of the tasks that have exited since the agent started.
     #[serde(default)]
     pub ended_busy_ms: BTreeMap<AppId, u64>,
-    /// The condition of the machine.
+    /// The node's hardware readings.
     #[serde(default)]
     pub vitals: Vitals,
-    /// HTTP requests that the gateway of this node has led to each app.
+    /// HTTP requests that this node's gateway has routed to each app.
     pub traffic: BTreeMap<AppId, AppTraffic>,
 }
 
@@ -24,14 +24,14 @@ pub struct Measured {
 #[serde(rename_all = "camelCase")]
 pub struct MachineUse {
     pub cpus: u64,
-    /// Of all cores together.
+    /// CPU time, summed over all cores.
     pub busy_ms: u64,
     pub memory_bytes: u64,
     pub memory_available_bytes: u64,
-    /// Of the disk with the node's data.
+    /// Size of the node's data disk.
     pub disk_bytes: u64,
     pub disk_free_bytes: u64,
-    /// To all disks.
+    /// Bytes written to all disks.
     pub written_bytes: Option<u64>,
 }
 
@@ -41,7 +41,7 @@ pub struct TaskUse {
     pub id: TaskId,
     pub app: AppId,
     pub busy_ms: u64,
-    /// Without what the kernel would give back at once.
+    /// Excludes memory that the kernel can reclaim immediately.
     pub memory_bytes: u64,
 }
 
@@ -49,19 +49,20 @@ pub struct TaskUse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppTraffic {
     pub requests: u64,
-    /// Answered with a status from 500.
+    /// Responses with status 500 or higher.
     pub errors: u64,
-    /// How many took up to 2^n ms until the answer began, for each n; the last one has all others.
+    /// Histogram of the time to first byte. Bucket n counts requests up to 2^n ms; the last bucket
+    /// counts the rest.
     pub latency: Vec<u64>,
-    /// The time of all together.
+    /// Sum of all request latencies.
     #[serde(default)]
     pub total_ms: u64,
-    /// The time of all together while it passes: also of those that have no answer yet, or never got one.
-    /// Older gateways do not tell it.
+    /// Total time spent on requests, accumulated continuously, including requests that are in
+    /// flight or never got a response. Older gateways do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_way_ms: Option<u64>,
-    /// Connections and requests under way, and those that began since the start; counted for apps that go to
-    /// zero.
+    /// Connections and requests in flight, and the total started. Counted only for apps that scale
+    /// to zero.
     #[serde(default)]
     pub open: u64,
     #[serde(default)]
@@ -69,7 +70,7 @@ pub struct AppTraffic {
 }
 
 impl AppTraffic {
-    /// The time in ms within which so many of a hundred requests were answered; `None`: there is no such limit.
+    /// Returns the latency percentile in ms, or `None` if it falls in the overflow bucket.
     pub fn within_ms(&self, percent: u64) -> Option<u64> {
         let (total, mut sum) = (self.latency.iter().sum::<u64>(), 0);
         let place = self.latency.iter().position(|count| {
@@ -80,7 +81,7 @@ impl AppTraffic {
     }
 }
 
-/// Times over which usage is remembered: an hour in short steps, a day in longer ones.
+/// Usage retention windows: an hour at fine resolution, or a day at coarse resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Span {
     Hour,
@@ -88,7 +89,7 @@ pub enum Span {
 }
 
 impl Span {
-    /// Seconds of a step.
+    /// Returns the length of a step in seconds.
     pub fn step_s(self) -> u64 {
         match self {
             Span::Hour => 30,
@@ -96,7 +97,7 @@ impl Span {
         }
     }
 
-    /// Steps that are remembered.
+    /// Returns the number of retained steps.
     pub fn steps(self) -> usize {
         match self {
             Span::Hour => 120,
@@ -105,21 +106,21 @@ impl Span {
     }
 }
 
-/// The usage of a machine, or of an app on it, during one step.
+/// The usage of a node, or of an app on it, during one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageStep {
     /// Thousandths of a core.
     pub cpu_milli: u32,
     pub memory_kib: u32,
     pub requests: u32,
-    /// Requests answered with a status from 500.
+    /// Responses with status 500 or higher.
     pub errors: u32,
-    /// Within which 99 of 100 requests were answered.
+    /// 99th percentile latency.
     pub latency_ms: u32,
 }
 
 impl UsageStep {
-    /// Add what another machine used at the same time.
+    /// Adds another node's usage for the same step.
     pub fn add(&mut self, other: &UsageStep) {
         self.cpu_milli = self.cpu_milli.saturating_add(other.cpu_milli);
         self.memory_kib = self.memory_kib.saturating_add(other.memory_kib);

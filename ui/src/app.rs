@@ -1,4 +1,4 @@
-//! One app: its instances, what can be done with it, its log and its versions.
+//! App detail page: instances, actions, logs and versions.
 
 use crate::apps::status;
 use crate::html::{Action, Field, Form, Part, Text, add};
@@ -81,7 +81,7 @@ fn actions(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
     html + "</div>"
 }
 
-/// Where others find the app: its name in the cluster, its service ports, and its hosts.
+/// Renders the app's addresses: its cluster DNS name, service ports and virtual hosts.
 fn addresses(seen: Seen<'_>, request: Request<'_>, id: &AppId) -> String {
     let mut html =
         format!("<p>{}: <code>{}</code>", Text(request.texts.address), Text(name_of(id)));

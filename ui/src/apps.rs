@@ -1,4 +1,4 @@
-//! The list of apps, and how a task is shown.
+//! The app list and task status indicators.
 
 use crate::html::{Action, Head, Part, TABLE_END, Text, add, size};
 use crate::texts::Texts;
@@ -9,7 +9,7 @@ use bramble_core::model::{AppId, AppRecord, Goal, Grade, Instance, State, Task, 
 /// Characters of a label that are shown.
 const LABEL_CHARS_MAX: usize = 60;
 
-/// How a task does: a colour, and a sign for those who do not see it.
+/// A task status indicator: a colour, plus a symbol and label for users who cannot see colour.
 pub struct Mark {
     pub class: &'static str,
     pub sign: &'static str,
@@ -72,7 +72,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
     View::new(texts.apps, html + &pages)
 }
 
-/// What can be done with the group that is searched for.
+/// Renders the group actions if the search query is a group path.
 fn whole_group(seen: Seen<'_>, request: Request<'_>) -> String {
     let group = request.search.trim_end_matches('/');
     let is_group =
@@ -94,7 +94,7 @@ fn whole_group(seen: Seen<'_>, request: Request<'_>) -> String {
     format!("<div class=\"actions\">{destroy}</div>")
 }
 
-/// The name of an app; its groups lead to all that is in them.
+/// Renders an app ID, linking each parent group to a search for its apps.
 fn path(id: &str) -> String {
     let name = id.rfind('/').map_or(0, |at| at + 1);
     let (groups, name) = id.split_at(name);
@@ -115,7 +115,7 @@ fn path(id: &str) -> String {
 
 pub fn status(seen: Seen<'_>, texts: &Texts, record: &AppRecord) -> String {
     let (state, id) = (seen.state, &record.app.id);
-    // What keeps a deployment from its end says more than that there is one.
+    // The reason a deployment is stuck is more useful than the status "deploying".
     let concern = attention::of_app(state, record, seen.now);
     if let Some(concern) = concern.filter(|_| record.app.instances > 0) {
         return trouble::words(texts, concern).0;
@@ -132,7 +132,7 @@ pub fn status(seen: Seen<'_>, texts: &Texts, record: &AppRecord) -> String {
     word.into()
 }
 
-/// Thousandths of a core as people write them.
+/// Formats millicores as a decimal number of cores.
 pub fn cores(milli: u64) -> String {
     let text = format!("{}.{:03}", milli / 1000, milli % 1000);
     text.trim_end_matches('0').trim_end_matches('.').to_string()

@@ -2,7 +2,7 @@
 
 use crate::html::{Text, add};
 
-/// Its own units, which the style stretches.
+/// Size in SVG user units. CSS scales the chart.
 const WIDTH: u64 = 300;
 const HEIGHT: u64 = 60;
 
@@ -10,11 +10,11 @@ const HEIGHT: u64 = 60;
 pub struct Line<'a> {
     pub name: &'a str,
     pub points: &'a [(u64, f64)],
-    /// Writes a value for people.
+    /// Formats a value for display.
     pub shown: fn(f64) -> String,
 }
 
-/// One line from the first moment to the last; places without a value stay empty.
+/// Renders a line chart from `begin` to `end`. Points more than `gap` seconds apart are not joined.
 pub fn line(line: &Line<'_>, begin: u64, end: u64, gap: u64) -> String {
     let Line { name, points, shown } = line;
     let last = points.last().map_or(0.0, |(_, value)| *value);
@@ -37,7 +37,7 @@ pub fn line(line: &Line<'_>, begin: u64, end: u64, gap: u64) -> String {
         let joined = before.is_some_and(|before| at.saturating_sub(before) <= gap);
         match joined {
             true => add!(path, "L{x} {y:.1}"),
-            // One alone is a dot.
+            // Draw an isolated point as a dot.
             false => add!(path, "M{x} {y:.1}h1"),
         }
         before = Some(*at);

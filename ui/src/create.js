@@ -1,5 +1,5 @@
 // @ts-check
-// The form for an app and the same as JSON: each follows the other. What the fields do not know stays as it is.
+// Keeps the app form and its JSON editor in sync. JSON keys without a form field are preserved.
 'use strict';
 (() => {
   const form = document.getElementById('create');
@@ -10,13 +10,13 @@
   /** @typedef {HTMLInputElement | HTMLTextAreaElement | HTMLSelectElement} Field */
   /** @type {any} */
   let app = { id: '', cmd: '', cpus: 0.1, mem: 128, instances: 1 };
-  /** The app that is edited, if it is no new one. */
+  /** ID of the app being edited, if any. */
   const edited = new URLSearchParams(location.search).get('of');
 
   /** @param {any} of @param {string} path */
   const read = (of, path) => path.split('.').reduce((value, key) => value?.[key], of);
   /**
-   * Set a value, or remove it together with what it leaves empty.
+   * Sets a value, or removes it along with any parent objects that become empty.
    * @param {any} of @param {string} path @param {any} value
    */
   function write(of, path, value) {
@@ -31,7 +31,7 @@
   }
 
   /**
-   * What fields show, and for what: a line has no place for line breaks, and a list none for all that its items have.
+   * Each field's displayed text and original value. The text is lossy: inputs drop line breaks, and lists omit item details.
    * @type {WeakMap<Element, { text: string, value: any }>}
    */
   const shown = new WeakMap();
@@ -73,7 +73,7 @@
   const fields = (within) => [...within.querySelectorAll('[data-at]')].map((one) => /** @type {Field} */ (one));
   const single = fields(form).filter((field) => !field.closest('.rows > .row'));
   const lists = /** @type {HTMLElement[]} */ ([...form.querySelectorAll('.rows')]);
-  /** What a row had before, with what its fields do not know. */
+  /** Each row's original item, including keys that have no form field. */
   /** @type {WeakMap<Element, any>} */
   const kept = new WeakMap();
 
@@ -87,10 +87,10 @@
     return row;
   }
 
-  /** Whether the definition has a network of its own without an image. */
+  /** Whether the definition uses a container network but has no image. */
   let apart = false;
 
-  /** Ports of a container and those of a process have other names. */
+  /** Container apps and host-network apps use different keys for their ports. */
   const isHost = () => network.value === 'host' || !(apart || read(app, 'container.docker.image'));
   const portsNow = () => app.container?.portMappings ?? app.container?.docker?.portMappings
     ?? app.portDefinitions?.map((/** @type {any} */ one) => ({ ...one, containerPort: one.port, port: undefined }))
@@ -98,7 +98,7 @@
 
   /** @param {any[]} rows */
   function putPorts(rows) {
-    // Nothing is said about networks by whom they do not concern.
+    // Keep the existing networks if the selected mode has not changed.
     const networks = app.networks?.[0]?.mode === network.value ? app.networks : undefined;
     delete app.ports;
     delete app.portDefinitions;
@@ -129,7 +129,7 @@
   function fromFields() {
     single.forEach((field) => write(app, field.dataset.at ?? '', typed(field)));
     if (read(app, 'container.docker')) app.container.type ??= 'DOCKER';
-    // An image was taken away again.
+    // Remove the empty container after its image was cleared.
     if (app.container && Object.keys(app.container).join() === 'type') delete app.container;
     for (const list of lists) {
       const { map, list: path = '' } = list.dataset;
@@ -179,11 +179,11 @@
       fromApp();
     } catch (error) {
       json.setCustomValidity(String(error));
-      // A field would put the last good text in place of this one.
+      // Disable the fields, because editing one would overwrite this text with the last valid JSON.
       for (const field of form.querySelectorAll('[data-at]')) field.setAttribute('disabled', '');
     }
   });
-  /** Whether something was typed that is nowhere else. */
+  /** Whether the form has unsaved changes. */
   let open = false;
   form.addEventListener('input', () => { open = true; });
   addEventListener('beforeunload', (event) => { if (open) event.preventDefault(); });
@@ -196,7 +196,7 @@
     fromFields();
   });
 
-  /** Where the definition goes; `id`: of an app alone. */
+  /** The API endpoint for the definition. `id` is set for a single app. */
   function target() {
     if (Array.isArray(app)) return { method: 'PUT', path: '/v2/apps' };
     if (app.containers) return { method: 'POST', path: '/v2/pods' };
@@ -225,14 +225,14 @@
     location.assign(at ? `/ui/apps${page.part(at)}` : '/ui/apps');
   });
 
-  /** The edited app as it was. */
+  /** The edited app as originally loaded. */
   /** @type {any} */
   let before = null;
-  /** Whether nobody else has changed the app meanwhile, or this shall replace it. */
+  /** Whether the app is unchanged on the server, or the user has agreed to overwrite it. */
   async function isCurrent() {
     const now = (await page.ask('GET', `/v2/apps${page.part(edited ?? '')}?embed=none`))?.app;
     if (!now || now.version === before?.version) return true;
-    // Somebody else has scaled it, or its load.
+    // Adopt an instance count changed by another user or by autoscaling.
     if (app.instances === before?.instances && now.instances !== app.instances) {
       app.instances = now.instances;
       json.value = JSON.stringify(app, null, 2);
@@ -269,7 +269,7 @@
     json.value = JSON.stringify(app, null, 2);
     fromApp();
   };
-  /** What the API adds to an app. */
+  /** Response-only keys that the API adds to an app. */
   const READ_ONLY = ['version', 'versionInfo', 'tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 'tasksUnhealthy',
     'deployments', 'lastTaskFailure', 'taskStats', 'readinessCheckResults', 'ports'];
   void begin();

@@ -1,6 +1,7 @@
-//! The form for an app, with the fields that Marathon's had. Its script keeps it and the JSON beside it the same.
+//! The form for creating or editing an app, with the fields of Marathon's UI. `create.js` keeps the
+//! form and the JSON editor in sync.
 //!
-//! `data-at` is the place of a field in the JSON; `data-list` and `data-map` are those of rows.
+//! `data-at` is a field's JSON path. `data-list` and `data-map` are the paths of repeated rows.
 
 use crate::html::{Text, add};
 use crate::texts::Texts;
@@ -60,7 +61,7 @@ pub fn view(request: Request<'_>) -> View {
     View { title: texts.create.into(), html, needs: &["create.js"] }
 }
 
-/// For lines and files that people have already.
+/// Renders the import box for `docker run` commands and Compose files.
 fn paste(texts: &Texts) -> String {
     format!(
         "<details id=\"paste\"><summary>{}</summary><textarea rows=\"6\" spellcheck=\"false\" aria-label=\"{}\" \
@@ -116,7 +117,7 @@ fn container(texts: &Texts) -> String {
     )
 }
 
-/// Rows of the same fields, as a list, or as names with values.
+/// Renders repeatable rows that map to a JSON list or to a name/value map.
 fn rows(
     texts: &Texts,
     title: &str,

@@ -1,4 +1,4 @@
-//! What is being changed, step by step.
+//! Active deployments and their steps.
 
 use crate::html::{Action, Part, Since, Text, add};
 use crate::texts::Texts;

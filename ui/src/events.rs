@@ -1,4 +1,4 @@
-//! Events as they happen.
+//! The live event stream.
 
 use crate::html::Text;
 use crate::{Request, View};

@@ -1,11 +1,12 @@
-//! What stands around each view.
+//! The page layout around each view, and the login page.
 
 use crate::html::{Text, add};
 use crate::texts::{Language, Texts};
 use crate::{Request, View};
 use bramble_core::model::Grade;
 
-/// A whole page. `hash` stands for the view: the script asks for the next one.
+/// Renders a full page. `hash` identifies the view's content; the script sends it to long-poll for
+/// changes.
 pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
     let texts = request.texts;
     let mut html = head(&view.title, texts, view.needs);
@@ -48,7 +49,7 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
             Text(texts.log_out)
         );
     }
-    // A view with a script of its own has nothing that changes.
+    // Views with their own script are static, so they are not polled.
     let hash = if view.needs.is_empty() { hash } else { "" };
     add!(
         html,
@@ -65,18 +66,18 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
     html
 }
 
-/// What the view for logins shows.
+/// State of the login page.
 #[derive(Clone, Copy)]
 pub struct LoginForm<'a> {
-    /// Where to go after it.
+    /// Redirect target after login.
     pub next: &'a str,
-    /// What was wrong the last time, and the name that was typed.
+    /// The error from the previous attempt, and the username that was entered.
     pub wrong: Option<(&'a str, &'a str)>,
-    /// The cluster waits for its first user.
+    /// Whether the cluster has no users yet, so the form creates the first one.
     pub first: bool,
 }
 
-/// The form for a name and a password.
+/// Renders the login page.
 pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
     let LoginForm { next, wrong, first } = form;
     let typed = wrong.map_or("", |(_, typed)| typed);

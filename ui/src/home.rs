@@ -1,4 +1,4 @@
-//! Which app runs on which machine.
+//! Home page: a grid of which apps run on which nodes.
 
 use crate::html::{Part, Text, add};
 use crate::machines::{by_name, meters};

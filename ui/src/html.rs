@@ -1,10 +1,10 @@
-//! Writes HTML. Everything that users or machines have named goes through [`Text`].
+//! HTML helpers. Every string from a user or a node must be escaped with [`Text`].
 
 use bramble_core::model::Time;
 use bramble_protocol::timestamp;
 use std::fmt::{self, Display, Write};
 
-/// A text as it stands in HTML, also in the value of an attribute.
+/// Escapes a value for HTML content or an attribute.
 pub struct Text<T>(pub T);
 
 impl<T: Display> Display for Text<T> {
@@ -24,7 +24,7 @@ impl Write for Escape<'_, '_> {
                 '>' => self.0.write_str("&gt;")?,
                 '"' => self.0.write_str("&quot;")?,
                 '\'' => self.0.write_str("&#39;")?,
-                // It would turn the text around it.
+                // Bidirectional control characters would reorder the surrounding text.
                 '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
                     self.0.write_char('\u{fffd}')?
                 }
@@ -35,7 +35,7 @@ impl Write for Escape<'_, '_> {
     }
 }
 
-/// A part of a URL.
+/// Percent-encodes a URL component, except for `/`.
 pub struct Part<'a>(pub &'a str);
 
 impl Display for Part<'_> {
@@ -52,7 +52,7 @@ impl Display for Part<'_> {
     }
 }
 
-/// Add to a text; writing into memory cannot fail.
+/// Appends formatted text to a `String`, which cannot fail.
 macro_rules! add {
     ($to:expr, $($what:tt)*) => {{
         use std::fmt::Write;
@@ -65,11 +65,11 @@ pub(crate) use add;
 pub struct Action<'a> {
     pub label: &'a str,
     pub method: &'a str,
-    /// Already a URL.
+    /// Must already be URL-encoded.
     pub path: String,
-    /// JSON; empty: none.
+    /// JSON request body; empty for none.
     pub body: String,
-    /// Asked before.
+    /// Confirmation prompt shown before the request is sent.
     pub confirm: Option<String>,
 }
 
@@ -92,17 +92,18 @@ impl Display for Action<'_> {
     }
 }
 
-/// A form that sends a request to the API. In its path and body, `{name}` stands for what was typed into the field
-/// of that name, and `{+name}` for a number. The body `{=name}` is what was typed, which is JSON itself.
+/// A form that sends an API request. In the path and body, `{name}` is replaced with the value of
+/// that field, and `{+name}` with the value as a number. The body `{=name}` sends the field's value
+/// as raw JSON.
 pub struct Form<'a> {
     pub label: &'a str,
     pub method: &'a str,
-    /// Already a URL.
+    /// Must already be URL-encoded.
     pub path: String,
-    /// A template of JSON.
+    /// JSON template of the request body.
     pub body: &'a str,
     pub fields: String,
-    /// The part of the answer that is shown.
+    /// The response field to display.
     pub shows: &'a str,
 }
 
@@ -125,7 +126,7 @@ impl Display for Form<'_> {
 pub struct Field<'a> {
     pub label: &'a str,
     pub name: &'a str,
-    /// Further attributes, written as HTML.
+    /// Additional attributes, as raw HTML.
     pub more: &'a str,
 }
 
@@ -136,7 +137,7 @@ impl Display for Field<'_> {
     }
 }
 
-/// A moment, which the script of the page turns into the time since.
+/// A past timestamp, which the script displays as relative time.
 pub struct Since(pub Time);
 
 impl Display for Since {
@@ -146,7 +147,7 @@ impl Display for Since {
     }
 }
 
-/// A moment that comes, which the script of the page turns into the time until then.
+/// A future timestamp, which the script displays as relative time.
 pub struct Until(pub Time);
 
 impl Display for Until {
@@ -156,7 +157,7 @@ impl Display for Until {
     }
 }
 
-/// A table's head.
+/// Opens a table and renders its header row.
 pub struct Head<'a>(pub &'a [&'a str]);
 
 impl Display for Head<'_> {
@@ -172,10 +173,10 @@ impl Display for Head<'_> {
     }
 }
 
-/// What ends a table that begins with [`Head`].
+/// Closes a table opened with [`Head`].
 pub const TABLE_END: &str = "</tbody></table></div>";
 
-/// Bytes as people write them.
+/// Formats a byte count as KiB, MiB or GiB.
 pub fn size(bytes: u64) -> String {
     match bytes >> 20 {
         0 => format!("{} KiB", bytes >> 10),

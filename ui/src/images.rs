@@ -1,4 +1,4 @@
-//! Images: which machine has which, and a place to drop archives.
+//! Images page: the nodes that have each image, and an upload area for archives.
 
 use crate::html::{Action, Head, Part, TABLE_END, Text, add, size};
 use crate::texts::Texts;
@@ -26,7 +26,8 @@ pub fn view(request: Request<'_>) -> View {
     View::new(texts.images, html)
 }
 
-/// The list; `names`: of the machines, by their ids. `operates`: whether somebody may remove images.
+/// Renders the image list. `names` maps node IDs to names; `operates` is whether the user may
+/// remove images.
 pub fn list(
     texts: &Texts,
     images: &[ImageView],

@@ -1,4 +1,4 @@
-//! The instances of an app, and how its last tasks ended.
+//! An app's instances and recently exited tasks.
 
 use crate::apps::mark;
 use crate::html::{Action, Head, Part, Since, TABLE_END, Text, add};
@@ -34,7 +34,7 @@ fn row(
     task: &Task,
 ) -> String {
     let (texts, id) = (request.texts, record.app.id.as_str());
-    // While two versions run beside each other, people want to know which is which.
+    // Label each instance's version while two versions run side by side.
     let config = |one: &Instance| seen.state.app_of(one).map(|app| app.last_config_change);
     let new = Some(record.app.last_config_change);
     let is_mixed = seen.state.instances_of(&record.app.id).any(|one| config(one) != new);
@@ -100,19 +100,20 @@ fn row(
     html + "</td></tr>"
 }
 
-/// How the last task of an instance ended.
+/// Returns the exit message of the instance's previous task.
 fn last_end(record: &AppRecord, instance: &Instance) -> String {
     let own = |end: &&TaskEnd| end.task_id.instance().as_ref() == Some(&instance.id);
     record.ends.iter().rfind(own).map(|end| Text(&end.message).to_string()).unwrap_or_default()
 }
 
-/// How often an instance ran before this task.
+/// Returns the number of times the instance ran before this task.
 fn runs_before(task: &TaskId) -> u32 {
     let number = task.as_str().rsplit('.').next().and_then(|number| number.parse::<u32>().ok());
     number.unwrap_or(1).saturating_sub(1)
 }
 
-/// The tasks that ended although they should have kept running, with their last words. Open unless the app `runs`.
+/// Renders the tasks that exited unexpectedly, with their last output. The section is expanded
+/// unless the app `runs`.
 pub fn ends(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
     if record.ends.is_empty() {
         return String::new();

@@ -1,4 +1,4 @@
-//! A job: when it starts, its runs with their outputs, and what can be done with it.
+//! Job detail page: trigger, runs, output and actions.
 
 use crate::html::{Action, Form, Head, Part, Since, TABLE_END, Text, add};
 use crate::jobs::{command, next, outcome, run_now, starts, status};
@@ -38,7 +38,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>, name: &JobName) -> Option<View
     Some(View::new(name.as_str(), html))
 }
 
-/// The whole job as JSON, which can be changed by those who may.
+/// Renders the job's JSON definition, editable if the user has permission.
 fn definition(request: Request<'_>, record: &JobRecord) -> String {
     let (texts, job) = (request.texts, &record.job);
     let json = to_string_pretty(&JobView::of(record)).unwrap_or_default();
@@ -61,7 +61,7 @@ fn definition(request: Request<'_>, record: &JobRecord) -> String {
     form.to_string()
 }
 
-/// The jobs that wait for this one.
+/// Renders links to the jobs that depend on this job.
 fn children(seen: Seen<'_>, name: &JobName) -> String {
     let waits = |record: &&JobRecord| matches!(&record.job.trigger, Trigger::Parents(parents) if parents.contains(name));
     let names = seen.state.jobs.values().map(|record| &**record).filter(waits);
@@ -182,7 +182,7 @@ fn past(request: Request<'_>, run: &PastRun) -> String {
     html + "</td></tr>"
 }
 
-/// Links to what a task has written.
+/// Renders links to a task's stdout and stderr.
 fn outputs(texts: &Texts, task: &str) -> String {
     let link = |(output, label): (&str, &str)| {
         let path = format!("/ui/api/v1/bramble/tasks/{}/logs{output}", Part(task));

@@ -1,4 +1,4 @@
-//! A drawing of which job waits for which: parents on the left.
+//! SVG graph of job dependencies, with parents on the left.
 
 use crate::Seen;
 use crate::html::{Part, Text, add};
@@ -7,17 +7,18 @@ use bramble_core::model::{JobName, JobRecord, Trigger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// More jobs than this make no drawing that helps.
+/// The graph is omitted above this many jobs, because it would be unreadable.
 const JOBS_MAX: usize = 150;
 const WIDTH: usize = 190;
 const HEIGHT: usize = 34;
 const GAP: usize = 60;
-/// Room above the first row for lines that pass other jobs.
+/// Top margin for edges that are routed above other jobs.
 const ABOVE: usize = 26;
 /// Characters of a name that fit.
 const NAME_CHARS: usize = 22;
 
-/// The jobs that were found and have parents or children; empty if there are none, or too many.
+/// Renders the matching jobs that have parents or children. Returns an empty string if there are
+/// none or too many.
 pub fn drawing(seen: Seen<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
     let links: Vec<(&JobName, &JobName)> = found.iter().flat_map(|record| links(record)).collect();
     let named: BTreeSet<&JobName> = links.iter().flat_map(|(one, other)| [*one, *other]).collect();
@@ -86,7 +87,7 @@ pub fn drawing(seen: Seen<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> Stri
     svg + "</svg></div></details>"
 }
 
-/// Each parent of a job, with the job.
+/// Returns the job's (parent, job) edges.
 fn links(record: &JobRecord) -> Vec<(&JobName, &JobName)> {
     match &record.job.trigger {
         Trigger::Parents(parents) => {
@@ -96,13 +97,13 @@ fn links(record: &JobRecord) -> Vec<(&JobName, &JobName)> {
     }
 }
 
-/// For each job the length of the longest way to it.
+/// Returns each job's column: the length of the longest path to it.
 fn columns<'a>(
     named: &BTreeSet<&'a JobName>,
     links: &[(&'a JobName, &'a JobName)],
 ) -> BTreeMap<&'a JobName, usize> {
     let mut columns: BTreeMap<&JobName, usize> = named.iter().map(|name| (*name, 0)).collect();
-    // There are no circles, so that this ends; the bound is for states that say otherwise.
+    // The graph is acyclic, so this converges. The bound guards against invalid state.
     for _ in 0..named.len() {
         let mut moved = false;
         for (parent, child) in links {

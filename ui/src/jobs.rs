@@ -1,4 +1,4 @@
-//! The list of jobs, and a form for another one.
+//! The job list and the form for creating a job.
 
 use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, Until, add};
 use crate::texts::Texts;
@@ -75,7 +75,7 @@ pub fn run_now<'a>(texts: &'a Texts, name: &str) -> Action<'a> {
     }
 }
 
-/// What a job does now.
+/// Returns the job's current status.
 pub fn status(seen: Seen<'_>, texts: &Texts, record: &JobRecord) -> String {
     let runs = seen.state.runs_of(&record.job.name);
     let running = runs.iter().filter(|run| run.task.is_some()).count();
@@ -88,7 +88,7 @@ pub fn status(seen: Seen<'_>, texts: &Texts, record: &JobRecord) -> String {
     }
 }
 
-/// When a job starts, in words; the jobs that it waits for are links.
+/// Renders the job's trigger, with links to its parent jobs.
 pub fn starts(texts: &Texts, record: &JobRecord) -> String {
     match &record.job.trigger {
         Trigger::Schedule(own) => {
@@ -118,7 +118,7 @@ fn last(texts: &Texts, record: &JobRecord) -> String {
     format!("{} {}", outcome(texts, run.outcome), Since(run.ended))
 }
 
-/// How a run ended: a colour, a sign and a word.
+/// Renders a run's outcome as a coloured symbol and a label.
 pub fn outcome(texts: &Texts, outcome: Outcome) -> String {
     let (class, sign, word) = match outcome {
         Outcome::Succeeded => ("good", "&#10003;", texts.succeeded),
@@ -130,7 +130,7 @@ pub fn outcome(texts: &Texts, outcome: Outcome) -> String {
     format!("<i class=\"{class}\" aria-hidden=\"true\">{sign}</i> {}", Text(word))
 }
 
-/// What a run does, as its user wrote it.
+/// Returns the job's image, command and arguments as one line.
 pub fn command(record: &JobRecord) -> String {
     let job = &record.job;
     let docker = job.app.container.as_ref().and_then(|container| container.docker.as_ref());
@@ -139,7 +139,7 @@ pub fn command(record: &JobRecord) -> String {
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// A form with what most jobs need; everything else is for the API.
+/// Renders a form with the common job fields. Other fields require the API.
 fn form(texts: &Texts) -> String {
     let field = |label, name, more| Field { label, name, more }.to_string();
     let fields = [

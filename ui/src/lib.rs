@@ -1,7 +1,8 @@
-//! The page: the state of a cluster in, HTML out. Without IO.
+//! The web UI: renders cluster state as HTML. Performs no I/O.
 //!
-//! The server renders each view whole. The script of the page shows it again whenever it differs, and sends what
-//! people click to the API. What agents have to be asked for comes apart, as [`parts`].
+//! The server renders each view in full. The browser script updates the view when it changes and
+//! sends user actions to the API. Data that must be requested from agents is loaded separately, as
+//! [`parts`].
 
 mod app;
 mod apps;
@@ -38,7 +39,7 @@ use bramble_core::model::{
 };
 use std::collections::BTreeMap;
 
-/// What the page needs besides itself: name, kind, content.
+/// Static assets: name, content type and content.
 pub const FILES: [(&str, &str, &str); 6] = [
     ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("script.js", SCRIPT_KIND, include_str!("script.js")),
@@ -49,55 +50,55 @@ pub const FILES: [(&str, &str, &str); 6] = [
 ];
 const SCRIPT_KIND: &str = "text/javascript; charset=utf-8";
 
-/// What is shown.
+/// The cluster data that a view is rendered from.
 #[derive(Clone, Copy)]
 pub struct Seen<'a> {
     pub state: &'a State,
-    /// The whole state, for how much of the machines is used: users may see a part of the apps.
+    /// The unfiltered state, for node utilisation. `state` has only the apps that the user may see.
     pub whole: &'a State,
-    /// The master that answers.
+    /// The master that serves the request.
     pub leader: Option<&'a NodeId>,
-    /// Of the machines that are connected to it.
+    /// Offers of the nodes connected to that master.
     pub offers: &'a [Offer],
-    /// The condition of these machines.
+    /// Hardware readings of those nodes.
     pub vitals: &'a BTreeMap<AgentId, Vitals>,
     pub now: Time,
 }
 
-/// Who asks for what.
+/// A request for a view, and the user who made it.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
-    /// After `/ui/`.
+    /// The path after `/ui/`.
     pub path: &'a str,
-    /// What is searched for.
+    /// The search query.
     pub search: &'a str,
-    /// Of a long list, from 1.
+    /// Page number in a long list, starting at 1.
     pub page: usize,
     /// The name by which the browser reached the cluster, without a port.
     pub host: &'a str,
     pub texts: &'static Texts,
-    /// `None`: somebody on the machine itself, who may do everything.
+    /// `None` for a local user on the node, who has all permissions.
     pub user: Option<(&'a str, &'a Rights)>,
 }
 
 impl Request<'_> {
-    /// Whether somebody may do this at a path.
+    /// Whether the user has at least this role at `path`.
     pub fn may(&self, grade: Grade, path: &str) -> bool {
         self.user.is_none_or(|(_, rights)| grade_at(rights, path) >= Some(grade))
     }
 
-    /// Whether somebody may do this in any group.
+    /// Whether the user has at least this role in any group.
     pub fn may_somewhere(&self, grade: Grade) -> bool {
         self.user.is_none_or(|(_, rights)| rights.values().any(|given| *given >= grade))
     }
 }
 
-/// The part of the page that changes.
+/// The dynamic content of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     pub title: String,
     pub html: String,
-    /// The view's own script, and style.
+    /// Additional scripts and stylesheets that the view needs.
     pub needs: &'static [&'static str],
 }
 
@@ -107,13 +108,13 @@ impl View {
     }
 }
 
-/// In place of a view that does not exist, or no longer.
+/// Returns the placeholder for a view that does not exist.
 pub fn gone(texts: &Texts) -> View {
     let link = format!("<p><a href=\"/ui/\">{}</a></p>", html::Text(texts.home));
     View::new(texts.none_found, link)
 }
 
-/// Render a view; `None`: there is none at this path.
+/// Renders the view at the request's path, or returns `None` if there is none.
 pub fn view(seen: Seen<'_>, request: Request<'_>) -> Option<View> {
     let path = request.path.trim_matches('/');
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));

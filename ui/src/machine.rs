@@ -1,4 +1,4 @@
-//! One machine: its hardware, its attributes, its tasks, and what can be done with it.
+//! Node detail page: hardware, attributes, tasks and actions.
 
 use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, add};
 use crate::machines::{meters, status};

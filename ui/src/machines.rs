@@ -1,4 +1,4 @@
-//! The machines, and how much of them is used.
+//! The node list, with resource allocation.
 
 use crate::apps::cores;
 use crate::html::{Head, Part, TABLE_END, Text, add, size};
@@ -51,7 +51,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
     View::new(texts.machines, html)
 }
 
-/// All machines, as people look for them.
+/// Returns all nodes, sorted by name.
 pub fn by_name(seen: Seen<'_>) -> Vec<&Agent> {
     let mut agents: Vec<&Agent> = seen.state.agents.values().collect();
     agents.sort_by_key(|agent| (&agent.name, &agent.id));
@@ -68,7 +68,7 @@ pub fn status(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> &'static s
     }
 }
 
-/// What tasks have of a machine, and all that it lends.
+/// Allocated and total amounts of one resource on a node.
 struct Amount {
     name: &'static str,
     used: u64,
@@ -90,7 +90,7 @@ fn amounts(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> [Amount; 3] {
     ]
 }
 
-/// Bars that show the amounts.
+/// Renders a node's resource allocation as meters.
 pub fn meters(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> String {
     let mut html = String::from("<span class=\"meters\">");
     for Amount { name, used, total, words } in amounts(seen, request, agent) {

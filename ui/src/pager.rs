@@ -1,4 +1,5 @@
-//! Long lists in pages: a browser paints a thousand apps slowly, and each change would send them all.
+//! Pagination and search. Browsers render a thousand apps slowly, and every change would resend
+//! them all.
 
 use crate::Request;
 use crate::html::{Part, Text, add};
@@ -7,7 +8,7 @@ use bramble_core::model::AppRecord;
 /// Rows of a page.
 const ROWS: usize = 100;
 
-/// The rows of the page that is asked for, and the way to the others.
+/// Returns the rows of the requested page and the navigation links.
 pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
     let pages = all.len().div_ceil(ROWS).max(1);
     let now = request.page.clamp(1, pages);
@@ -31,7 +32,7 @@ pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
     (shown, html + "</nav>")
 }
 
-/// The field for a search; `hint` says what is looked at.
+/// Renders the search box, with `hint` as its placeholder.
 pub fn search(request: Request<'_>, hint: &str) -> String {
     let texts = request.texts;
     format!(
@@ -43,8 +44,8 @@ pub fn search(request: Request<'_>, hint: &str) -> String {
     )
 }
 
-/// Whether an app has all words of a search: in its name, its image or a label. A word that begins with `/` is the
-/// beginning of a name.
+/// Whether every search term occurs in the app's ID, image or labels. A term that starts with `/`
+/// matches an ID prefix.
 pub fn fits(record: &AppRecord, search: &str) -> bool {
     let app = &record.app;
     let id = app.id.as_str().to_lowercase();

@@ -1,4 +1,5 @@
-//! What agents and masters have to be asked for: the page's script puts it into its views.
+//! HTML fragments whose data comes from agents and masters. The browser script loads them into
+//! views.
 
 use crate::apps::cores;
 use crate::chart::{Line, line};
@@ -10,7 +11,7 @@ use bramble_protocol::usage::{Span, UsageStep};
 pub use crate::images::list as images;
 pub use crate::volumes::list as volumes;
 
-/// Charts of an app or a machine; the steps have the latest one first. `requests`: whether it can have any.
+/// Renders usage charts for an app or a node. Steps are ordered newest first.
 pub fn usage(texts: &Texts, hour: &[UsageStep], day: &[UsageStep], now_s: u64) -> String {
     if hour.is_empty() && day.is_empty() {
         return format!("<p>{}</p>", Text(texts.no_usage));
@@ -50,7 +51,7 @@ fn charts(texts: &Texts, span: Span, steps: &[UsageStep], now_s: u64) -> String 
     html + "</div>"
 }
 
-/// The masters: who votes, who leads.
+/// Renders the masters and their Raft roles.
 pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
     let mut html = Head(&[texts.machine, texts.status, texts.address]).to_string();
     for master in masters {
@@ -59,7 +60,7 @@ pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
             (false, "voter") => texts.votes,
             _ => texts.follows,
         };
-        // Nobody asks the one that answers.
+        // The responding master has no last-contact time for itself.
         let away = master.heard_seconds_ago.is_none_or(|seconds| seconds > 5) && !master.answers;
         add!(
             html,
@@ -73,7 +74,7 @@ pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
     html + TABLE_END
 }
 
-/// How another machine joins: the token, also as a picture for a telephone.
+/// Renders the instructions for joining a node, with the token as text and as a QR code.
 pub fn join(texts: &Texts, token: &str, picture: &[Vec<bool>]) -> String {
     let mut html = format!(
         "<p>{}</p><pre tabindex=\"0\">bramble up --token {}</pre><p>{}</p>\

@@ -1,10 +1,10 @@
 // @ts-check
-// Shows each view again when it differs, and sends what people click and type to the API.
+// Updates each view when it changes, and sends user actions to the API.
 'use strict';
 
-/** What the views' own scripts use, too. */
+/** Helpers shared with the view-specific scripts. */
 const page = (() => {
-  // Below the page's own path, as the cookie is for nothing else: apps at other ports must not get it.
+  // The API is served under the UI path because the cookie is scoped to it: apps on other ports must not receive it.
   const API = '/ui/api';
   /** @param {string} id */
   const byId = (id) => document.getElementById(id);
@@ -29,7 +29,7 @@ const page = (() => {
   }
 
   /**
-   * Send a request to the API; gives its answer, or says why there is none.
+   * Sends an API request. Returns the response, or displays the error.
    * @param {string} method @param {string} path @param {string} [body] @param {string} [kind]
    * @returns {Promise<any>}
    */
@@ -56,13 +56,13 @@ const page = (() => {
   }
 
   /**
-   * A name as a part of a URL.
+   * Encodes a name for use in a URL.
    * @param {string} text
    */
   const part = (text) => text.split('/').map(encodeURIComponent).join('/');
 
   /**
-   * What a form sends: in its template, `{name}` stands for a field, and `{+name}` for a number. Empty ones are left out.
+   * Fills a form's template: `{name}` is a field's value and `{+name}` a number. Empty fields are omitted.
    * @param {any} template @param {FormData} typed @returns {any}
    */
   function filled(template, typed) {
@@ -76,11 +76,11 @@ const page = (() => {
     return Object.fromEntries(Object.entries(template).map(([key, value]) => [filled(key, typed), filled(value, typed)]));
   }
 
-  /** What the script itself fills. */
+  /** Elements whose content is managed by this script. */
   const OWN = '[data-log], [data-part], output, #events, progress';
 
   /**
-   * What tells an element from its neighbours.
+   * Returns a key that distinguishes a node from its siblings.
    * @param {Node} node
    */
   function sign(node) {
@@ -90,7 +90,7 @@ const page = (() => {
   }
 
   /**
-   * Make an element as another one is, and keep what is the same: focus, typed text, open parts, logs.
+   * Patches `old` to match `now`, preserving focus, typed text, expanded sections and logs.
    * @param {Element} old @param {Element} now
    */
   function follow(old, now) {
@@ -107,7 +107,7 @@ const page = (() => {
     after.forEach((next, at) => {
       let same = one;
       while (same && sign(same) !== signs[at]) same = same.nextSibling;
-      // What stands here comes later: something was put before it.
+      // Insert the new node if it has no match, or if the current node is needed later.
       if (!same || (same !== one && one && signs.includes(sign(one), at + 1))) {
         old.insertBefore(next, one);
         return;
@@ -133,7 +133,7 @@ const page = (() => {
   const ago = new Intl.RelativeTimeFormat(language, { style: 'narrow' });
   const DATE = /** @type {const} */ ({ dateStyle: 'medium', timeStyle: 'medium' });
 
-  /** Turn moments into the time since. */
+  /** Displays timestamps as relative times. */
   function ages() {
     for (const one of document.querySelectorAll('time')) {
       const at = new Date(one.dateTime);
@@ -146,12 +146,12 @@ const page = (() => {
     }
   }
 
-  /** Resolves while the page is seen: browsers have few connections for all pages of a host. */
+  /** Resolves once the tab is visible. Browsers share a few connections among all tabs of a host. */
   const seen = () => new Promise((resolve) => {
     if (!document.hidden) return resolve(undefined);
     document.addEventListener('visibilitychange', resolve, { once: true });
   });
-  /** Aborted when nobody sees the page any more. */
+  /** Aborted when the tab is hidden. */
   function whileSeen() {
     const stop = new AbortController();
     const look = () => {
@@ -165,7 +165,7 @@ const page = (() => {
   /** @param {number} ms */
   const pause = (ms) => new Promise((done) => { setTimeout(done, ms); });
 
-  /** Ask for the view again and again: the answer comes when it differs. */
+  /** Long-polls the view. The server responds when the view changes. */
   async function live() {
     for (;;) {
       await seen();
@@ -176,7 +176,7 @@ const page = (() => {
       if (signal.aborted) continue;
       const offline = byId('offline');
       if (answer?.redirected) return location.reload();
-      // What was shown is gone, and the answer says so; without a leader, there is none in HTML.
+      // An HTML 404 means that the displayed object is gone. Errors without a leader are not HTML.
       const isGone = answer?.status === 404 && answer.headers.get('Content-Type')?.startsWith('text/html');
       const isThere = Boolean(answer?.ok || isGone);
       if (offline) offline.hidden = isThere && !answer?.headers.has('X-Bramble-Stale');
@@ -196,7 +196,7 @@ const page = (() => {
     }
   }
 
-  /** Begin with what is new in the view. */
+  /** Initialises the elements that are new in the view. */
   function settle() {
     ages();
     for (const one of document.querySelectorAll('[data-log], [data-part]')) {
@@ -207,7 +207,7 @@ const page = (() => {
   }
 
   /**
-   * Show a log while it is written.
+   * Streams a log.
    * @param {HTMLElement} pre
    */
   async function log(pre) {
@@ -227,7 +227,7 @@ const page = (() => {
     let length = 0;
     for (let next = await reader.read(); !next.done; next = await reader.read()) {
       const atEnd = pre.scrollTop + pre.clientHeight >= pre.scrollHeight - 4;
-      // Without colours. What is selected stays selected, as earlier pieces are left alone.
+      // Strip ANSI colours. Appending leaves earlier chunks untouched, which preserves the selection.
       const piece = next.value.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]/g, '');
       pre.append(piece);
       // Long logs would fill the browser's memory.
@@ -239,7 +239,7 @@ const page = (() => {
   }
 
   /**
-   * Put something into the view that the server has to ask others for.
+   * Loads a fragment whose data the server must request from other nodes.
    * @param {HTMLElement} place
    */
   async function include(place) {
@@ -248,7 +248,7 @@ const page = (() => {
       const answer = await fetch(place.dataset.part ?? '').catch(() => null);
       if (answer?.ok) {
         const now = new DOMParser().parseFromString(await answer.text(), 'text/html').body;
-        // As `follow` keeps what is open, without the place itself.
+        // Patch through a wrapper, so `follow` keeps sections expanded without changing the placeholder.
         const before = document.createElement('div');
         before.append(...place.childNodes);
         const next = document.createElement('div');
@@ -262,12 +262,12 @@ const page = (() => {
       await Promise.race([changed(), ...(every ? [pause(every)] : [])]);
     }
   }
-  /** Resolves after somebody changed something here: what was included may differ. */
+  /** Resolves after a user action on this page, which may have changed the loaded fragments. */
   const changed = () => new Promise((resolve) => { document.addEventListener('changed', resolve, { once: true }); });
   const again = () => document.dispatchEvent(new Event('changed'));
 
   /**
-   * Events of the cluster, the latest first.
+   * Streams cluster events, newest first.
    * @param {HTMLElement} list
    */
   async function events(list) {
@@ -307,7 +307,7 @@ const page = (() => {
   }
 
   /**
-   * Load archives of images.
+   * Uploads image archives.
    * @param {HTMLElement} form
    */
   function loading(form) {
@@ -346,7 +346,7 @@ const page = (() => {
     button.disabled = true;
     const done = await ask(method, path, body);
     button.disabled = false;
-    // A disabled button loses it.
+    // Restore the focus that the button lost while disabled.
     if (document.activeElement === document.body) button.focus();
     if (!done) return;
     if (method === 'DELETE' && /^\/v2\/(apps|pods)(?!.*\/tasks\/)/.test(path)) location.assign('/ui/apps');
@@ -364,7 +364,7 @@ const page = (() => {
     const sent = whole ? String(typed.get(whole[1])) : JSON.stringify(filled(JSON.parse(body), typed));
     const done = await ask(method, to, sent);
     if (!done) return;
-    // The fields follow the cluster again.
+    // Reset the fields so that they track the cluster state again.
     form.reset();
     const output = form.querySelector('output');
     if (output) output.textContent = done[output.dataset.shows ?? ''] ?? '\u2713';

@@ -1,5 +1,5 @@
 // @ts-check
-// A terminal: Screen reads what programs write and knows no page; showTerminal draws it and sends the keys.
+// Terminal emulator. Screen parses program output without using the DOM; showTerminal renders it and sends keys.
 'use strict';
 
 /** @typedef {{ text: string, style: string }} Cell The right half of a wide character has no text. */
@@ -7,10 +7,10 @@
 
 const BLANK = { text: ' ', style: '' };
 
-// Control sequences, others, and text. Titles, links and the like are for nobody here.
+// Matches control sequences, other escapes and text. Titles, links and similar sequences are ignored.
 const PARTS = /\x1b\[([<-?]?)([\d;:]*)([ -?]*[@-~])|\x1b[\]PX^_][^\x07\x1b]*\x07?|\x1b([ -/]*[0-~])?|[^\x1b]+/g;
 const BEGUN = /\x1b(\[[ -?]*|[\]PX^_][^\x07\x1b]*|[ -/]*)$/;
-// Widths are those of the C library, as programs count with them.
+// Character widths match the C library's, because programs rely on them.
 const ZERO = /[\p{Mn}\p{Me}\p{Cf}\u1160-\u11ff]/u;
 const WIDE = /(?!\p{RI})[\p{Emoji_Presentation}\p{sc=Han}\p{sc=Hang}\p{sc=Yi}\u3000-\u33ff\ufe30-\ufe6f！-｠￠-￦]/u;
 const LATIN = /^[ -\u02ff]$/;
@@ -25,15 +25,15 @@ const KEYS = {
 class Screen {
   /** @type {Row[]} */
   rows = [];
-  /** @type {Row[]} What has left at the top. */
+  /** @type {Row[]} Scrollback. */
   history = [];
-  /** @type {object | null} All this, as it was before a program took the other screen. */
+  /** @type {object | null} The saved main screen while the alternate screen is active. */
   main = null;
-  // For arrow keys, counting lines from `top`, wrapping, the cursor and pasting.
+  // Modes for cursor keys, origin (rows relative to `top`), autowrap, cursor visibility and bracketed paste.
   modes = { 1: false, 6: false, 7: true, 25: true, 2004: false };
   columns = 0;
   y = 0;
-  x = 0; // The number of columns when the last one is written: the next character starts a line.
+  x = 0; // Equals `columns` after the last column is written, so the next character wraps.
   top = 0;
   bottom = 0;
   style = '';
@@ -56,7 +56,7 @@ class Screen {
     this.bottom = height - 1;
   }
 
-  /** Gives what a terminal answers. */
+  /** Returns the terminal's responses to the program. */
   write(text = '') {
     this.answers = '';
     const all = this.begun + text;
@@ -65,7 +65,7 @@ class Screen {
       if (name) this.sequence(mark + name, codes);
       else if (part[0] !== '\x1b') for (const char of part) this.put(char);
     }
-    // Some never end.
+    // Limit the buffer, because a sequence may never be terminated.
     this.begun = begun.slice(0, /[\]PX^_]/.test(begun[1]) ? 2 : 99);
     return this.answers;
   }
@@ -77,7 +77,7 @@ class Screen {
     const { y, top, bottom, columns, rows, history, modes, style, lines } = this;
     const x = Math.min(this.x, columns - 1);
     const home = modes[6] ? top : 0;
-    // More changes nothing, but takes time.
+    // Larger counts have the same effect and only cost time.
     const n = Math.min(first || 1, Math.max(columns, rows.length));
     const blanks = () => Array(n).fill(this.blank());
     /** @type {Record<string, [number, number?]>} */
@@ -175,15 +175,15 @@ class Screen {
     this.last = char;
   }
 
-  /** Add an accent to the character before it. */
+  /** Appends a combining character to the previous cell. */
   join(char = '') {
     const cell = this.cut(this.y).slice(0, this.x).filter(({ text }) => text).pop();
-    // Others only turn or hide text. Floods must not fill the memory.
+    // Drop format characters, which only reorder or hide text. The length limit bounds memory use.
     if (cell && cell.text !== ' ' && cell.text.length < 20 && !/\p{Cf}/u.test(char)) cell.text += char;
   }
 
   /**
-   * Gives a line to change. Wide characters do not stay over its edges.
+   * Returns a row for modification. Wide characters that straddle `edges` are cleared.
    * @param {number[]} edges
    */
   cut(y = 0, ...edges) {
@@ -209,7 +209,7 @@ class Screen {
     else this.move(this.y + 1, this.x);
   }
 
-  /** Move the lines from `top` on up, or down if there are fewer than none. */
+  /** Scrolls the rows from `top` up, or down for a negative count. */
   scroll(count = 1, top = this.top) {
     const { rows, history, bottom, columns } = this;
     const [from, to] = count > 0 ? [top, bottom] : [bottom, top];
@@ -227,7 +227,7 @@ class Screen {
   }
 }
 
-/** One of 256. */
+/** Returns a colour of the 256-colour palette. */
 function colour(n = 0) {
   if (n < 16) return `${n}`;
   const parts = [36, 6, 1].map((by) => Math.floor((n - 16) / by) % 6).map((level) => level && level * 40 + 55);
@@ -235,7 +235,7 @@ function colour(n = 0) {
 }
 
 /**
- * What a key sends; nothing if it types text or is the browser's.
+ * Returns the sequence for a key, or nothing if the key types text or belongs to the browser.
  * @param {KeyboardEvent} event
  */
 function bytesOf({ key, code, shiftKey, altKey, ctrlKey }, arrows = false) {
@@ -247,7 +247,7 @@ function bytesOf({ key, code, shiftKey, altKey, ctrlKey }, arrows = false) {
   if (key === 'Tab' && shiftKey) return '\x1b[Z';
   const first = altKey ? '\x1b' : '';
   if (known) return first + known;
-  // Other alphabets have no control characters: the key's place counts.
+  // Non-Latin layouts have no control characters, so use the physical key.
   const letter = key > '~' ? code.replace('Key', '').toLowerCase() : key;
   if (!ctrlKey) return first && !letter[1] ? first + letter : '';
   const allowed = shiftKey ? /^[@^_]$/ : /^[a-z@[-_ ]$/i;
@@ -259,7 +259,7 @@ function showTerminal() {
   if (!host || !state) return;
   const view = host.appendChild(document.createElement('div'));
   const list = view.appendChild(document.createElement('div'));
-  // It takes what is typed, and is the cursor.
+  // The textarea receives input and also serves as the cursor.
   const input = view.appendChild(document.createElement('textarea'));
   const touch = matchMedia('(pointer: coarse)').matches;
   let screen = new Screen();
@@ -287,9 +287,9 @@ function showTerminal() {
       span.className = style;
       for (const [, name, value] of style.matchAll(/(ink|back)-(rgb\S+)/g)) span.style.setProperty(`--${name}`, value);
       if (LATIN.test(text)) while (row[at]?.style === style && LATIN.test(row[at].text)) text += row[at++].text;
-      // Another font may draw it wider, or backwards: it gets a place of its own.
+      // A fallback font may render it wider or right to left, so give it a fixed-width cell.
       else span.className += row[at]?.text === '' && at++ ? ' two' : ' one';
-      // Copied text has new lines where programs made them.
+      // Copied text has line breaks only where the program wrote them.
       if (at >= row.length && !row.wrapped) text = `${style ? text : text.trimEnd()}\n`;
       span.textContent = text;
     }
@@ -301,7 +301,7 @@ function showTerminal() {
     const follows = view.scrollTop + view.clientHeight > view.scrollHeight - 9;
     const all = main ? rows : [...history, ...rows];
     const end = performance.now() + 8;
-    // The last lines come first: floods bring more than there is time for.
+    // Render the newest rows first, because heavy output can exceed the time budget.
     for (const row of [...all].reverse()) if (!row.drawn && (performance.now() < end || rows.includes(row))) fill(row);
     const wanted = new Set(all.filter(({ drawn }) => drawn).map(({ element }) => element));
     if (wanted.size < all.length) later();
@@ -358,7 +358,7 @@ function showTerminal() {
     const now = event.data;
     const ends = event.type === 'compositionend';
     input.className = ends || touch ? '' : 'composing';
-    // Touch keyboards hold back whole words, but a pager waits for a letter: what changes is typed again.
+    // Touch keyboards buffer whole words, but a pager waits for one key, so send each change immediately.
     if (!ends && !touch) return;
     let same = 0;
     while (same < now.length && now[same] === composed[same]) same++;
@@ -372,13 +372,13 @@ function showTerminal() {
     // Input methods and touch keyboards send other events.
     if (event.keyCode === 229 || event.metaKey || /^(Shift|Control|Alt)/.test(key)) return;
     const both = ctrlKey && shiftKey && key.toLowerCase();
-    // Windows keeps Escape for its tasks.
+    // Windows reserves Ctrl+Shift+Escape for the Task Manager, so Enter works too.
     if (both === 'escape' || both === 'enter') input.blur();
     else if (both === 'c') document.execCommand('copy');
     else if (shiftKey && /^Page/.test(key)) view.scrollBy(0, (key === 'PageUp' ? -1 : 1) * view.clientHeight);
     else {
       input.focus();
-      // These make other characters, such as @ and |.
+      // These modifiers type other characters, such as @ and |.
       const types = event.getModifierState('AltGraph') || (altKey && !key[1] && /^Mac/.test(navigator.platform));
       const text = types || !open() ? '' : bytesOf(event, screen.modes[1]);
       if (!text) return;
@@ -389,7 +389,7 @@ function showTerminal() {
   input.oninput = (event) => {
     if (!(event instanceof InputEvent) || /omposition/.test(event.inputType)) return;
     type({ deleteContentBackward: '\x7f', insertLineBreak: '\r' }[event.inputType] ?? event.data ?? '');
-    // Some touch keyboards only delete what is there.
+    // Some touch keyboards send a deletion only if the field has content.
     input.value = '\u200b';
   };
   input.addEventListener('compositionupdate', compose);
@@ -430,6 +430,6 @@ function showTerminal() {
   connect();
 }
 
-// Tests have no page.
+// Tests run without a DOM.
 if (typeof module === 'object') module.exports = { Screen, bytesOf };
 else showTerminal();

@@ -28,7 +28,7 @@ pub fn view(request: Request<'_>, task: &str) -> View {
     View { title: texts.terminal.into(), html, needs: &["terminal.css", "terminal.js"] }
 }
 
-/// Keys that the keyboards of telephones do not have.
+/// Renders buttons for keys that mobile keyboards lack.
 fn keys() -> String {
     let keys = [
         ("Esc", "Escape"),

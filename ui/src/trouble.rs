@@ -1,11 +1,11 @@
-//! What needs a person, and what to do about it.
+//! Alerts and their remedies.
 
 use crate::html::{Part, Text, add};
 use crate::texts::{Language, Texts};
 use crate::{Request, Seen};
 use bramble_core::attention::{Concern, Subject, attention};
 
-/// A list of problems, each with its remedy.
+/// Renders the active alerts, each with its remedy.
 pub fn list(seen: Seen<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
     let all = attention(seen.state, seen.vitals, seen.now);

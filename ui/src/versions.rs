@@ -1,4 +1,4 @@
-//! The versions of an app, with what differs, and who changed it.
+//! An app's versions, their differences, and the change history.
 
 use crate::Request;
 use crate::html::{Action, Part, Since, Text, add};
@@ -46,7 +46,7 @@ fn versions(request: Request<'_>, record: &AppRecord) -> String {
     html + "</ul></details>"
 }
 
-/// What would change by going back to a version.
+/// Renders the changes that rolling back to a version would make.
 fn changes(request: Request<'_>, now: &App, then: &App) -> String {
     let changes = differences(now, then);
     let mut html = match changes.is_empty() {

@@ -10,7 +10,7 @@ pub fn view(request: Request<'_>) -> View {
     View::new(request.texts.volumes, html.into())
 }
 
-/// The list. `operates`: whether somebody may remove volumes.
+/// Renders the volume list. `operates` is whether the user may remove volumes.
 pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
     if volumes.is_empty() {
         return format!("<p>{}</p>", Text(texts.no_volumes));

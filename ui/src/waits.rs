@@ -1,4 +1,4 @@
-//! Why instances of an app wait, machine by machine.
+//! Explains, per node, why an app's instances are pending.
 
 use crate::apps::cores;
 use crate::html::{Text, add, size};
@@ -58,7 +58,7 @@ fn words(texts: &Texts, reason: &Reason) -> String {
         Reason::NoCorrespondingReservationFound { host } => named(texts.data_is_on, host),
         Reason::AgentMaintenance { .. } => texts.draining.into(),
         Reason::DeviceMissing { id, .. } => named(texts.device_missing, id),
-        // Rare ones, in the words of the command line.
+        // Rare reasons use the CLI's untranslated text.
         Reason::UnfulfilledRole { .. }
         | Reason::Forbidden { .. }
         | Reason::TaskLeaves

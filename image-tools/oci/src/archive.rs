@@ -1,8 +1,8 @@
-//! Reads archives of images: `docker save` and OCI layouts, compressed or not, from any stream.
+//! Loads image archives (`docker save` or OCI layout, optionally compressed) from any stream.
 //!
-//! Owns reading the outer archive into a session's staging files (forward only, each file hashed
-//! once, members in any order) and installing an image from them. `docker_save` and `layout`
-//! interpret the members. The index names an image only after all of it was verified.
+//! Reads the outer archive into a session's staging files (forward only, each file hashed once,
+//! members in any order) and installs images from them. `docker_save` and `layout` interpret the
+//! members. An image is added to the index only after it has been fully verified.
 
 use super::budget::BudgetError;
 use super::decompress::decompressed_any;
@@ -20,32 +20,32 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Most members of an outer archive: there are a few per layer.
+/// Maximum number of members in an outer archive, which has a few per layer.
 const MEMBERS_MAX: usize = 100_000;
-/// Most links between members that are followed (old archives link layers that occur twice).
+/// Maximum number of links to follow between members. Old archives link duplicate layers.
 const LINKS_MAX: usize = 8;
 const COPY_BUFFER_BYTES: usize = 128 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    #[error("reading the image archive")]
+    #[error("failed to read the image archive")]
     Tar(#[from] TarError),
-    #[error("decompressing the image archive")]
+    #[error("failed to decompress the image archive")]
     Decompress(#[source] io::Error),
-    #[error("member {0:?} leads out of the archive")]
+    #[error("member {0:?} points outside the archive")]
     Escape(String),
     #[error("archive has more than {MEMBERS_MAX} members")]
     TooManyMembers,
     #[error(
-        "not an archive of images: it has neither a manifest.json (docker save) nor an \
+        "not an image archive: it has neither a manifest.json (docker save) nor an \
          oci-layout and index.json (OCI layout)"
     )]
     NotImages,
-    #[error("archive lacks {path}, the {what}")]
+    #[error("archive is missing {path} ({what})")]
     Missing { what: String, path: String },
-    #[error("{path} has {bytes} bytes; the most is {DOCUMENT_BYTES_MAX}")]
+    #[error("{path} is {bytes} bytes; the limit is {DOCUMENT_BYTES_MAX}")]
     DocumentTooLong { path: String, bytes: u64 },
-    #[error("{path} of the archive")]
+    #[error("invalid {path} in the archive")]
     Document {
         path: String,
         #[source]
@@ -60,13 +60,13 @@ pub enum ArchiveError {
         source: ReferenceError,
     },
     #[error(
-        "archive holds no image with a name: give it one with `bramble load --name NAME`, or save it \
-         by name and tag (docker save NAME:TAG), not by its id"
+        "archive contains no named image. Name it with `bramble load --name NAME`, or save \
+         it by name and tag (docker save NAME:TAG) instead of by ID"
     )]
     Unnamed,
-    #[error("archive holds {0} images without a name: a name can be given to one only")]
+    #[error("archive contains {0} unnamed images; a name can only be applied to a single image")]
     OneName(usize),
-    #[error("archive holds no image")]
+    #[error("archive contains no images")]
     Empty,
     #[error(transparent)]
     Budget(#[from] BudgetError),
@@ -77,7 +77,7 @@ pub enum ArchiveError {
 /// Names for images that have no complete name in their archive.
 #[derive(Clone, Debug, Default)]
 pub struct Naming {
-    /// The name that the user gives, for the only image, or the only one without a name.
+    /// User-supplied name for the archive's only image, or its only unnamed image.
     pub name: Option<ImageReference>,
     /// Name of the archive's file without its extensions: most tools write only a tag into a
     /// layout.
@@ -85,7 +85,7 @@ pub struct Naming {
 }
 
 impl Naming {
-    /// A file's name in the form for an image: `My App.tar.gz` becomes `my-app`.
+    /// Converts a file name to an image name: `My App.tar.gz` becomes `my-app`.
     pub fn of_file(name: &str) -> Option<String> {
         let stem = name.split('.').next().unwrap_or_default().to_lowercase();
         let good = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
@@ -126,7 +126,8 @@ pub fn load_archive(
     Ok(images)
 }
 
-/// Docker writes both forms: only one has all names, only the other has all platforms of an image.
+/// Merges the two formats that Docker writes: only `manifest.json` has all names, and only the OCI
+/// layout has all platforms of an image.
 fn of_both(archive: &Archive, host: &Platform) -> Result<Vec<Found>, ArchiveError> {
     // If the layout is incomplete, the list that `docker load` uses is used.
     let by_platform = layout::find(archive, host, None).unwrap_or_default();
@@ -146,7 +147,7 @@ fn of_both(archive: &Archive, host: &Platform) -> Result<Vec<Found>, ArchiveErro
     Ok(found)
 }
 
-/// Leave out images without a name, or give one of them the user's name.
+/// Skips unnamed images, or applies the user-supplied name to one of them.
 fn named(
     mut found: Vec<Found>,
     naming: &Naming,
@@ -166,7 +167,7 @@ fn named(
         return Err(ArchiveError::Unnamed);
     }
     if unnamed > 0 {
-        progress(format!("warning: {unnamed} images without a name are left out"));
+        progress(format!("warning: skipping {unnamed} unnamed images"));
     }
     Ok(found)
 }
@@ -195,7 +196,7 @@ fn names_images(list: &serde_json::Value) -> bool {
     images.is_some_and(|images| !images.is_empty())
 }
 
-/// An image from an archive's description, with its members verified.
+/// An image listed in an archive, with its members verified.
 pub(super) struct Found {
     /// Empty if the archive has no complete name for it.
     pub names: Vec<ImageReference>,
@@ -313,7 +314,7 @@ impl Archive {
             return Err(ArchiveError::DocumentTooLong { path, bytes: staged.size });
         }
         let path = self.content(staged);
-        Ok(std::fs::read(&path).map_err(failed("reading", &path))?)
+        Ok(std::fs::read(&path).map_err(failed("failed to read", &path))?)
     }
 
     /// The present path of a file's content: an earlier image may have moved it to the blobs.
@@ -337,7 +338,7 @@ impl Archive {
         config.check_layers(found.layers.len()).map_err(in_config)?;
         let platform = config.platform(host);
         if host.rank(&platform).is_none() {
-            progress(format!("warning: {label} is for {platform}, this machine is {host}"));
+            progress(format!("warning: {label} is for {platform}, but this node is {host}"));
         }
         let mut layers = Vec::new();
         let count = found.layers.len();
@@ -378,7 +379,7 @@ impl Archive {
         let lock = self.session.store().layer_lock(diff_id);
         let _held = lock.blocking_lock();
         if let Some(bytes) = self.session.present_layer(diff_id) {
-            progress(format!("{step} is already here"));
+            progress(format!("{step} already exists"));
             return Ok(bytes);
         }
         progress(format!("{step}: unpacking {} bytes", staged.size));

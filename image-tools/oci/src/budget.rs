@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Most bytes that one load or pull may write, also on a large disk.
+/// Maximum bytes that one load or pull may write, however large the disk is.
 pub(crate) const LOAD_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 /// Bytes that stay free on the disk, for logs, the ledger and the Raft log.
 const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
@@ -14,7 +14,8 @@ const ENTRY_BYTES: u64 = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "more than the {} MB that the disk of {} has to spare, besides {} MB for the node itself",
+    "not enough disk space: more than the {} MB available in {} is needed ({} MB is \
+     reserved for the node)",
     limit_bytes / 1_000_000,
     place.display(),
     DISK_RESERVE_BYTES / 1_000_000
@@ -72,7 +73,8 @@ mod tests {
         let error = budget.take(5_000_000).unwrap_err().to_string();
         assert_eq!(
             error,
-            "more than the 10 MB that the disk of /data has to spare, besides 67 MB for the node itself"
+            "not enough disk space: more than the 10 MB available in /data is needed (67 MB \
+             is reserved for the node)"
         );
         assert!(budget.take(4_000_000).is_ok());
         assert!(Budget::new(u64::MAX, Path::new("/data")).take_entry(u64::MAX).is_ok());

@@ -1,8 +1,8 @@
-//! Credentials for registries in the format of `docker login` (`config.json`): from the node's
-//! file, or from those that came with a pull.
+//! Registry credentials in the `docker login` format (`config.json`), from the node's file or
+//! supplied with a pull.
 //!
-//! Owns finding the entry for a registry. The file is read at every pull, so that a changed
-//! password needs no restart. Never runs credential helpers, because nodes have none.
+//! The file is read on every pull, so a password change needs no restart. Credential helpers are
+//! never run, because nodes have none.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,10 +12,10 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Credentials that come with one pull and are preferred to the node's: a docker configuration.
+/// A Docker config supplied with one pull. It takes precedence over the node's credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// Their name in messages.
+    /// Identifies the credentials in messages.
     pub name: String,
     pub docker_config: Vec<u8>,
 }
@@ -37,18 +37,18 @@ pub(crate) enum RegistryAuth {
     Bearer(String),
 }
 
-/// No variant contains the wrong text, because it may be a password.
+/// No variant includes the invalid text, because it may be a password.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    #[error("reading registry credentials {path}")]
+    #[error("failed to read registry credentials {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     #[error(
-        "registry credentials {from} are not valid JSON of a docker config \
-         (line {line}, column {column})"
+        "registry credentials {from} are not a valid Docker config (JSON error at line \
+         {line}, column {column})"
     )]
     Json { from: String, line: usize, column: usize },
     #[error(
@@ -123,7 +123,7 @@ fn entry(from: &str, config: &[u8], hosts: &[&str]) -> Result<RegistryAuth, Cred
     }
     if entry.auth.is_empty() {
         // `docker login` writes this if the password is in a credential store.
-        tracing::warn!(registry = %key, "registry credentials are in a credential store: unused");
+        tracing::warn!(registry = %key, "ignoring registry credentials: credential stores are not supported");
         return Ok(RegistryAuth::Anonymous);
     }
     let bad = || CredentialsError::Auth { from: from(), registry: registry() };

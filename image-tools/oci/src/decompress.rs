@@ -1,7 +1,7 @@
-//! Decompression: recognises the format of a stream and reads its content.
+//! Detects the compression format of a stream and decompresses it.
 //!
-//! Owns the choice by magic numbers (media types and file names may be wrong) and the limits of a
-//! decoder's memory. Never buffers more than one window.
+//! Formats are detected by magic number, because media types and file names may be wrong. Decoder
+//! memory is limited, and at most one window is buffered.
 
 use bzip2::bufread::MultiBzDecoder;
 use flate2::bufread::MultiGzDecoder;
@@ -14,7 +14,7 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 const MAGIC_BYTES: u64 = 6;
 /// Largest zstd window accepted: what the zstd tool itself accepts without `--long`.
 const ZSTD_WINDOW_BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// Most memory for an xz stream: twice what a file of `xz -9` needs.
+/// Memory limit for an xz stream: twice what `xz -9` output needs.
 const XZ_MEMORY_KIB_MAX: u32 = 128 * 1024;
 /// Bytes of compressed data that are read at a time.
 const BUFFER_BYTES: usize = 128 * 1024;
@@ -42,7 +42,7 @@ pub(crate) fn decompressed_any<R: Read + Send + 'static>(
     open(reader, Further::Read)
 }
 
-/// What to do with formats that image layers do not use.
+/// Policy for formats that image layers do not use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Further {
     Refused,

@@ -21,8 +21,8 @@ struct Saved {
 }
 
 pub(super) fn find(archive: &Archive) -> Result<Vec<Found>, ArchiveError> {
-    let bytes = archive.document(archive.file(MANIFEST, "list of images")?, MANIFEST)?;
-    let saved: Vec<Saved> = model::parse(&bytes, "list of images")
+    let bytes = archive.document(archive.file(MANIFEST, "image list")?, MANIFEST)?;
+    let saved: Vec<Saved> = model::parse(&bytes, "image list")
         .map_err(|source| ArchiveError::Document { path: MANIFEST.to_owned(), source })?;
     saved.iter().map(|saved| found(archive, saved)).collect()
 }
@@ -34,13 +34,13 @@ fn found(archive: &Archive, saved: &Saved) -> Result<Found, ArchiveError> {
             name.parse().map_err(|source| ArchiveError::Name { name: name.clone(), source })?;
         names.push(reference);
     }
-    let config = archive.file(&saved.config, "configuration of an image")?.clone();
+    let config = archive.file(&saved.config, "image configuration")?.clone();
     if let Some(digest) = named_digest(&saved.config) {
         config.check(&format!("configuration {}", saved.config), &digest, None)?;
     }
     let mut layers = Vec::new();
     for layer in saved.layers.iter().flatten() {
-        layers.push(archive.file(layer, "layer of an image")?.clone());
+        layers.push(archive.file(layer, "image layer")?.clone());
     }
     Ok(Found {
         names,

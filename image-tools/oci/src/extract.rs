@@ -1,10 +1,9 @@
-//! Puts files of users (from Marathon's `fetch`) into a directory that they cannot leave: one file
-//! under a name, or the content of an archive.
+//! Copies or extracts user files (from Marathon's `fetch`) into a directory that they cannot
+//! escape.
 //!
-//! Owns which names mean an archive, and what is kept of its entries: content, names, permissions.
-//! Root becomes the owner; set-user-id bits, attributes and devices are dropped. The kernel
-//! resolves paths inside the directory (`rootdir`), so that a link in the archive cannot lead
-//! outside.
+//! Archives are recognised by file name. Entries keep their content, name and permissions. Root
+//! becomes the owner; setuid bits, extended attributes and devices are dropped. The kernel resolves
+//! paths inside the directory (`rootdir`), so a link in the archive cannot point outside it.
 
 use crate::budget::{Budget, BudgetError};
 use crate::decompress::decompressed_any;
@@ -33,27 +32,27 @@ const MODE_DEFAULT: u32 = 0o644;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExtractError {
-    #[error("'{0}' is no path inside the sandbox")]
+    #[error("'{0}' is not a path inside the sandbox")]
     Destination(String),
-    #[error("opening {}", path.display())]
+    #[error("failed to open {}", path.display())]
     Open {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("reading the archive")]
+    #[error("failed to read the archive")]
     Read(#[source] io::Error),
     #[error(transparent)]
     Unpack(#[from] UnpackError),
     #[error("not a zip archive, or a damaged one")]
     Zip(#[source] ZipError),
-    #[error("putting '{name}' into the sandbox")]
+    #[error("failed to write '{name}' to the sandbox")]
     Place {
         name: String,
         #[source]
         source: io::Error,
     },
-    #[error("looking at the free space of {}", path.display())]
+    #[error("failed to check the free space of {}", path.display())]
     Space {
         path: PathBuf,
         #[source]
@@ -63,7 +62,7 @@ pub enum ExtractError {
     Budget(#[from] BudgetError),
 }
 
-/// The format that combines files. The compression is recognised by the content.
+/// Archive format. Compression is detected separately, from the content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Packing {
     Tar,
@@ -81,18 +80,18 @@ impl Packing {
     }
 }
 
-/// What happens to the source of a file that was placed.
+/// Whether [`place`] keeps or moves the source file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Kept,
     Moved,
 }
 
-/// Unpack an archive into `dir`, beside existing files. Ends early when `stop` is set.
+/// Extracts an archive into `dir`, keeping existing files. Returns early when `stop` is set.
 ///
 /// # Errors
-/// The archive is damaged, leads out of `dir`, or is larger than the space on the disk; then a part
-/// of it is in `dir`.
+/// The archive is corrupt, escapes `dir`, or exceeds the free disk space. `dir` may then contain
+/// part of it.
 pub fn extract(
     archive: &Path,
     packing: Packing,
@@ -109,11 +108,11 @@ pub fn extract(
     }
 }
 
-/// Put a file into `dir` with the relative path `name`; creates missing directories and replaces an
+/// Writes a file to the relative path `name` in `dir`. Creates missing directories and replaces an
 /// existing file.
 ///
 /// # Errors
-/// The name leads out of `dir`, or the disk returns an error.
+/// `name` escapes `dir`, or an I/O error occurs.
 pub fn place(
     file: &Path,
     then: Source,
@@ -203,7 +202,7 @@ fn unzip(file: Stoppable, mut unpacker: Unpacker<'_>) -> Result<(), ExtractError
     Ok(())
 }
 
-/// The entry in the form that is allowed in a sandbox.
+/// Strips the ownership, attributes and mode bits that a sandbox does not allow.
 fn tamed(mut entry: Entry) -> Entry {
     (entry.uid, entry.gid) = (0, 0);
     entry.xattrs.clear();

@@ -1,7 +1,7 @@
-//! OCI layouts: finds the images through `index.json` (image-spec, "Image Layout").
+//! Finds the images of an OCI layout through `index.json` (image-spec, "Image Layout").
 //!
-//! Owns names and the choice among platforms. Descriptors are grouped by name; for each name the
-//! image that fits this machine best is chosen, also in nested indexes.
+//! Descriptors are grouped by name. For each name, the image that best matches the host platform is
+//! selected, including from nested indexes.
 
 use super::archive::{Archive, ArchiveError, Found, blob_path};
 use super::digest::Digest;
@@ -17,7 +17,7 @@ const MARK: &str = "oci-layout";
 /// The complete name, written by containerd and buildx; the standard key then has only the tag.
 const CONTAINERD_NAME: &str = "io.containerd.image.name";
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
-/// Most manifests that an index may lead to, in all levels together.
+/// Maximum number of manifests reachable from an index, across all levels.
 const CANDIDATES_MAX: usize = 1024;
 
 #[derive(Deserialize)]
@@ -44,11 +44,11 @@ pub(super) fn find(
     host: &Platform,
     file: Option<&str>,
 ) -> Result<Vec<Found>, ArchiveError> {
-    let mark: Mark = read(archive, archive.file(MARK, "mark of an OCI layout")?, MARK)?;
+    let mark: Mark = read(archive, archive.file(MARK, "OCI layout marker")?, MARK)?;
     if !mark.image_layout_version.starts_with("1.") {
         return Err(ArchiveError::LayoutVersion(mark.image_layout_version));
     }
-    let bytes = archive.document(archive.file(INDEX, "list of images")?, INDEX)?;
+    let bytes = archive.document(archive.file(INDEX, "image list")?, INDEX)?;
     let document = Document::parse(&bytes, INDEX).map_err(in_document(INDEX))?;
     let Document::Index(entries) = document else {
         return Err(in_document(INDEX)(DocumentError::MediaType(String::new())));

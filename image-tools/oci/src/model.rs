@@ -14,34 +14,34 @@ pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+jso
 pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
-/// Most layers of one image: overlayfs allows 500, Docker 127.
+/// Maximum layers per image. overlayfs allows 500, Docker 127.
 pub(crate) const LAYERS_MAX: usize = 256;
 /// Largest JSON document in bytes; configurations with a long history stay below 100 KiB.
 pub(crate) const DOCUMENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Most levels of indexes within indexes.
+/// Maximum nesting depth of indexes.
 pub(crate) const INDEX_DEPTH_MAX: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DocumentError {
-    #[error("{what} is not valid JSON of its kind")]
+    #[error("failed to parse {what} as JSON")]
     Json {
         what: String,
         #[source]
         source: serde_json::Error,
     },
-    #[error("manifest holds no container image but {0:?}")]
+    #[error("manifest describes {0:?}, not a container image")]
     NotAnImage(String),
     #[error("manifest has the media type {0:?}, which is not supported")]
     MediaType(String),
-    #[error("manifest lists {layers} layers, its configuration {diff_ids}")]
+    #[error("manifest lists {layers} layers, but the configuration lists {diff_ids}")]
     LayerCount { layers: usize, diff_ids: usize },
     #[error("image has no layers")]
     NoLayers,
-    #[error("image has {0} layers; the most is {LAYERS_MAX}")]
+    #[error("image has {0} layers; the limit is {LAYERS_MAX}")]
     TooManyLayers(usize),
-    #[error("no image for {wanted} in it, only for {offered}")]
+    #[error("no image for platform {wanted}; available: {offered}")]
     NoPlatform { wanted: String, offered: String },
-    #[error("index of images is nested too deeply")]
+    #[error("image index is nested too deeply")]
     TooDeep,
 }
 
@@ -216,7 +216,7 @@ impl HealthcheckConfig {
 
 impl ConfigFile {
     pub(crate) fn parse(bytes: &[u8]) -> Result<ConfigFile, DocumentError> {
-        let config: ConfigFile = parse(bytes, "configuration of the image")?;
+        let config: ConfigFile = parse(bytes, "image configuration")?;
         match config.rootfs.diff_ids.len() {
             0 => Err(DocumentError::NoLayers),
             count if count > LAYERS_MAX => Err(DocumentError::TooManyLayers(count)),
@@ -270,7 +270,7 @@ pub(crate) fn no_platform<'a>(
     let mut offered: Vec<_> = offered.map(|p| Platform::from(p).to_string()).collect();
     offered.sort();
     offered.dedup();
-    let offered = if offered.is_empty() { "nothing".to_owned() } else { offered.join(", ") };
+    let offered = if offered.is_empty() { "none".to_owned() } else { offered.join(", ") };
     DocumentError::NoPlatform { wanted: host.to_string(), offered }
 }
 

@@ -1,6 +1,4 @@
-//! Platforms: that of this machine, and how well others fit it.
-//!
-//! Owns the order of preference among the entries of a multi-platform index. Fetches nothing.
+//! Detects the host platform and ranks the entries of a multi-platform index against it.
 
 use std::fmt;
 
@@ -18,10 +16,10 @@ impl Platform {
         Platform { os: os.to_owned(), architecture: architecture.to_owned(), variant }
     }
 
-    /// The platform of this machine.
+    /// Returns the host platform.
     ///
-    /// The architecture is that of this binary, not of the kernel: they differ only for 32-bit
-    /// programs on a 64-bit kernel, where 32-bit images always run.
+    /// The architecture is the binary's, not the kernel's. They differ only for a 32-bit binary on
+    /// a 64-bit kernel, where 32-bit images always run.
     pub fn host() -> Platform {
         let architecture = match std::env::consts::ARCH {
             "x86_64" => "amd64",

@@ -1,7 +1,5 @@
-//! Image references: parses what users write into the one form that is stored.
-//!
-//! Owns the grammar of `[registry/]repository[:tag][@digest]` and Docker's defaults. Never searches
-//! for an image.
+//! Parses and normalises image references: `[registry/]repository[:tag][@digest]`, with Docker's
+//! defaults.
 
 use super::digest::{Digest, DigestError};
 use std::fmt;
@@ -12,7 +10,7 @@ const DEFAULT_REGISTRY: &str = "docker.io";
 /// Prefix of repositories with a single word in the default registry.
 const OFFICIAL_PREFIX: &str = "library/";
 const DEFAULT_TAG: &str = "latest";
-/// Most bytes of registry and repository together (the limit of Docker's registry).
+/// Maximum combined length of registry and repository in bytes (the limit of Docker's registry).
 const NAME_LENGTH_MAX: usize = 255;
 const TAG_LENGTH_MAX: usize = 128;
 
@@ -36,7 +34,7 @@ enum Version {
 pub enum ReferenceError {
     #[error("image reference is empty")]
     Empty,
-    #[error("image reference {0:?} holds a scheme: write it without http:// or https://")]
+    #[error("image reference {0:?} includes a scheme: write it without http:// or https://")]
     Scheme(String),
     #[error("repository of image {reference:?} must be lower case: write {lower:?}")]
     UpperCase { reference: String, lower: String },
@@ -58,7 +56,7 @@ pub enum ReferenceError {
         #[source]
         source: DigestError,
     },
-    #[error("name of image is {length} bytes long; the most is {NAME_LENGTH_MAX}")]
+    #[error("image name is {length} bytes long; the limit is {NAME_LENGTH_MAX}")]
     TooLong { length: usize },
 }
 

@@ -1,8 +1,8 @@
-//! A directory that no path can leave: every path of an untrusted archive is resolved here.
+//! Confines the paths of an untrusted archive to a root directory.
 //!
-//! Owns resolving paths (`openat2` with `RESOLVE_IN_ROOT`: the kernel resolves symbolic links,
-//! absolute ones too, below the root, when the path is used). Never uses a path that was checked
-//! earlier, because it could have changed since.
+//! Uses `openat2` with `RESOLVE_IN_ROOT`, so the kernel resolves all symlinks, including absolute
+//! ones, below the root at the time of use. A path is never checked first and used later, because
+//! it could change in between.
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, XattrFlags};
 use rustix::io::Errno;
@@ -115,7 +115,7 @@ impl RootDir {
         std::mem::take(&mut self.implied)
     }
 
-    /// Removes what has this name, even a whole directory; the target of a link stays.
+    /// Removes the named entry, recursively if it is a directory. Does not follow symlinks.
     pub(crate) fn remove(&mut self, parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
         self.last = None;
         match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
@@ -146,17 +146,17 @@ pub(crate) fn file_type(stat: &Stat) -> FileType {
     FileType::from_raw_mode(stat.st_mode)
 }
 
-/// True of the device with which overlayfs hides a name of the layers below.
+/// Whether this is an overlayfs whiteout: a device that hides a name in the lower layers.
 pub(crate) fn is_whiteout(stat: &Stat) -> bool {
     file_type(stat) == FileType::CharacterDevice && stat.st_rdev == 0
 }
 
-/// Hides what the layers below have in this directory.
+/// Marks a directory as opaque, which hides its content in the lower layers.
 pub(crate) fn set_opaque(directory: BorrowedFd<'_>) -> io::Result<()> {
     Ok(rustix::fs::fsetxattr(directory, OPAQUE_XATTR, b"y", XattrFlags::empty())?)
 }
 
-/// True of a directory that hides its content in the layers below.
+/// Whether a directory is opaque.
 pub(crate) fn is_opaque(directory: BorrowedFd<'_>) -> io::Result<bool> {
     let mut value = [0; 1];
     match rustix::fs::fgetxattr(directory, OPAQUE_XATTR, &mut value[..]) {

@@ -13,7 +13,7 @@ const EXTENSION_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TarError {
-    #[error("archive is cut off {place}")]
+    #[error("archive is truncated {place}")]
     Truncated { place: String },
     #[error("not a tar archive, or a damaged one: bad header checksum at byte {offset}")]
     Checksum { offset: u64 },
@@ -21,13 +21,13 @@ pub enum TarError {
     Field { path: String, field: &'static str },
     #[error("extended header at byte {offset} is malformed")]
     Extension { offset: u64 },
-    #[error("extended header of {bytes} bytes; the most is {EXTENSION_BYTES_MAX}")]
+    #[error("extended header is {bytes} bytes; the limit is {EXTENSION_BYTES_MAX}")]
     ExtensionTooLong { bytes: u64 },
     #[error("archive entry {path:?} has type {kind:?}, which is not supported")]
     Kind { path: String, kind: char },
     #[error("archive entry {path:?} is a sparse file, which is not supported")]
     Sparse { path: String },
-    #[error("reading archive {place}")]
+    #[error("failed to read archive {place}")]
     Read {
         place: String,
         #[source]
@@ -93,7 +93,7 @@ pub(crate) struct TarStream<R> {
     end_optional: bool,
 }
 
-/// What PAX records and GNU long names set for the next entry.
+/// Values that PAX records and GNU long names set for the next entry.
 #[derive(Default)]
 struct Overrides {
     path: Option<Vec<u8>>,

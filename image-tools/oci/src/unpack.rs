@@ -1,8 +1,9 @@
-//! Unpacks one layer's archive into one directory for overlayfs.
+//! Unpacks a layer archive into a directory for overlayfs.
 //!
-//! Owns whiteouts (image-spec, "Layer"), ownership, times, attributes. Layers are unpacked
-//! separately, so that images can share them. Device nodes are skipped and counted: containers get
-//! their devices from the runtime, and a node in a layer could be used on the host.
+//! Handles whiteouts (image-spec, "Layer"), ownership, timestamps and extended attributes. Layers
+//! are unpacked separately so that images can share them. Device nodes are skipped and counted:
+//! containers get their devices from the runtime, and a device node in a layer could be used on the
+//! host.
 
 use super::budget::{Budget, BudgetError};
 use super::rootdir::{self, RootDir, clean, join};
@@ -16,7 +17,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Most entries of one layer; the largest distribution images have some 100,000.
+/// Maximum entries per layer. The largest distribution images have about 100,000.
 const ENTRIES_MAX: u64 = 1_000_000;
 const COPY_BUFFER_BYTES: usize = 128 * 1024;
 
@@ -29,13 +30,13 @@ const AUFS_PREFIX: &str = ".wh..wh.";
 pub enum UnpackError {
     #[error(transparent)]
     Tar(#[from] TarError),
-    #[error("entry {path:?} leads out of its root")]
+    #[error("entry {path:?} escapes the root directory")]
     Escape { path: String },
-    #[error("hard link {path:?} leads out of its root to {target:?}")]
+    #[error("hard link {path:?} points outside the root directory to {target:?}")]
     LinkEscape { path: String, target: String },
-    #[error("hard link {path:?} names {target:?}, which is not in the archive")]
+    #[error("hard link {path:?} points to {target:?}, which is not in the archive")]
     LinkTarget { path: String, target: String },
-    #[error("whiteout {path:?} hides no valid name")]
+    #[error("whiteout {path:?} has an invalid name")]
     Whiteout { path: String },
     #[error("archive has more than {ENTRIES_MAX} entries")]
     TooManyEntries,
@@ -43,14 +44,14 @@ pub enum UnpackError {
     Budget(#[from] BudgetError),
     #[error("disk is full: no space left to unpack {path:?}")]
     DiskFull { path: String },
-    #[error("{operation} {path:?} of an archive")]
+    #[error("failed to {operation} archive entry {path:?}")]
     Apply {
         operation: &'static str,
         path: String,
         #[source]
         source: io::Error,
     },
-    #[error("opening {path} to unpack into")]
+    #[error("failed to open destination directory {path}")]
     Open {
         path: PathBuf,
         #[source]
@@ -58,7 +59,7 @@ pub enum UnpackError {
     },
 }
 
-/// What was in a layer.
+/// Summary of an unpacked layer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unpacked {
     /// Bytes of its files.
@@ -80,15 +81,15 @@ pub(crate) struct LinkBelow {
 }
 
 impl Unpacked {
-    /// Messages for the user about what was left out.
+    /// Returns user-facing messages about skipped content.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.devices_skipped > 0 {
-            notes.push(format!("left out {} device nodes", self.devices_skipped));
+            notes.push(format!("skipped {} device nodes", self.devices_skipped));
         }
         if self.xattrs_skipped > 0 {
             let count = self.xattrs_skipped;
-            notes.push(format!("left out {count} attributes this file system cannot hold"));
+            notes.push(format!("skipped {count} extended attributes that this file system does not support"));
         }
         notes
     }
@@ -131,8 +132,8 @@ pub(crate) struct Unpacker<'a> {
     buffer: Vec<u8>,
 }
 
-/// Adds the failed operation to an error; a full disk has its own variant, because users must do
-/// something else then.
+/// Adds the failed operation to an error. A full disk has its own variant, because it needs a
+/// different remedy.
 fn applying(operation: &'static str, entry: &Entry) -> impl FnOnce(io::Error) -> UnpackError {
     let path = entry.name();
     move |source| match source.kind() {
@@ -185,7 +186,7 @@ impl<'a> Unpacker<'a> {
             return self.root_entry(entry);
         };
         let parent =
-            self.root.make_directory(above).map_err(applying("making the parent of", entry))?;
+            self.root.make_directory(above).map_err(applying("create the parent of", entry))?;
         let parent = parent.as_fd();
         if self.purpose == Purpose::Layer
             && let Some(hidden) = rootdir::strip_prefix(name, WHITEOUT)
@@ -199,8 +200,8 @@ impl<'a> Unpacker<'a> {
         if entry.kind == EntryKind::Directory {
             return self.directory(entry, parent, name, names.clone());
         }
-        if rootdir::look(parent, name).map_err(applying("looking at", entry))?.is_some() {
-            self.root.remove(parent, name).map_err(applying("replacing", entry))?;
+        if rootdir::look(parent, name).map_err(applying("stat", entry))?.is_some() {
+            self.root.remove(parent, name).map_err(applying("replace", entry))?;
         }
         match entry.kind {
             EntryKind::File => self.file(tar, entry, parent, name),
@@ -219,7 +220,7 @@ impl<'a> Unpacker<'a> {
         if self.purpose == Purpose::Files {
             return Ok(());
         }
-        let fd = self.root.directory(&[]).map_err(applying("opening", entry))?;
+        let fd = self.root.directory(&[]).map_err(applying("open", entry))?;
         self.metadata(entry, fd.as_fd())?;
         self.directory_times.push((Vec::new(), entry.mtime));
         Ok(())
@@ -233,21 +234,21 @@ impl<'a> Unpacker<'a> {
         names: Vec<OsString>,
     ) -> Result<(), UnpackError> {
         self.root.named(&names);
-        let there = rootdir::look(parent, name).map_err(applying("looking at", entry))?;
+        let there = rootdir::look(parent, name).map_err(applying("stat", entry))?;
         let mut opaque = false;
         if let Some(stat) = &there
             && rootdir::file_type(stat) != FileType::Directory
         {
             // The archive has a whiteout of this name: the directory must hide what is below.
             opaque = rootdir::is_whiteout(stat);
-            self.root.remove(parent, name).map_err(applying("replacing", entry))?;
+            self.root.remove(parent, name).map_err(applying("replace", entry))?;
         }
         match rustix::fs::mkdirat(parent, name, Mode::RWXU) {
             Ok(()) | Err(Errno::EXIST) => {}
-            Err(error) => return Err(applying("making directory", entry)(error.into())),
+            Err(error) => return Err(applying("create a directory for", entry)(error.into())),
         }
         let fd =
-            rootdir::open_directory(parent, name).map_err(applying("opening directory", entry))?;
+            rootdir::open_directory(parent, name).map_err(applying("open the directory of", entry))?;
         self.metadata(entry, fd.as_fd())?;
         if opaque {
             set_opaque(entry, fd.as_fd())?;
@@ -266,7 +267,7 @@ impl<'a> Unpacker<'a> {
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR)
-            .map_err(|error| applying("making file", entry)(error.into()))?;
+            .map_err(|error| applying("create a file for", entry)(error.into()))?;
         let mut file = File::from(fd);
         loop {
             let count = match tar.read(&mut self.buffer) {
@@ -277,12 +278,12 @@ impl<'a> Unpacker<'a> {
             if count == 0 {
                 break;
             }
-            file.write_all(&self.buffer[..count]).map_err(applying("writing", entry))?;
+            file.write_all(&self.buffer[..count]).map_err(applying("write", entry))?;
         }
         self.seen.bytes += entry.size;
         self.metadata(entry, file.as_fd())?;
         rustix::fs::futimens(&file, &times(entry.mtime))
-            .map_err(|error| applying("setting the time of", entry)(error.into()))
+            .map_err(|error| applying("set the time of", entry)(error.into()))
     }
 
     fn hardlink(
@@ -313,7 +314,7 @@ impl<'a> Unpacker<'a> {
                 Ok(())
             }
             Err(Errno::NOENT | Errno::NOTDIR) => Err(missing()),
-            Err(error) => Err(applying("linking", entry)(error.into())),
+            Err(error) => Err(applying("create a hard link for", entry)(error.into())),
         }
     }
 
@@ -335,17 +336,17 @@ impl<'a> Unpacker<'a> {
         }
         // A whiteout hides only names of the layers below. What this layer itself has under the
         // name stays: a file hides them anyway, a directory must be made opaque.
-        match rootdir::look(parent, hidden).map_err(applying("looking at", entry))? {
+        match rootdir::look(parent, hidden).map_err(applying("stat", entry))? {
             Some(stat) if rootdir::file_type(&stat) == FileType::Directory => {
                 let fd = rootdir::open_directory(parent, hidden)
-                    .map_err(applying("opening directory", entry))?;
+                    .map_err(applying("open the directory of", entry))?;
                 set_opaque(entry, fd.as_fd())
             }
             Some(_) => Ok(()),
             None => {
                 let mode = Mode::empty();
                 rustix::fs::mknodat(parent, hidden, FileType::CharacterDevice, mode, 0)
-                    .map_err(|error| applying("writing whiteout", entry)(error.into()))
+                    .map_err(|error| applying("write a whiteout for", entry)(error.into()))
             }
         }
     }
@@ -354,9 +355,9 @@ impl<'a> Unpacker<'a> {
     fn metadata(&mut self, entry: &Entry, fd: BorrowedFd<'_>) -> Result<(), UnpackError> {
         let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
         rustix::fs::fchown(fd, Some(uid), Some(gid))
-            .map_err(|error| applying("setting the owner of", entry)(error.into()))?;
+            .map_err(|error| applying("set the owner of", entry)(error.into()))?;
         rustix::fs::fchmod(fd, Mode::from_raw_mode(entry.mode))
-            .map_err(|error| applying("setting the mode of", entry)(error.into()))?;
+            .map_err(|error| applying("set the mode of", entry)(error.into()))?;
         for (name, value) in &entry.xattrs {
             // Other attributes would affect the host: `trusted.overlay.*` redirects lookups of
             // overlayfs.
@@ -367,7 +368,7 @@ impl<'a> Unpacker<'a> {
                 Ok(()) => {}
                 Err(Errno::OPNOTSUPP) => self.seen.xattrs_skipped += 1,
                 Err(error) => {
-                    return Err(applying("setting an attribute of", entry)(error.into()));
+                    return Err(applying("set an attribute of", entry)(error.into()));
                 }
             }
         }
@@ -379,7 +380,7 @@ impl<'a> Unpacker<'a> {
             // A later entry may have replaced the directory.
             let Ok(fd) = self.root.directory(&names) else { continue };
             rustix::fs::futimens(&*fd, &times(mtime)).map_err(|error| UnpackError::Apply {
-                operation: "setting the time of",
+                operation: "set the time of",
                 path: join(&names).to_string_lossy().into_owned(),
                 source: error.into(),
             })?;
@@ -391,30 +392,30 @@ impl<'a> Unpacker<'a> {
 fn symlink(entry: &Entry, parent: BorrowedFd<'_>, name: &OsStr) -> Result<(), UnpackError> {
     // The target is kept as written: the container follows the link, inside its own root.
     rustix::fs::symlinkat(OsStr::from_bytes(&entry.link), parent, name)
-        .map_err(|error| applying("making symbolic link", entry)(error.into()))?;
+        .map_err(|error| applying("create a symlink for", entry)(error.into()))?;
     owner_and_time(entry, parent, name)
 }
 
 fn fifo(entry: &Entry, parent: BorrowedFd<'_>, name: &OsStr) -> Result<(), UnpackError> {
     let mode = Mode::from_raw_mode(entry.mode);
     rustix::fs::mknodat(parent, name, FileType::Fifo, mode, 0)
-        .map_err(|error| applying("making fifo", entry)(error.into()))?;
+        .map_err(|error| applying("create a FIFO for", entry)(error.into()))?;
     owner_and_time(entry, parent, name)?;
     // Set the mode again, because the umask removed bits.
     rustix::fs::chmodat(parent, name, mode, AtFlags::empty())
-        .map_err(|error| applying("setting the mode of", entry)(error.into()))
+        .map_err(|error| applying("set the mode of", entry)(error.into()))
 }
 
 fn owner_and_time(entry: &Entry, parent: BorrowedFd<'_>, name: &OsStr) -> Result<(), UnpackError> {
     let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
     rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(|error| applying("setting the owner of", entry)(error.into()))?;
+        .map_err(|error| applying("set the owner of", entry)(error.into()))?;
     rustix::fs::utimensat(parent, name, &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(|error| applying("setting the time of", entry)(error.into()))
+        .map_err(|error| applying("set the time of", entry)(error.into()))
 }
 
 fn set_opaque(entry: &Entry, fd: BorrowedFd<'_>) -> Result<(), UnpackError> {
-    rootdir::set_opaque(fd).map_err(applying("hiding what is below", entry))
+    rootdir::set_opaque(fd).map_err(applying("set the opaque attribute for", entry))
 }
 
 fn times((tv_sec, nanos): (i64, u32)) -> Timestamps {

@@ -13,30 +13,30 @@ pub struct JobSummary {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
     pub parents: Vec<String>,
-    /// Those of them that have not succeeded since the last start.
+    /// The parents that have not succeeded since the last run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
     pub disabled: bool,
-    /// What a run does, in short.
+    /// A short form of the job's command.
     pub command: String,
-    /// The image in which it runs; empty = with the machine's own programs.
+    /// The job's image; empty if it runs the host's own binaries.
     pub image: String,
     /// The next due time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
     pub running: u32,
-    /// Runs that wait for a machine, for another run, or to be tried again.
+    /// Runs that are waiting for a node, another run or a retry.
     pub waiting: u32,
     /// How the last run ended, as in [`RunView::state`]; `None` if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_at: Option<String>,
-    /// It is there for one run, which somebody started.
+    /// Whether this is a one-off job that exists for a single manual run.
     pub single: bool,
 }
 
-/// Answer to `GET /v1/bramble/jobs/{job}`.
+/// Response to `GET /v1/bramble/jobs/{job}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JobDetails {
@@ -44,7 +44,7 @@ pub struct JobDetails {
     pub job: JobSummary,
     pub successes: u32,
     pub errors: u32,
-    /// Due times without a run of their own.
+    /// Number of scheduled runs that were skipped.
     pub skipped: u32,
     /// The latest of these, the latest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -58,8 +58,8 @@ pub struct JobDetails {
 #[serde(rename_all = "camelCase")]
 pub struct RunView {
     pub id: String,
-    /// `waiting`, `starting` or `running`; `succeeded`, `failed`, `killed`, or `unknown`: the
-    /// machine went away; `unreported`: an `async` job has not told its end yet.
+    /// `waiting`, `starting`, `running`, `succeeded`, `failed`, `killed`, `unknown` (the node
+    /// became unreachable) or `unreported` (an `async` job has not reported its result yet).
     pub state: String,
     /// `schedule`, `parents` or `request`.
     pub cause: String,
@@ -74,14 +74,14 @@ pub struct RunView {
     pub exit_code: Option<i32>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The last task, which has the output, and its machine.
+    /// The last task, which has the output, and its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
 
-/// Answer to a request that starts a run.
+/// Response to a request that starts a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RunStarted {

@@ -4,10 +4,10 @@ use bramble_core::model::Rights;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Answer to `GET /v1/bramble/whoami`.
+/// Response to `GET /v1/bramble/whoami`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoAmI {
-    /// Absent for somebody on the machine itself, and with `open-api`: everything is allowed.
+    /// Absent for a local user on the node and with `open-api`; both have all permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// By group.
@@ -15,7 +15,7 @@ pub struct WhoAmI {
     pub rights: Rights,
 }
 
-/// Answer to `GET /v1/bramble/users`.
+/// Response to `GET /v1/bramble/users`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users {
     pub users: Vec<UserView>,
@@ -41,7 +41,7 @@ pub struct TokenView {
     pub expires_at: Option<String>,
 }
 
-/// Answer to `PUT /v1/bramble/users/{user}/tokens/{token}`. It is the only one with the token.
+/// Response to `PUT /v1/bramble/users/{user}/tokens/{token}`. No other response contains the token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NewToken {

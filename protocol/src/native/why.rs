@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Where the instances of an app would be placed, and what prevents the others: the answer to
-/// `POST` and `PUT` of an app with `dryRun=true`.
+/// Where an app's instances would be placed, and why the rest cannot be. Response to `POST` and
+/// `PUT` of an app with `dryRun=true`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ForecastView {
@@ -30,7 +30,7 @@ pub struct PlacementView {
 pub struct ObstacleView {
     pub agent_id: String,
     pub host: String,
-    /// Whether the agent has an offer now; an agent that is away has none.
+    /// Whether the agent currently has an offer. An unreachable agent has none.
     pub offers: bool,
     pub reasons: Vec<ReasonView>,
 }
@@ -69,27 +69,26 @@ pub struct Why {
     pub last_failure: Option<String>,
     /// The messages of tasks that are not ready: task and message.
     pub progress: Vec<(String, String)>,
-    /// The last tasks that ended although they should have kept running, the latest last.
+    /// Recent tasks that exited unexpectedly, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<EndView>,
     /// Agents where the app failed so often lately that others are preferred.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<AvoidedView>,
-    /// Set if the present version is an earlier one that was restored because a change did not
-    /// work.
+    /// Set if the current version was restored by a rollback after a failed change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_back: Option<TakenBackView>,
-    /// How and why the app gave itself its present number of instances.
+    /// The most recent autoscaling decision and its reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaled: Option<String>,
-    /// Why it cannot follow its load.
+    /// Why the autoscaling metric cannot be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unread_metric: Option<String>,
     /// The version that `rollback` would restore: the last other one that worked.
     #[serde(default)]
     pub way_back: Option<WayBackView>,
     pub outlook: ForecastView,
-    /// Service ports at which nodes do not answer for the app.
+    /// The app's service ports that some nodes cannot serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_ports: Vec<LostPortView>,
     /// Nodes that cannot reach its tasks on other nodes, a sentence each.
@@ -97,7 +96,7 @@ pub struct Why {
     pub unreached: Vec<String>,
 }
 
-/// A service port that belongs to another app, or on some machines to other programs.
+/// A service port that belongs to another app, or to other processes on some nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LostPortView {
@@ -108,7 +107,7 @@ pub struct LostPortView {
     pub hosts: Vec<String>,
 }
 
-/// How a task ended that should have kept running; also an item of `GET /v1/bramble/ended`.
+/// An unexpected task exit; also an item of `GET /v1/bramble/ended`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EndView {
@@ -145,7 +144,7 @@ pub struct AvoidedView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TakenBackView {
-    /// The version that was taken back.
+    /// The version that was rolled back.
     pub version: String,
     pub at: String,
     pub reason: String,

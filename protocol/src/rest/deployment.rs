@@ -1,5 +1,5 @@
-//! Deployments in JSON (Marathon's contract, section 2.4), and the answer to a request that starts
-//! one.
+//! Deployments in JSON (Marathon's contract, section 2.4), and the response to a request that
+//! starts one.
 
 use super::probing::ReadinessCheckResultJson;
 use crate::timestamp;
@@ -14,7 +14,7 @@ pub struct DeploymentResult {
     pub deployment_id: String,
 }
 
-/// Write the answer of a change that started `id`.
+/// Returns the response to a change that started deployment `id`.
 pub fn result(version: Time, id: &DeploymentId) -> DeploymentResult {
     DeploymentResult { version: timestamp::format(version), deployment_id: id.0.clone() }
 }

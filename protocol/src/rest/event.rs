@@ -275,7 +275,7 @@ impl EventBody {
         }
     }
 
-    /// Whether Marathon has no such type.
+    /// Whether this event type is specific to bramble.
     pub fn is_own(&self) -> bool {
         matches!(self, EventBody::AppScaled { .. } | EventBody::JobRun { .. })
     }

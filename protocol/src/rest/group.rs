@@ -1,4 +1,4 @@
-//! Groups as requests give them and as answers show them (Marathon's contract, section 2.3).
+//! Groups in requests and responses (Marathon's contract, section 2.3).
 
 use super::update::{AppUpdate, Field};
 use crate::timestamp;
@@ -18,12 +18,13 @@ pub struct GroupUpdate {
     pub dependencies: Field<Vec<String>>,
     /// Parts per million by which every app's count is multiplied.
     pub scale_by_ppm: Field<u64>,
-    /// The version to go back to.
+    /// The version to roll back to.
     pub version: Field<Time>,
 }
 
 impl GroupUpdate {
-    /// Whether the request has only `id` and a key that must be alone (`version`, `scaleBy`).
+    /// Whether the request has only `id` and at most one of the exclusive keys `version` and
+    /// `scaleBy`.
     pub fn goes_alone(&self) -> bool {
         let others = GroupUpdate {
             id: Field::Absent,
@@ -36,7 +37,7 @@ impl GroupUpdate {
     }
 }
 
-/// A group in an answer. `A` is the form of its apps; a list that was not requested has no key.
+/// A group in a response. `A` is the type of its apps. Lists that were not requested are omitted.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupJson<A> {

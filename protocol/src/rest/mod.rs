@@ -1,6 +1,6 @@
-//! The REST JSON of the Marathon-compatible API: reading requests, writing answers.
+//! Request parsing and response types of the Marathon-compatible REST API.
 //!
-//! This module only defines the text forms. The master's `normalize` sets defaults and
+//! This module defines only the JSON formats. The master's `normalize` sets defaults and
 //! `core::validate` checks the rules; nothing here uses state or a clock.
 
 pub mod app;

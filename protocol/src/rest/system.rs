@@ -6,7 +6,7 @@
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-/// The version of Marathon whose answers this API follows; some clients check it.
+/// The Marathon version that this API emulates. Some clients check it.
 pub const MARATHON_VERSION: &str = "1.10.26";
 
 /// `{"leader":"host:port"}`, without a scheme.
@@ -29,7 +29,7 @@ pub struct System<'a> {
     pub hostname: &'a str,
     pub default_network_name: Option<&'a str>,
     pub http_port: u16,
-    /// Origins of web pages that may read answers.
+    /// Origins allowed by CORS.
     pub allow_origins: &'a [String],
     pub service_ports: (u16, u16),
     /// Marathon's `features` that are on.

@@ -90,7 +90,7 @@ pub struct AppUpdate {
     pub residency: Field<Residency>,
     pub resource_limits: Field<ResourceLimits>,
     pub tty: Field<bool>,
-    /// In an update: the version to go back to. Ignored on create.
+    /// In an update, the version to roll back to. Ignored on create.
     pub version: Field<Time>,
 }
 
@@ -100,7 +100,7 @@ impl AppUpdate {
         self.version.given().copied().filter(|_| self.has_only_version_and_id())
     }
 
-    /// Whether it asks for no instances, and for nothing else.
+    /// Whether the request only scales the app to zero instances.
     pub fn only_stops(&self) -> bool {
         let (id, instances) = (self.id.clone(), self.instances.clone());
         instances.given() == Some(&0)

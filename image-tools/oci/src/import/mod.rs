@@ -1,10 +1,10 @@
-//! Copies an image from another node's store.
+//! Copies an image from a peer's store.
 //!
-//! The other node is not trusted; digests prove everything. The digest in the image's name leads to
-//! its configuration, which has the digests of the unpacked layers. So a layer may come in another
-//! blob than the image's own manifest names, with another compression. The index names the image
-//! only when all of it is here. Until then, received blobs stay in `partial/`, so that they need
-//! not be sent again after a lost connection or a restart.
+//! The peer is not trusted, so everything is verified by digest. The digest in the image reference
+//! identifies the configuration, which lists the digests of the unpacked layers. A layer may
+//! therefore arrive in a differently compressed blob than the manifest lists. The image is indexed
+//! only when it is complete. Until then, received blobs stay in `partial/`, so they are not sent
+//! again after a lost connection or a restart.
 
 mod transfer;
 
@@ -48,23 +48,23 @@ pub trait BlobSource: Sync {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    #[error("transfer of {what} broke off")]
+    #[error("transfer of {what} was interrupted")]
     Transfer {
         what: String,
         #[source]
         source: io::Error,
     },
-    #[error("its image is for {offered}, this machine is {host}")]
+    #[error("the peer's image is for {offered}, but this node is {host}")]
     Platform { offered: String, host: String },
-    #[error("what it gives is not what it should be")]
+    #[error("the peer sent corrupt data")]
     Wrong(#[source] StoreError),
-    #[error("its image is not that of digest {0}")]
+    #[error("the peer's image does not match digest {0}")]
     OtherImage(Digest),
-    #[error("its image does not fit together")]
+    #[error("the peer's image is inconsistent")]
     Document(#[source] DocumentError),
     #[error(transparent)]
     Store(StoreError),
-    #[error("image work was stopped, since the program ends")]
+    #[error("the import was cancelled because bramble is stopping")]
     Stopped,
 }
 
@@ -87,7 +87,7 @@ impl From<StoreError> for ImportError {
 }
 
 impl ImportError {
-    /// Whether that node's copy is wrong, and not only unavailable at the moment.
+    /// Whether the peer's copy is corrupt, as opposed to temporarily unavailable.
     pub fn is_wrong(&self) -> bool {
         matches!(
             self,
@@ -95,7 +95,7 @@ impl ImportError {
         )
     }
 
-    /// Whether the fault is on this machine, so that no other node can help.
+    /// Whether the error is local to this node, so trying another peer cannot help.
     pub fn is_local(&self) -> bool {
         matches!(self, ImportError::Store(_) | ImportError::Stopped)
     }
@@ -168,7 +168,7 @@ impl Import {
             if parts.host != host {
                 return Err(ImportError::Platform { offered, host });
             }
-            progress(format!("warning: {} is for {offered}, this machine is {host}", self.name));
+            progress(format!("warning: {} is for {offered}, but this node is {host}", self.name));
         }
         one_layer_a_blob(parts)?;
         let meter = Meter::new(&self.name, source.name(), parts.layer_bytes(), progress);
@@ -192,7 +192,7 @@ impl Import {
         self.commit(image, proven.documents).await
     }
 
-    /// Follows the digests from the image's name to its layers.
+    /// Verifies the chain of digests from the image reference to the layers.
     async fn prove<S: BlobSource>(&self, parts: &Parts, source: &S) -> Result<Proven, ImportError> {
         let bytes = self.document(&parts.config, "configuration", source).await?;
         let config = ConfigFile::parse(&bytes).map_err(ImportError::Document)?;
@@ -329,8 +329,8 @@ impl Import {
     }
 }
 
-/// Refuse a blob that is listed for two layers: it can only be one, and both would be written to
-/// one file.
+/// Rejects a blob that is listed for two different layers. It can match only one, and both would be
+/// written to the same file.
 fn one_layer_a_blob(parts: &Parts) -> Result<(), ImportError> {
     let mut layers = BTreeMap::new();
     for LayerPart { diff_id, blob, .. } in &parts.layers {
@@ -349,7 +349,7 @@ fn publish(session: &Session, staged: &Staged) -> Result<(), StoreError> {
     let place = session.store().path(&Object::Blob(staged.digest.clone()));
     if !place.exists() && !staged.path.exists() {
         let gone = io::Error::from(io::ErrorKind::NotFound);
-        return Err(failed("finding", &staged.path)(gone));
+        return Err(failed("failed to find", &staged.path)(gone));
     }
     session.publish_blob(staged)
 }

@@ -1,7 +1,7 @@
-//! Fetches blobs from a node: documents into memory, layers into partial files.
+//! Fetches blobs from a peer: documents into memory, layers into partial files.
 //!
-//! Owns the limits of a transfer: no more bytes than announced, and no wait without end. The
-//! runtime reads from the network; a thread that may block writes to the disk.
+//! Transfers are limited to the announced size, and reads time out. Network reads run on the async
+//! runtime and disk writes on a blocking thread.
 
 use super::{BlobSource, ImportError, Progress};
 use crate::reference::ImageReference;
@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// Longest wait for the next bytes. If the node has gone, the link notices it sooner.
+/// Timeout for each read. The peer link detects an unreachable node sooner.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// Bytes that are passed to the disk at once, and how many such pieces may wait.
+/// Size of each chunk passed to the disk writer, and the number of chunks that may be queued.
 const PIECE_BYTES: usize = 64 * 1024;
 const PIECES_MAX: usize = 8;
 /// Pause between two progress messages.
@@ -108,7 +108,7 @@ pub(super) async fn fetch<S: BlobSource>(
             let (what, expected) = (format!("layer {}", blob.digest), blob.digest.clone());
             return Err(StoreError::DigestMismatch { what, expected, actual: digest }.into());
         }
-        tracing::info!(blob = %blob.digest, "a blob that came in parts does not fit its digest");
+        tracing::info!(blob = %blob.digest, "resumed blob does not match its digest, restarting the transfer");
     }
 }
 

@@ -9,7 +9,7 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-/// Most characters of a registry's own message that are shown.
+/// Maximum number of characters shown from a registry's error message.
 const MESSAGE_LENGTH_MAX: usize = 300;
 
 #[derive(Debug, thiserror::Error)]

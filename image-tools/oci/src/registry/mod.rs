@@ -1,8 +1,8 @@
-//! Pulling an image from a registry into the store (OCI distribution-spec, "Pull").
+//! Pulls an image from a registry into the store (OCI distribution-spec, "Pull").
 //!
-//! Owns which protocol and credentials are used for a registry, the way from a reference to one
-//! manifest, and fetching several layers at once. The store verifies every blob, whatever the HTTP
-//! client reports. The index names nothing that is not complete in the store.
+//! Selects the protocol and credentials, resolves the reference to a manifest, and fetches layers
+//! concurrently. The store verifies every blob, regardless of what the HTTP client reports. An
+//! image is indexed only when it is complete.
 
 mod client;
 mod error;
@@ -30,10 +30,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use transfer::{fetch_blob, fetch_document, head_digest};
 
-/// Most layers of one image that are fetched or unpacked at once.
+/// Maximum layers of one image that are fetched or unpacked concurrently.
 const LAYERS_AT_ONCE: usize = 3;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two pieces of a body, not for the whole body.
+/// Applies between two chunks of a body, not to the whole body.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns an HTTP client builder with the node's resolver and trust store. With `insecure`, it
@@ -43,9 +43,8 @@ pub type HttpClientFactory = fn(insecure: bool) -> reqwest::ClientBuilder;
 /// How to connect to registries.
 #[derive(Clone, Debug)]
 pub struct RegistryConfig {
-    /// Registries whose certificates are not verified, or that use plain http, besides those on
-    /// this machine: `host:port`, or `host` for all its ports. Of their replies only that is
-    /// verified which a digest names.
+    /// Registries, in addition to loopback, that use plain HTTP or unverified certificates:
+    /// `host:port`, or `host` for all ports. Only content addressed by digest is verified for them.
     pub insecure_registries: Vec<String>,
     /// A file as `docker login` writes it. `None` = anonymous everywhere.
     pub docker_config: Option<PathBuf>,
@@ -139,8 +138,8 @@ impl Registry {
         Ok(Pull { client, bench, name: reference.clone() })
     }
 
-    /// True of registries on this machine, whose traffic nobody else can read, and of those that
-    /// the user configured.
+    /// Whether the registry is configured as insecure or is on loopback, where traffic cannot be
+    /// intercepted.
     fn is_insecure(&self, registry: &str) -> bool {
         let host = host_of(registry);
         let mut known = self.config.insecure_registries.iter();
@@ -167,7 +166,7 @@ struct Pull {
     name: ImageReference,
 }
 
-/// What was found for a reference.
+/// The manifest that a reference resolved to.
 struct Resolved {
     manifest: Manifest,
     digest: Digest,
@@ -192,7 +191,7 @@ impl Pull {
             .map_err(|source| PullError::Document { reference: reference.clone(), source })?;
         let platform = config.platform(&host);
         if host.rank(&platform).is_none() {
-            progress(format!("warning: {reference} is for {platform}, this machine is {host}"));
+            progress(format!("warning: {reference} is for {platform}, but this node is {host}"));
         }
         let count = resolved.manifest.layers.len();
         let pairs = config.rootfs.diff_ids.iter().zip(&resolved.manifest.layers).enumerate();
@@ -293,7 +292,7 @@ impl Pull {
         }
         let path = staged.path.clone();
         let bytes = blocking(move || {
-            std::fs::read(&path).map_err(failed("reading", &path)).map_err(PullError::from)
+            std::fs::read(&path).map_err(failed("failed to read", &path)).map_err(PullError::from)
         })
         .await?;
         ConfigFile::parse(&bytes).map_err(|source| PullError::Document { reference, source })
@@ -317,7 +316,7 @@ impl Pull {
         };
         let wanted = diff_id.clone();
         if let Some(bytes) = self.work(move |session| Ok(session.present_layer(&wanted))).await? {
-            progress(format!("{step} is already here"));
+            progress(format!("{step} already exists"));
             return Ok(layer(bytes));
         }
         let path = self.bench.session().store().path(&blob);

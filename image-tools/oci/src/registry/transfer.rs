@@ -1,7 +1,7 @@
-//! Requests of a pull: documents are read into memory, blobs into staging files.
+//! Registry downloads: documents are read into memory, blobs into staging files.
 //!
-//! Owns retries: a bounded number of them; a blob continues where its transfer stopped. The network
-//! is read on the runtime, files are written on a thread that may block.
+//! Retries are bounded, and an interrupted blob download resumes at its offset. Network reads run
+//! on the async runtime and file writes on a blocking thread.
 
 use super::Pull;
 use super::client::read_body;
@@ -20,17 +20,17 @@ use tokio::sync::mpsc;
 const ACCEPTED: [&str; 4] = [OCI_MANIFEST, DOCKER_MANIFEST, OCI_INDEX, DOCKER_LIST];
 /// Longest `Retry-After` that a pull waits for. With a longer one it fails and reports the delay.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
-/// Pauses between the tries of a document. Short: nothing has been transferred yet, and the caller
-/// may be able to use an image that is already here.
+/// Retry delays for a document. They are short because nothing has been transferred yet and the
+/// caller may have a cached image.
 pub(super) const DOCUMENT_PAUSES_MS: &[u64] = &[250, 500, 1_000];
-/// Pauses between the tries of a blob: a router needs a minute to restart.
+/// Retry delays for a blob. They cover the minute that a router takes to restart.
 const BLOB_PAUSES_MS: &[u64] = &[500, 5_000, 10_000, 15_000, 20_000];
-/// Divides the pauses, so that tests are fast.
+/// Shortens the retry delays in tests.
 const PAUSE_PARTS: u64 = if cfg!(test) { 500 } else { 1 };
-/// Most pieces of a body (some 16 KiB each) that wait to be written.
+/// Maximum body chunks (about 16 KiB each) queued for writing.
 const PIECES_MAX: usize = 32;
 
-/// Counts the tries and waits between them.
+/// Counts attempts and waits between them.
 struct Tries {
     pauses: std::slice::Iter<'static, u64>,
     retry_after_max: Duration,

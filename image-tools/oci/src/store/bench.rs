@@ -1,7 +1,7 @@
-//! A session for asynchronous code: its work runs on threads that may block.
+//! Async wrapper for a session that runs its work on blocking threads.
 //!
-//! Owns knowing when all work has ended, also work whose caller was dropped: only then can the
-//! session's directory be removed.
+//! Tracks outstanding work, including work whose caller was dropped, because the session's
+//! directory can be removed only after all of it has finished.
 
 use super::{Session, Store, StoreError};
 use std::sync::Arc;

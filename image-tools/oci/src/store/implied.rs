@@ -38,7 +38,7 @@ impl Store {
         }
         let path = self.implied_file(diff_id);
         let lines: Vec<&[u8]> = paths.iter().map(|path| path.as_os_str().as_bytes()).collect();
-        std::fs::write(&path, lines.join(&0)).map_err(failed("writing", &path))
+        std::fs::write(&path, lines.join(&0)).map_err(failed("failed to write", &path))
     }
 
     fn implied(&self, diff_id: &Digest) -> BTreeSet<PathBuf> {

@@ -1,7 +1,7 @@
-//! The index of images: which content belongs to a reference.
+//! The image index (`images.json`), which maps references to content.
 //!
-//! Owns the file `images.json`. An entry does not prove that the content exists, only that it was
-//! complete when the index was written.
+//! An entry does not prove that the content exists, only that it was complete when the index was
+//! written.
 
 use super::{Object, StoreError, failed};
 use crate::digest::Digest;
@@ -20,9 +20,10 @@ const VERSION: u32 = 1;
 pub struct Image {
     /// In full: `docker.io/library/nginx:latest`.
     pub reference: String,
-    /// Of the manifest; for archives of `docker save`, which have none, of the configuration.
+    /// Manifest digest, or the configuration digest for `docker save` archives, which have no
+    /// manifest.
     pub digest: Digest,
-    /// Of the multi-platform index from which the manifest was chosen.
+    /// Digest of the multi-platform index from which the manifest was selected.
     pub index_digest: Option<Digest>,
     pub config_digest: Digest,
     /// `linux/arm/v7`.
@@ -38,10 +39,10 @@ pub struct Image {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layer {
-    /// Of the uncompressed archive: the name of the unpacked directory.
+    /// Digest of the uncompressed archive. It is also the name of the unpacked directory.
     pub diff_id: Digest,
-    /// Of the archive as it was transferred. This blob may be missing, if the layer was already
-    /// here from another source.
+    /// Digest of the archive as transferred. The blob may be missing if the layer already existed
+    /// from another source.
     pub blob: Digest,
     pub unpacked_bytes: u64,
 }
@@ -63,7 +64,7 @@ impl Index {
         let bytes = match std::fs::read(path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Index::default()),
-            Err(error) => return Err(failed("reading", path)(error)),
+            Err(error) => return Err(failed("failed to read", path)(error)),
         };
         #[derive(Deserialize)]
         struct Versioned {
@@ -93,7 +94,7 @@ impl Index {
             let parent = path.parent().unwrap_or(Path::new("."));
             File::open(parent)?.sync_all()
         };
-        write().map_err(failed("writing", path))
+        write().map_err(failed("failed to write", path))
     }
 
     pub(super) fn by_digest(&self, reference: &ImageReference) -> Option<&Image> {

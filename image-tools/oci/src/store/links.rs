@@ -19,12 +19,12 @@ use std::sync::Arc;
 pub(super) const LINKS: &str = "links";
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 
-/// What a layer has at a path.
+/// Result of looking up a path in one layer.
 enum Shown {
     File(Arc<OwnedFd>, OsString),
-    /// Nothing, and it hides what the layers below have.
+    /// Absent, and hidden in the lower layers.
     Hidden,
-    /// Nothing; the layers below count.
+    /// Absent; the lookup continues in the lower layers.
     Transparent,
 }
 
@@ -45,7 +45,7 @@ impl Store {
         let path = self.links_file(diff_id);
         let names = links.iter().flat_map(|link| [&link.path, &link.target]);
         let names: Vec<&[u8]> = names.map(|name| name.as_bytes()).collect();
-        std::fs::write(&path, names.join(&0)).map_err(failed("writing", &path))
+        std::fs::write(&path, names.join(&0)).map_err(failed("failed to write", &path))
     }
 
     /// Make the links of an image's layers to files of the layers below.
@@ -55,7 +55,7 @@ impl Store {
             let bytes = match std::fs::read(&path) {
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(failed("reading", &path)(error)),
+                Err(error) => return Err(failed("failed to read", &path)(error)),
             };
             let dir = self.path(&Object::Layer(layer.diff_id.clone()));
             let below: Vec<PathBuf> = image.layers[..above]
@@ -75,7 +75,7 @@ impl Store {
 
 fn make(layer: &Path, path: &[u8], below: &[PathBuf], target: &[u8]) -> Result<(), StoreError> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-    let linking = || failed("linking in", layer);
+    let linking = || failed("failed to create a hard link in", layer);
     let names = rootdir::clean(path).unwrap_or_default();
     let wanted = rootdir::clean(target).unwrap_or_default();
     // The target may be in the layer itself, if another link has created it there.

@@ -60,34 +60,36 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
-    #[error("index of images {path} is damaged; move it away to begin with no images")]
+    #[error("image index {path} is corrupt. Move it away to start with an empty image store")]
     Index {
         path: PathBuf,
         #[source]
         source: serde_json::Error,
     },
-    #[error("index of images {path} has version {version}, which this program does not know")]
+    #[error("image index {path} has version {version}, which this version of bramble does not \
+         support")]
     IndexVersion { path: PathBuf, version: u32 },
-    #[error("{what} has digest {actual}, not {expected} as promised")]
+    #[error("{what} has digest {actual}, expected {expected}")]
     DigestMismatch { what: String, expected: Digest, actual: Digest },
-    #[error("{what} has {actual} bytes, not {expected} as promised")]
+    #[error("{what} has {actual} bytes, expected {expected}")]
     SizeMismatch { what: String, expected: u64, actual: u64 },
-    #[error("hard link {path:?} names {target:?}, which neither its layer nor one below has")]
+    #[error("hard link {path:?} points to {target:?}, which is not in its layer or any lower \
+         layer")]
     LinkTarget { path: String, target: String },
     #[error(
-        "hard link {path:?} to {target:?} is another file here than in an image that shares this layer; \
-         remove that image first"
+        "hard link {path:?} to {target:?} resolves to a different file in another image \
+         that shares this layer. Remove that image first"
     )]
     LinkDiffers { path: String, target: String },
     #[error(transparent)]
     Budget(#[from] BudgetError),
-    #[error("unpacking layer {diff_id}")]
+    #[error("failed to unpack layer {diff_id}")]
     Unpack {
         diff_id: Digest,
         #[source]
         source: super::unpack::UnpackError,
     },
-    #[error("decompressing layer {diff_id}")]
+    #[error("failed to decompress layer {diff_id}")]
     Decompress {
         diff_id: Digest,
         #[source]
@@ -95,7 +97,7 @@ pub enum StoreError {
     },
 }
 
-/// Adds to an IO error what failed; a full disk has its own variant.
+/// Adds the failed operation and path to an I/O error. A full disk has its own variant.
 pub(crate) fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |source| match source.kind() {
@@ -113,7 +115,7 @@ pub(crate) enum Object {
 
 type LayerLock = tokio::sync::Mutex<()>;
 
-/// The images of one machine. One per directory and process.
+/// A node's image store. Only one process may open a store directory.
 pub struct Store {
     root: PathBuf,
     state: Mutex<State>,
@@ -147,7 +149,7 @@ impl Store {
     ) -> Result<Arc<Store>, StoreError> {
         for dir in ["blobs/sha256", "layers", "partial", "tmp"] {
             let path = root.join(dir);
-            std::fs::create_dir_all(&path).map_err(failed("making directory", &path))?;
+            std::fs::create_dir_all(&path).map_err(failed("failed to create directory", &path))?;
         }
         let lock_path = root.join("lock");
         let lock = File::options()
@@ -155,11 +157,11 @@ impl Store {
             .truncate(false)
             .write(true)
             .open(&lock_path)
-            .map_err(failed("opening", &lock_path))?;
+            .map_err(failed("failed to open", &lock_path))?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(StoreError::InUse(root.to_owned())),
-            Err(error) => return Err(failed("locking", &lock_path)(error.into())),
+            Err(error) => return Err(failed("failed to lock", &lock_path)(error.into())),
         }
         let index = Index::read(&root.join(INDEX_FILE))?;
         let store = Store {
@@ -222,7 +224,7 @@ impl Store {
         self.path(object).with_extension(PENDING)
     }
 
-    /// Removes the notes that were saved when a layer was unpacked.
+    /// Removes the metadata files that were saved when a layer was unpacked.
     fn forget_notes(&self, object: &Object) {
         for kind in [implied::IMPLIED, links::LINKS] {
             // Most layers have no such file.
@@ -234,7 +236,7 @@ impl Store {
         match self.limit_bytes {
             Some(limit) => Ok(Budget::new(limit, &self.root)),
             None => Budget::of_disk(&self.root)
-                .map_err(failed("measuring the free space of", &self.root)),
+                .map_err(failed("failed to check the free space of", &self.root)),
         }
     }
 
@@ -286,7 +288,7 @@ impl Store {
         };
         if let Err(error) = moved.and(unmarked).and(removed) {
             let path = self.path(object);
-            tracing::warn!(path = %path.display(), %error, "unused content stays until restart");
+            tracing::warn!(path = %path.display(), %error, "failed to remove unused content; it remains until restart");
         }
     }
 
@@ -299,8 +301,8 @@ impl Store {
             return Ok(());
         }
         let marker = self.marker(object);
-        File::create(&marker).map_err(failed("marking", &marker))?;
-        std::fs::rename(staged, &place).map_err(failed("moving into place", &place))
+        File::create(&marker).map_err(failed("failed to create marker", &marker))?;
+        std::fs::rename(staged, &place).map_err(failed("failed to move content to", &place))
     }
 
     /// Adds images to the index; afterwards they survive a power failure.
@@ -308,10 +310,10 @@ impl Store {
         for image in images {
             self.link_below(image)?;
         }
-        let root = File::open(&self.root).map_err(failed("opening", &self.root))?;
+        let root = File::open(&self.root).map_err(failed("failed to open", &self.root))?;
         // One call for thousands of files; to sync each of them would take minutes on an SD card.
         rustix::fs::syncfs(&root)
-            .map_err(|error| failed("writing out", &self.root)(error.into()))?;
+            .map_err(|error| failed("failed to sync", &self.root)(error.into()))?;
         let mut state = self.state();
         let mut images_now: BTreeMap<String, Image> = state.index.images.clone();
         for image in images {
@@ -358,8 +360,8 @@ impl Store {
 }
 
 fn children(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
-    let entries = std::fs::read_dir(dir).map_err(failed("listing", dir))?;
-    entries.map(|entry| entry.map(|e| e.path()).map_err(failed("listing", dir))).collect()
+    let entries = std::fs::read_dir(dir).map_err(failed("failed to list", dir))?;
+    entries.map(|entry| entry.map(|e| e.path()).map_err(failed("failed to list", dir))).collect()
 }
 
 fn remove_any(path: &Path) -> Result<(), StoreError> {
@@ -369,7 +371,7 @@ fn remove_any(path: &Path) -> Result<(), StoreError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     };
-    removed.map_err(failed("removing", path))
+    removed.map_err(failed("failed to remove", path))
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! Blobs that are being fetched from other nodes: kept after failures and restarts, so that a
-//! transfer continues where it stopped, from any node.
+//! Partially fetched blobs in `partial/`. They survive failures and restarts, so a transfer can
+//! resume from any peer.
 //!
-//! Owns the files of `partial/` and their limits. Their content is trusted only when the digest of
-//! the whole blob is right.
+//! Their content is trusted only once the digest of the whole blob matches.
 
 use super::{BlobWriter, Object, Staged, Store, StoreError, children, failed, remove_any};
 use crate::digest::Digest;
@@ -14,7 +13,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Most files that are kept; the ones written longest ago are removed first.
+/// Maximum number of retained files. The least recently written are removed first.
 const PARTIALS_MAX: usize = 256;
 /// Age at which a file is removed. By the wall clock: if it is wrong, a transfer starts from the
 /// beginning.
@@ -28,7 +27,7 @@ const READ_BUFFER_BYTES: usize = 128 * 1024;
 /// A blob that is being written, by one writer at a time.
 pub(crate) struct Partial {
     writer: BlobWriter,
-    /// A part of it was there when it was opened, from any node.
+    /// Whether the file already had content, from any peer, when it was opened.
     resumed: bool,
 }
 
@@ -38,7 +37,7 @@ impl Partial {
     pub(crate) fn open(store: &Store, blob: &Digest) -> Result<Partial, StoreError> {
         let path = store.partial_path(blob);
         let mut file = lock(&path)?;
-        let (hasher, size) = hash(&mut file).map_err(failed("reading", &path))?;
+        let (hasher, size) = hash(&mut file).map_err(failed("failed to read", &path))?;
         let writer = BlobWriter { file, path, hasher, size };
         Ok(Partial { writer, resumed: size > 0 })
     }
@@ -59,12 +58,12 @@ impl Partial {
     pub(crate) fn restart(self) -> Result<Partial, StoreError> {
         let BlobWriter { mut file, path, .. } = self.writer;
         let emptied = file.set_len(0).and_then(|()| io::Seek::rewind(&mut file));
-        emptied.map_err(failed("emptying", &path))?;
+        emptied.map_err(failed("failed to truncate", &path))?;
         let writer = BlobWriter { file, path, hasher: Sha256::new(), size: 0 };
         Ok(Partial { writer, resumed: false })
     }
 
-    /// Of all content that is here.
+    /// Returns the digest of the content written so far.
     pub(crate) fn digest(&self) -> Digest {
         Digest::from_hasher(self.writer.hasher.clone())
     }
@@ -81,11 +80,11 @@ fn lock(path: &Path) -> Result<File, StoreError> {
     loop {
         let mut options = File::options();
         let file = options.create(true).truncate(false).read(true).write(true).open(path);
-        let file = file.map_err(failed("opening", path))?;
+        let file = file.map_err(failed("failed to open", path))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(file),
             Err(Errno::WOULDBLOCK) if Instant::now() < until => std::thread::sleep(LOOK_AGAIN),
-            Err(error) => return Err(failed("locking", path)(error.into())),
+            Err(error) => return Err(failed("failed to lock", path)(error.into())),
         }
     }
 }

@@ -1,8 +1,7 @@
-//! The parts of an image that another node must fetch: the blobs in this store.
+//! Lists the blobs that a peer must fetch to import an image from this store.
 //!
-//! Owns finding a blob for every layer. A layer that is here may have come from another blob than
-//! the one that its image names (compressed there, plain here): any blob that unpacks to the layer
-//! is good.
+//! A local layer may have come from a different blob than its image lists (for example, an
+//! uncompressed one). Any blob that unpacks to the layer is acceptable.
 
 use super::{Image, Object, Store, StoreError, failed};
 use crate::digest::Digest;
@@ -74,9 +73,9 @@ impl Store {
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed("opening", &path)(error)),
+            Err(error) => return Err(failed("failed to open", &path)(error)),
         };
-        let size = file.metadata().map_err(failed("measuring", &path))?.len();
+        let size = file.metadata().map_err(failed("failed to stat", &path))?.len();
         Ok(Some((file, size)))
     }
 

@@ -1,7 +1,7 @@
-//! One load or pull: the content that it has staged and claimed, and its end.
+//! Tracks the content that one load or pull has staged and claimed.
 //!
-//! Owns a directory below `tmp/` and a list of claims. If it is dropped without a commit, nothing
-//! of it stays. Blocking: callers on an async runtime use it from `spawn_blocking`.
+//! A session owns a directory in `tmp/` and a list of claims. Dropping it without a commit discards
+//! everything. All calls block, so async callers use `spawn_blocking`.
 
 use super::{Image, Object, Store, StoreError, failed};
 use crate::budget::Budget;
@@ -37,7 +37,7 @@ impl Session {
         let number = store.next_session.fetch_add(1, Ordering::Relaxed);
         let dir = store.root().join("tmp").join(number.to_string());
         let budget = store.budget()?;
-        std::fs::create_dir(&dir).map_err(failed("making directory", &dir))?;
+        std::fs::create_dir(&dir).map_err(failed("failed to create directory", &dir))?;
         Ok(Session {
             store: Arc::clone(store),
             dir,
@@ -67,7 +67,7 @@ impl Session {
     /// Opens a file that hashes and counts what is written to it.
     pub(crate) fn stage(&self) -> Result<BlobWriter, StoreError> {
         let path = self.new_path("blob");
-        let file = File::create_new(&path).map_err(failed("making", &path))?;
+        let file = File::create_new(&path).map_err(failed("failed to create", &path))?;
         Ok(BlobWriter { file, path, hasher: Sha256::new(), size: 0 })
     }
 
@@ -105,13 +105,13 @@ impl Session {
     /// Unpacks an archive whose content must have this diff id, and moves the layer into place. The
     /// caller holds the layer's claim and lock.
     pub(crate) fn unpack(&self, archive: &Path, diff_id: &Digest) -> Result<Unpacked, StoreError> {
-        let file = File::open(archive).map_err(failed("opening", archive))?;
+        let file = File::open(archive).map_err(failed("failed to open", archive))?;
         let reader = decompressed(file)
             .map_err(|source| StoreError::Decompress { diff_id: diff_id.clone(), source })?;
         let dir = self.new_path("layer");
-        std::fs::create_dir(&dir).map_err(failed("making directory", &dir))?;
+        std::fs::create_dir(&dir).map_err(failed("failed to create directory", &dir))?;
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        std::fs::set_permissions(&dir, mode).map_err(failed("setting the mode of", &dir))?;
+        std::fs::set_permissions(&dir, mode).map_err(failed("failed to set the mode of", &dir))?;
 
         let mut tar = TarStream::verified(HashingReader::new(reader));
         let unpacked = unpack_layer(&mut tar, &dir, &self.budget)
@@ -175,7 +175,7 @@ impl Drop for Session {
         }
         if let Err(error) = std::fs::remove_dir_all(&self.dir) {
             let path = self.dir.display();
-            tracing::warn!(%path, %error, "temporary files stay until restart");
+            tracing::warn!(%path, %error, "failed to remove temporary files; they remain until restart");
         }
     }
 }
@@ -191,7 +191,7 @@ pub(crate) struct BlobWriter {
 impl BlobWriter {
     pub(crate) fn write(&mut self, bytes: &[u8], budget: &Budget) -> Result<(), StoreError> {
         budget.take(bytes.len() as u64)?;
-        self.file.write_all(bytes).map_err(failed("writing", &self.path))?;
+        self.file.write_all(bytes).map_err(failed("failed to write", &self.path))?;
         self.hasher.update(bytes);
         self.size += bytes.len() as u64;
         Ok(())
@@ -207,7 +207,7 @@ impl BlobWriter {
 }
 
 impl Staged {
-    /// Returns an error if the content is not what a descriptor promised.
+    /// Returns an error if the content does not match the expected digest and size.
     pub(crate) fn check(
         &self,
         what: &str,

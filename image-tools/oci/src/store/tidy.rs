@@ -1,6 +1,6 @@
-//! Removes images by name, and content that no image names any more.
+//! Removes images and garbage-collects unreferenced content.
 //!
-//! Owns that nothing is removed which a load, a pull or a container still uses.
+//! Content that a load, a pull or a container still uses is never removed.
 
 use super::{Index, Object, Store, StoreError, children, remove_any};
 use crate::digest::Digest;
@@ -27,8 +27,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Remove blobs and layers that no image names and no load uses, and that are not among the
-    /// directories `in_use`. Returns how many. Blocks.
+    /// Removes blobs and layers that no image references, no load has claimed and `in_use` does not
+    /// list. Returns the number removed. Blocks.
     ///
     /// # Errors
     /// The store cannot be read or written.
@@ -54,7 +54,7 @@ impl Store {
                     // longer.
                     let number = self.next_session.fetch_add(1, Ordering::Relaxed);
                     let grave = self.root.join("tmp").join(format!("{number}-removed"));
-                    std::fs::rename(&path, &grave).map_err(super::failed("removing", &path))?;
+                    std::fs::rename(&path, &grave).map_err(super::failed("failed to remove", &path))?;
                     let _ = std::fs::remove_file(self.marker(&object));
                     self.forget_notes(&object);
                     grave

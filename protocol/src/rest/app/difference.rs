@@ -1,16 +1,17 @@
-//! What differs between two versions of an app, as people read it.
+//! Human-readable differences between two versions of an app.
 
 use super::canonical;
 use bramble_core::model::App;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// Fields that differ in each version.
+/// Fields that change with every version.
 const NEVER_TOLD: [&str; 2] = ["version", "versionInfo"];
-/// Longest value in characters that is told as a whole.
+/// Maximum length, in characters, of a value that is shown.
 const VALUE_CHARS_MAX: usize = 60;
 
-/// The fields in which two versions differ, for example `instances: 1 -> 3`. Secrets are none of them.
+/// Returns the fields that differ, for example `instances: 1 -> 3`. Secret values are never
+/// included.
 pub fn differences(before: &App, after: &App) -> Vec<String> {
     let fields = |app: &App| match serde_json::to_value(canonical(app)) {
         Ok(Value::Object(fields)) => fields,
@@ -44,7 +45,7 @@ fn collect(
     }
 }
 
-/// A value, unless it is long.
+/// Formats a value, or returns `None` if it is too long.
 fn told(value: Option<&Value>) -> Option<String> {
     match value {
         None | Some(Value::Null) => Some("none".into()),

@@ -82,7 +82,7 @@ pub struct AppJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     pub version: String,
-    /// Left out of the answer to a `POST`, which contains only the version.
+    /// Omitted from the response to a `POST`, which contains only the version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version_info: Option<VersionInfoJson>,
     pub kill_selection: &'static str,

@@ -66,7 +66,7 @@ impl AppView {
         }
     }
 
-    /// The answer to a `POST` that started `deployment`.
+    /// Returns the response to a `POST` that started `deployment`.
     pub fn created(app: &App, deployment: &DeploymentId) -> Self {
         let mut view = Self::new(app);
         view.app.version_info = None;

@@ -78,8 +78,8 @@ const HEALTH_CHECK: Shape = Object(&[
     ("maxConsecutiveFailures", Plain),
 ]);
 
-/// Whether the answer has the 0.7 form: the request has a classic key, and every key at every depth
-/// existed in 0.7.6 and has a value.
+/// Whether the response uses the 0.7 format: the request has a classic key, and every key at every
+/// depth existed in 0.7.6 and has a value.
 pub fn is_classic(request: &Value) -> bool {
     let docker = &request["container"]["docker"];
     let has = |object: &Value, key: &str| object.get(key).is_some();

@@ -21,7 +21,7 @@ pub use keys::is_classic;
 use bramble_core::model::App;
 use serde_json::Value;
 
-/// Write the 0.7 form of the answer to `request`, which created `app`.
+/// Returns the 0.7 response to `request`, which created `app`.
 pub fn classic(app: &App, request: &Value) -> String {
     write::app(app, request)
 }

@@ -161,7 +161,7 @@ fn count(errors: &mut Errors, path: &str, value: &Value) -> Option<u32> {
     read::integer(errors, path, value, (0, INT_MAX)).and_then(|n| u32::try_from(n).ok())
 }
 
-/// Seconds, given as milliseconds.
+/// Reads whole seconds and returns milliseconds.
 fn seconds(errors: &mut Errors, path: &str, value: &Value) -> Option<u64> {
     read::integer(errors, path, value, (0, INT_MAX)).map(|s| s * 1000)
 }

@@ -48,7 +48,7 @@ fn must_be(what: &str, value: &Value) -> Option<String> {
 pub(super) fn text(errors: &mut Errors, path: &str, value: &Value) -> Option<String> {
     match value.as_str() {
         Some(text) => Some(text.to_string()),
-        None => errors.note(path, "error.expected.jsstring", must_be("a text", value)),
+        None => errors.note(path, "error.expected.jsstring", must_be("a string", value)),
     }
 }
 

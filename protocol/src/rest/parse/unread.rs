@@ -1,11 +1,12 @@
-//! Finds keys of a definition that have no effect: misspelt ones, or keys of another program. The
-//! API ignores them like Marathon; but the author of a definition needs to know them.
+//! Finds unknown keys in a definition, such as typos or keys meant for another tool. The API
+//! ignores them, as Marathon does, but the author should be warned.
 
 use super::read::Errors;
 use super::{group, one, pod};
 use serde_json::Value;
 
-/// Keys that only answers have: a user who deploys an answer of the API has not misspelt them.
+/// Keys that appear only in responses. They are not reported, so that a response can be deployed
+/// again.
 const ANSWERED: [&str; 12] = [
     "deployments",
     "instances",

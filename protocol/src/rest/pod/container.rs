@@ -1,4 +1,4 @@
-//! One container of a pod in an answer.
+//! A pod container in a response.
 
 use super::super::app::{
     EnvJson, FetchJson, LinuxInfoJson, PullConfigJson, ResourceLimitsJson, env, fetch, linux_info,

@@ -1,7 +1,7 @@
-//! Pods in requests and in answers (Marathon's contract, section 9).
+//! Pods in requests and responses (Marathon's contract, section 9).
 //!
-//! Unset keys and empty collections of containers are left out; the pod's own collections and all
-//! keys with a default are always present, because clients use them without a check.
+//! Unset keys and empty container collections are omitted. The pod's own collections and all keys
+//! with a default are always present, because clients use them without a check.
 
 mod container;
 mod status;

@@ -1,5 +1,4 @@
-//! The status of a pod: `::status` and the answers to `::instances` (Marathon's contract, section
-//! 9).
+//! Pod status: the responses to `::status` and `::instances` (Marathon's contract, section 9).
 
 use super::super::app::UnreachableJson;
 use super::super::task::{LocalVolumeJson, local_volumes};
@@ -13,7 +12,7 @@ use bramble_core::model::{
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The bridge's name in answers (Marathon's `mesos_bridge_name`).
+/// The bridge's name in responses (Marathon's `mesos_bridge_name`).
 const BRIDGE_NAME: &str = "mesos-bridge";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -299,7 +298,7 @@ fn conditions(
     container.health_check.iter().map(condition).collect()
 }
 
-/// An instance in the answer to its removal.
+/// An instance in the response to its removal.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceJson {

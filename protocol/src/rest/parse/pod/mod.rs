@@ -84,7 +84,8 @@ fn backoff(errors: &mut Errors, path: &str, value: &Value, common: &mut AppUpdat
     Some(())
 }
 
-/// Seconds with a fraction, given as milliseconds: pods allow fractions, apps only whole seconds.
+/// Reads fractional seconds and returns milliseconds. Pods allow fractions; apps allow only whole
+/// seconds.
 fn moment(errors: &mut Errors, path: &str, value: &Value) -> Option<u64> {
     read::decimal(errors, path, value, MILLI, (0, INT_MAX))
 }
