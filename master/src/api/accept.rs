@@ -66,7 +66,7 @@ fn kind(value: &HeaderValue) -> String {
 struct Range {
     kind: String,
     sub: String,
-    /// Thousandths.
+    /// The `q` value in thousandths.
     weight: u16,
 }
 

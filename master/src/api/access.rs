@@ -1,7 +1,7 @@
-//! Decides who may use the API (docs/configuration.md). A user of the API can run code as root, so
-//! other machines have no access unless the operator allows it, and web pages never have.
+//! Decides who may use the API (docs/configuration.md). An API client can run code as root, so
+//! other hosts have no access unless the operator allows it, and cross-site web pages never do.
 //!
-//! This module only decides; `error` builds the reply to a refused request.
+//! This module only makes the decision; `error` builds the response to a rejected request.
 
 use super::error::ApiError;
 use super::locals::Local;
@@ -16,9 +16,9 @@ pub(crate) enum Peer {
     /// The local socket: its file mode proves that the client may use the API.
     Unix,
     Tcp(SocketAddr),
-    /// A client that uses IPv6 from another network; `--open-api` alone does not admit it.
+    /// An IPv6 client on another network. `--open-api` alone does not admit it.
     Far(SocketAddr),
-    /// A client on this machine that does not administer it.
+    /// A local client that is not an administrator of this host.
     Stranger(SocketAddr, Local),
 }
 
@@ -33,19 +33,19 @@ impl Peer {
         }
     }
 
-    /// Whether the request was made on this machine.
+    /// Returns whether the request comes from a trusted client on this host.
     pub(crate) fn is_local(self) -> bool {
         match self {
             Peer::Unix => true,
             Peer::Far(_) | Peer::Stranger(..) => false,
-            // Another node may pass the address on as ::ffff:127.0.0.1.
+            // Another node may forward the address as ::ffff:127.0.0.1.
             Peer::Tcp(address) => address.ip().to_canonical().is_loopback(),
         }
     }
 }
 
-/// Whether a client uses IPv6 from a network in which the machine has none of its `own` addresses.
-/// Private addresses never count as another network.
+/// Returns whether an IPv6 client is outside every /64 network in which this host has an address
+/// (`own`). Private addresses never count as external.
 pub(crate) fn is_far(client: IpAddr, own: impl FnOnce() -> Vec<Ipv6Addr>) -> bool {
     const NETWORK: std::ops::RangeTo<usize> = ..4;
     let IpAddr::V6(client) = client else { return false };
@@ -54,17 +54,18 @@ pub(crate) fn is_far(client: IpAddr, own: impl FnOnce() -> Vec<Ipv6Addr>) -> boo
     !private && !own().iter().any(|own| own.segments()[NETWORK] == client.segments()[NETWORK])
 }
 
-/// The machine's IPv6 addresses.
+/// Returns this host's IPv6 addresses.
 pub(crate) fn own_addresses() -> Vec<Ipv6Addr> {
     let interfaces = getifaddrs().into_iter().flatten();
     interfaces.filter_map(|one| Some(one.address?.as_sockaddr_in6()?.ip())).collect()
 }
 
-/// Decide whether `peer` may make this request. `login`: it has credentials, which are checked after this.
+/// Checks whether `peer` may make this request. `login` is true if the request has credentials,
+/// which the caller verifies afterwards.
 ///
 /// # Errors
-/// 401 for other machines without credentials unless `open_api`; 403 for requests that a web page made a browser
-/// send.
+/// 401 for other hosts without credentials, unless `open_api` is set; 403 for cross-site browser
+/// requests.
 pub(crate) fn check(
     peer: Peer,
     method: &Method,
@@ -95,13 +96,14 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Whether a request may do more than read. A connection that switches protocols may, whatever its method.
+/// Returns whether a request can do more than read. A protocol upgrade can, regardless of its
+/// method.
 pub(crate) fn acts(method: &Method, headers: &HeaderMap) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
         || headers.contains_key(UPGRADE)
 }
 
-/// Whether the page of `origin` (`http://host:port`) was itself served as `host`.
+/// Returns whether the page at `origin` (`http://host:port`) was served from `host`.
 fn same_host(origin: &str, host: &str) -> bool {
     origin
         .strip_prefix("http://")
@@ -171,9 +173,9 @@ mod tests {
             (NEAR, Method::POST, "http://localhost:3000", "localhost:8080", false, "403"),
             (FAR, Method::POST, "http://evil.example", "192.168.1.5:8080", true, "403"),
             (NEAR, Method::POST, "http://localhost:8080", "", false, "403"),
-            // Reading needs no Origin check: the browser does not show the answer to the page.
+            // Reads need no Origin check: the browser hides the response from the page.
             (NEAR, Method::GET, "http://evil.example", "localhost:8080", false, "ok"),
-            // A name that an attacker has set to this machine's address.
+            // A DNS name that an attacker has pointed at this host.
             (NEAR, Method::GET, "", "evil.example:8080", false, "403"),
             (NEAR, Method::POST, "http://evil.example", "evil.example", false, "403"),
             (NEAR, Method::GET, "", "evil.example:8080", true, "ok"),

@@ -55,7 +55,7 @@ async fn file<'a>(parts: &mut Multipart<'a>) -> Result<Field<'a>, ApiError> {
             return Ok(field);
         }
     }
-    Err(ApiError::Multipart("there is no such field".into()))
+    Err(ApiError::Multipart("the field is missing".into()))
 }
 
 fn multipart(error: multer::Error) -> ApiError {
@@ -68,7 +68,7 @@ fn multipart(error: multer::Error) -> ApiError {
     }
 }
 
-/// The body as a stream of pieces; it ends after the first error.
+/// Returns the body as a stream of chunks that ends after the first error.
 fn pieces(body: Body) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send + 'static {
     futures_util::stream::unfold(Some(body), |body| async {
         let mut body = body?;

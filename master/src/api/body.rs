@@ -1,5 +1,4 @@
-//! Reading request bodies: with limits for size and for waiting, and never more than the limit in
-//! memory.
+//! Reads request bodies with a size limit and an idle timeout, never buffering more than the limit.
 
 use super::accept;
 use super::error::ApiError;
@@ -21,7 +20,8 @@ pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>,
     let announced: Option<u64> =
         headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok());
     if announced.is_some_and(|bytes| bytes > BODY_BYTES_MAX as u64) {
-        // A client that asks first with `Expect` (curl does, above 1 MiB) never sends the body.
+        // A client that sends `Expect` (curl does above 1 MiB) waits for approval and never sends
+        // the body.
         if !headers.contains_key(EXPECT) {
             discard(body).await;
         }
@@ -69,7 +69,7 @@ pub(crate) async fn any_json(headers: &HeaderMap, body: Body) -> Result<Value, A
     }
 }
 
-/// The next piece of a body; `None` at its end.
+/// Returns the next chunk of a body, or `None` at its end.
 pub(crate) async fn next(body: &mut Body) -> Result<Option<Bytes>, ApiError> {
     loop {
         let frame = tokio::time::timeout(BODY_IDLE_MAX, body.frame())
@@ -87,7 +87,7 @@ pub(crate) async fn next(body: &mut Body) -> Result<Option<Bytes>, ApiError> {
     }
 }
 
-/// Read and drop what a client still sends, within bounds.
+/// Reads and discards the rest of a body, up to a size and time limit.
 pub(crate) async fn discard(mut body: Body) {
     let drain = async {
         let mut dropped = 0;

@@ -1,4 +1,4 @@
-//! The data of one request for the handlers, and the data that all requests share.
+//! Per-request context for handlers, and the state shared by all requests.
 
 use super::access::Peer;
 use super::defaults::name_networks;
@@ -28,14 +28,14 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) open_api: bool,
-    /// Pages that may read answers.
+    /// Origins allowed to read responses (CORS).
     pub(crate) allow_origins: Vec<String>,
     pub(crate) artifacts: Option<Arc<Artifacts>>,
     /// Every setting of the node, for `/config`.
     pub(crate) settings: serde_json::Value,
-    /// Measures this machine and its tasks.
+    /// Measures the resource usage of this host and its tasks.
     pub(crate) measured: MeasureSource,
-    /// Views of the page that several browsers look at.
+    /// Rendered web UI views, shared between browsers.
     pub(crate) shown: Views,
     /// The node's name.
     pub(crate) hostname: String,
@@ -69,7 +69,7 @@ impl Shared {
         format!("{}:{}", self.hostname, self.port)
     }
 
-    /// `host:port` by which other machines reach this node's API. Reads the state.
+    /// Returns the `host:port` at which other nodes reach this node's API. Reads the store.
     pub(crate) fn reached_at(&self) -> String {
         let id = self.api.node_id.agent();
         let host = self.api.store.read(|state| state.agents.get(&id).map(|a| a.reach.host.clone()));
@@ -80,7 +80,7 @@ impl Shared {
         }
     }
 
-    /// Whether this master leads now.
+    /// Returns whether this master is the current leader.
     pub(crate) fn leads(&self) -> bool {
         matches!(*self.api.masters.lead().borrow(), Lead::Here { .. })
     }
@@ -91,27 +91,27 @@ impl Shared {
     }
 }
 
-/// What a client sends after the head of its request.
+/// The body of a request and its pending protocol upgrade.
 pub(crate) struct Content {
     pub(crate) body: Body,
     /// Present when the client asked to switch protocols.
     pub(crate) upgrade: Option<hyper::upgrade::OnUpgrade>,
 }
 
-/// Ends the connection of a request.
+/// Closes the connection of a request when cancelled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hangup(pub(crate) CancellationToken);
 
-/// The head of one request.
+/// The context of one request: its head, client and shared state.
 #[derive(Clone)]
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
-    /// A separate source for the answer, if not the one of all other requests.
+    /// Replaces the shared `Api` for this request, for example with a filtered state.
     pub(super) apart: Option<Api>,
-    /// The client that sent the request to its first node.
+    /// The original client, even if another node forwarded the request.
     pub(crate) peer: Peer,
     pub(crate) who: Who,
-    /// Which node is to answer, if another node passed the request on.
+    /// The node that must serve the request, if another node forwarded it.
     pub(crate) aim: Option<Aim>,
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
@@ -139,7 +139,7 @@ impl Call {
         self.apart.as_ref().unwrap_or(&self.shared.api)
     }
 
-    /// The same request, but answered from another state.
+    /// Returns a copy of this request that is served from `state`.
     pub(crate) fn answered_from(&self, state: State) -> Call {
         let store = Arc::new(Store::new(state));
         Call { apart: Some(Api { store, ..self.shared.api.clone() }), ..self.clone() }

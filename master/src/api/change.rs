@@ -25,10 +25,10 @@ pub(crate) struct Started {
     pub(crate) version: Time,
 }
 
-/// Commit the command that a request comes to, within a time.
+/// Authorizes and commits the command of a request, with a timeout.
 ///
 /// # Errors
-/// The log's refusal, or 503 when it did not answer in time.
+/// The command was rejected, or 503 if it was not committed in time.
 pub(crate) async fn commit(call: &Call, command: Command) -> Result<Committed, ApiError> {
     commit_for(call, command, false).await
 }
@@ -49,10 +49,10 @@ async fn commit_for(
     Ok(within(call.api().propose.propose_for(command, Some(requester))).await??)
 }
 
-/// Wait for the log, with a time limit.
+/// Waits for a proposal, with a timeout.
 ///
 /// # Errors
-/// 503 if the log did not answer in time.
+/// 503 if the proposal was not committed in time.
 pub(crate) async fn within<T>(proposing: impl Future<Output = T>) -> Result<T, ApiError> {
     let proposed = tokio::time::timeout(PROPOSE_TIME_MAX, proposing).await;
     proposed.map_err(|_| ApiError::ProposeTimeout)
@@ -67,7 +67,7 @@ pub(crate) async fn apps(
     start(call, changes, force, false).await
 }
 
-/// Change the one app or pod that a request is about, which events tell.
+/// Changes a single app or pod. Events report the request as targeting only that one.
 pub(crate) async fn one(call: &Call, change: AppChange, force: bool) -> Result<Started, ApiError> {
     start(call, vec![change], force, true).await
 }
@@ -84,11 +84,12 @@ async fn start(
     let committed = commit_for(call, command, of_one_app)
         .await
         .inspect_err(|error| failed(call.api(), &touched, error))?;
-    tracing::info!(deployment_id = %deployment_id, "a request started a deployment");
+    tracing::info!(deployment_id = %deployment_id, "deployment started");
     Ok(started(call.api(), deployment_id, &committed))
 }
 
-/// Who scales an app to zero that sleeps does not want the next request to start it.
+/// Marks apps that were scaled to zero automatically as stopped: a user who scales an app to zero
+/// does not want the next request to wake it.
 pub(crate) async fn stay_stopped(
     call: &Call,
     apps: impl IntoIterator<Item = AppId>,
@@ -101,7 +102,8 @@ pub(crate) async fn stay_stopped(
     Ok(())
 }
 
-/// After the removal of apps: with `wipe` remove their data too, else it is kept for a while.
+/// Deletes the data of removed apps if the request has `wipe`. Otherwise the data is retained for a
+/// while.
 pub(crate) async fn wipe(call: &Call, removed: impl Fn(&AppId) -> bool) -> Result<(), ApiError> {
     if !call.query.flag("wipe", false) {
         return Ok(());
@@ -117,7 +119,7 @@ pub(crate) async fn wipe(call: &Call, removed: impl Fn(&AppId) -> bool) -> Resul
     Ok(())
 }
 
-/// Take a deployment back by another one.
+/// Rolls back a deployment by starting a new one.
 pub(crate) async fn roll_back(
     call: &Call,
     id: DeploymentId,
@@ -134,7 +136,7 @@ pub(crate) async fn roll_back(
             failed(api, touched, error);
         }
     })?;
-    tracing::info!(deployment_id = %id, "a request takes a deployment back");
+    tracing::info!(deployment_id = %id, "deployment rollback started");
     Ok(started(api, back, &committed))
 }
 
@@ -155,13 +157,13 @@ fn failed(api: &Api, touched: &[AppId], error: &ApiError) {
     });
 }
 
-/// Answer with the deployment that was started, in body and header.
+/// Responds with the started deployment in both the body and a header.
 pub(crate) fn result(status: StatusCode, started: &Started) -> Reply {
     let body = deployment::result(started.version, &started.id);
     with_header(reply::json(status, &body), started)
 }
 
-/// Add the deployment's id to the header of an answer.
+/// Adds the deployment id header to a response.
 pub(crate) fn with_header(mut answer: Reply, started: &Started) -> Reply {
     if let Ok(value) = HeaderValue::from_str(started.id.as_str()) {
         answer.headers_mut().insert(DEPLOYMENT_HEADER, value);

@@ -1,7 +1,7 @@
-//! gzip for clients that ask for it (Marathon's contract, section 1).
+//! gzip compression for clients that accept it (Marathon's contract, section 1).
 //!
-//! Only complete answers in memory, of types that become smaller: never a stream, because its parts
-//! would wait in the compressor until there are enough of them.
+//! Only buffered responses with compressible content types are compressed. Streams never are,
+//! because the compressor would hold back their chunks.
 
 use super::accept;
 use super::limits::{GZIP_BYTES_MAX, GZIP_BYTES_MIN};
@@ -16,8 +16,8 @@ use http::{HeaderMap, HeaderValue};
 use http_body_util::BodyExt;
 use std::io::Write;
 
-/// Compress the answer to a request with these headers, if the client accepts gzip and the answer
-/// becomes smaller.
+/// Compresses a response if the client accepts gzip and the size and content type make it
+/// worthwhile.
 pub(crate) async fn gzip(request: &HeaderMap, answer: Reply) -> Reply {
     let Some(bytes) = answer.body().size_hint().exact() else { return answer };
     if !(GZIP_BYTES_MIN..=GZIP_BYTES_MAX).contains(&bytes) || !shrinks(answer.headers()) {
@@ -32,7 +32,7 @@ pub(crate) async fn gzip(request: &HeaderMap, answer: Reply) -> Reply {
     let plain = match body.collect().await {
         Ok(collected) => collected.to_bytes(),
         Err(error) => {
-            tracing::error!(%error, "an answer in memory could not be read");
+            tracing::error!(%error, "failed to read buffered response");
             return Reply::from_parts(parts, Body::empty());
         }
     };

@@ -1,6 +1,6 @@
-//! Which web pages may read answers (`--access-control-allow-origin`; Marathon's contract, 1.1).
+//! CORS headers (`--access-control-allow-origin`; Marathon's contract, 1.1).
 //!
-//! For reading only: `access` refuses changes from pages of other sites, whatever is allowed here.
+//! They only allow reads: `access` rejects cross-site changes regardless of this setting.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -9,15 +9,15 @@ use http::header::{
 use http::{HeaderMap, HeaderValue};
 
 const METHODS: &str = "GET, HEAD, OPTIONS";
-/// Seconds for which a browser may cache the answer to a preflight request.
+/// Seconds for which a browser may cache a preflight response.
 const MAX_AGE: &str = "86400";
 
-/// Tell the browser of the page that sent `request` whether it may read the answer.
+/// Adds the headers that tell a browser whether the requesting page may read the response.
 pub(crate) fn allow(allowed: &[String], request: &HeaderMap, answer: &mut HeaderMap) {
     let Some(first) = allowed.first() else { return };
     let origin = request.get(ORIGIN).and_then(|origin| origin.to_str().ok());
     let own = origin.and_then(|o| allowed.iter().find(|a| a.eq_ignore_ascii_case(o)));
-    // A header holds one origin: if several are allowed, the one of the requesting page.
+    // The header holds one origin. If several are allowed, echo the request's.
     let shown = match own {
         _ if allowed.iter().any(|a| a == "*") => "*",
         Some(own) => own,

@@ -77,20 +77,20 @@ async fn answer(
     } else if status.is_server_error() {
         shared.counts.failed.fetch_add(1, Ordering::Relaxed);
     }
-    tracing::debug!(%method, path, status = status.as_u16(), "answered");
+    tracing::debug!(%method, path, status = status.as_u16(), "request handled");
     let leader = shared.leads().then(|| format!("http://{}", shared.reached_at()));
     reply::decorate(answer.headers_mut(), leader.as_deref());
-    // The node to which the page sent its request decides which pages may read answers.
+    // CORS is decided by the node that the browser contacted.
     if !passed_on {
         cors::allow(&shared.allow_origins, &headers, answer.headers_mut());
     }
-    // An answer to HEAD has no body, but it gives the length of the uncompressed one.
+    // A HEAD response has no body, but reports the uncompressed length.
     let finished = method == Method::HEAD || answer.extensions().get::<Passed>().is_some();
     if finished { answer } else { compress::gzip(&headers, answer).await }
 }
 
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
-    // A request without an origin did not come through `listen`: it gets no rights.
+    // A request without an origin did not come through `listen`, so it gets no permissions.
     let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
     if let Some(answer) = page::to_https(&shared, &origin, &request) {
         return Ok(answer);
@@ -105,7 +105,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let target = endpoint::find(method, request.uri().path());
     let is_public = target.as_ref().is_some_and(|one| one.resource.special == Special::Public);
     let who = match aim {
-        // Its handler knows nobody.
+        // Handlers of public paths do not depend on the client's identity.
         _ if is_public => {
             access::check(peer, method, headers, shared.open_api, true)?;
             Who::Machine
@@ -113,12 +113,13 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         None => match login::admit(&shared, peer, method, headers).await {
             Err(error) if error.status() == StatusCode::UNAUTHORIZED && by_page => {
                 let mut answer = error.reply();
-                // The browser would open a window of its own, whose login would stay for ever.
+                // The browser would show its own login dialog and cache those credentials
+                // indefinitely.
                 answer.headers_mut().remove(header::WWW_AUTHENTICATE);
                 return Ok(answer);
             }
             Err(error) if error.status() == StatusCode::UNAUTHORIZED => {
-                // People log in, programs get the reason.
+                // Redirect browsers to the login form; other clients get the error.
                 return page::to_login(&request).ok_or(error);
             }
             who => who?,
@@ -130,7 +131,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
             METRONOME_PATHS.iter().any(|path| request.uri().path().starts_with(path));
         if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
     })?;
-    // Pages that wait for a change must not take the places of requests.
+    // Long-polling web UI requests must not use up the permits of ordinary requests.
     let places = match page::waits(request.uri()) {
         true => &shared.views,
         false => &shared.requests,
@@ -163,7 +164,7 @@ fn origin_form(uri: Uri) -> Uri {
     uri.path_and_query().cloned().map_or(Uri::from_static("/"), Uri::from)
 }
 
-/// Let this node's own handlers answer.
+/// Serves a request with this node's own handlers.
 pub(crate) async fn perform(
     target: &Matched,
     call: &Call,
@@ -173,7 +174,8 @@ pub(crate) async fn perform(
         Some(endpoint) => {
             let asked;
             let call = match call.who {
-                // Only a node that has no state answers such a request itself.
+                // Only a node without the cluster state serves an unauthenticated request itself,
+                // so a master must verify it.
                 Who::Unchecked => {
                     asked = Call { who: login::ask(call).await?, ..call.clone() };
                     revocation::watch(&asked);

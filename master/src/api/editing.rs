@@ -1,14 +1,14 @@
-//! Locks: from reading something to changing it, no other request changes it.
+//! Locks that make a request's read-modify-write atomic.
 //!
-//! The lock of one app does not block other apps, so that changes of many apps share a log entry
-//! and its fsync; with one lock for all, each change would wait for its own write to disk.
+//! Locking one app does not block the others, so changes to many apps can share a log entry and its
+//! fsync. With a single lock, each change would wait for its own disk write.
 
 use bramble_core::model::AppId;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// The number of locks that apps share, chosen by a hash of the id. Two apps with the same lock
-/// only wait for each other.
+/// Number of lock stripes, selected by a hash of the app id. A collision only makes two apps wait
+/// for each other.
 const TURNS: usize = 256;
 
 /// The locks for changes.
@@ -17,7 +17,7 @@ pub(crate) struct Editing {
     apps: Vec<Mutex<()>>,
 }
 
-/// A lock that is held until it is dropped.
+/// Holds a lock until dropped.
 pub(crate) enum Turn<'a> {
     One { _others: RwLockReadGuard<'a, ()>, _app: MutexGuard<'a, ()> },
     All { _everything: RwLockWriteGuard<'a, ()> },
@@ -30,7 +30,7 @@ impl Default for Editing {
 }
 
 impl Editing {
-    /// Wait until no other request is between reading this app or pod and changing it.
+    /// Locks one app or pod.
     pub(crate) async fn one(&self, id: &AppId) -> Turn<'_> {
         let others = self.all.read().await;
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(id.as_str());
@@ -38,7 +38,7 @@ impl Editing {
         Turn::One { _others: others, _app: app }
     }
 
-    /// Wait until no other request is between reading anything and changing it.
+    /// Locks all apps, pods and groups.
     pub(crate) async fn all(&self) -> Turn<'_> {
         Turn::All { _everything: self.all.write().await }
     }

@@ -1,5 +1,5 @@
-//! Defines an endpoint: a method of a path, the node that answers, the right that is needed, and
-//! the handler. All endpoints are in one table ([`super::endpoints`]).
+//! Defines an endpoint: a path and method, the node that serves it, the required permission and the
+//! handler. All endpoints are in one table ([`super::endpoints`]).
 
 use super::access::Peer;
 use super::call::{Call, Content};
@@ -14,57 +14,57 @@ use std::pin::Pin;
 pub(crate) type Answer<'a> = Pin<Box<dyn Future<Output = Result<Reply, ApiError>> + Send + 'a>>;
 pub(crate) type Handler = for<'a> fn(&'a Call, &'a At, Content) -> Answer<'a>;
 
-/// The node that answers requests for a path.
+/// The node that serves requests for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answers {
-    /// The node that gets the request: the answer is about this node, or is the same everywhere.
+    /// The receiving node: the response is about this node, or is the same everywhere.
     Node,
     /// The leader: the request reads or changes the replicated state, or needs the agents'
-    /// sessions. Without a leader, masters answer reads from their own state.
+    /// sessions. Without a leader, masters serve reads from their local state.
     Leader,
-    /// Only the leader; without a leader there is no answer.
+    /// Only the leader; the request fails without one.
     LeaderAlone,
-    /// As `Leader`; a node that is not a master shows its own tasks if no master answers.
+    /// Like `Leader`, but an agent-only node lists its own tasks if no master is reachable.
     Tasks,
-    /// As `Tasks`, for one task: without a master, the node on which the task runs can ask its own
-    /// agent.
+    /// Like `Tasks`, for one task: without a master, the task's node queries its own agent.
     Task,
 }
 
-/// The right that a client needs for an endpoint.
+/// The permission that an endpoint requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Right {
-    /// See what concerns one's own groups.
+    /// Read access, filtered to the user's groups.
     View,
-    /// See the whole cluster, of which no part can be left out.
+    /// Read access to the whole cluster, for responses that cannot be filtered.
     ViewAll,
-    /// Change what belongs to the user who asks.
+    /// Access to the requesting user's own resources.
     Own,
-    /// Change apps and their data: those that the command names.
+    /// Permission to change every app that the command affects, and its data.
     Change,
-    /// Change what the path names; without an app or a group in it, the whole cluster.
+    /// Permission to change the resource in the path, or the whole cluster if the path has no app
+    /// or group.
     Operate,
-    /// Change machines and the cluster itself.
+    /// Permission to change nodes and the cluster itself.
     Admin,
-    /// For clients on the machine itself, even if the API is open to others, and administrators.
+    /// Local clients and administrators only, even with `--open-api`.
     Trusted,
-    /// Only for root on the machine itself, and administrators whose token the answering node has checked: another
-    /// node's word is not enough.
+    /// Only root on this host, and administrators whose token the serving node has verified itself.
+    /// Another node's claim is not enough.
     Proven,
-    /// Only for clients on the machine itself, even if the API is open to others.
+    /// Local clients only, even with `--open-api`.
     Machine,
-    /// Only for root on the machine itself. The only accepted proof is the file mode of the local
-    /// socket, not the word of another node about its client: otherwise an agent could claim this
-    /// right and control the cluster.
+    /// Only root on this host. The only accepted proof is the file mode of the local socket, never
+    /// another node's claim about its client: otherwise an agent could make that claim and control
+    /// the cluster.
     Root,
 }
 
 impl Right {
-    /// Check that a client that is no user has this right: everything is allowed, except for what proves something
-    /// about the machine.
+    /// Checks a client that is not logged in as a user. It may do everything that does not require
+    /// a local connection.
     ///
     /// # Errors
-    /// The client does not have it.
+    /// The endpoint requires a local connection that the client does not have.
     pub(super) fn check(self, call: &Call) -> Result<(), ApiError> {
         match self {
             Right::View
@@ -82,7 +82,7 @@ impl Right {
     }
 }
 
-/// The format of an answer.
+/// The format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// JSON; clients that do not accept it are refused.
@@ -97,13 +97,13 @@ pub(crate) enum Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Special {
     Usual,
-    /// With other methods than its own, the path belongs to another resource.
+    /// For methods that it does not list, the path matches another resource.
     OwnMethodsOnly,
-    /// A change that can safely be sent again if its answer was lost.
+    /// An idempotent change that can be resent if its response was lost.
     Repeatable,
     /// The body is read while it arrives, even if it is short.
     Streamed,
-    /// Everybody gets it, also without a login.
+    /// Needs no login.
     Public,
 }
 

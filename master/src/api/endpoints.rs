@@ -1,6 +1,5 @@
-//! Every endpoint of the API: its path, the node that answers, its methods with the right that each
-//! needs, and the handler. The first matching path is used. `docs/marathon-api.md` says what each
-//! does.
+//! The table of all API endpoints: path, serving node, and the required permission and handler for
+//! each method. The first matching path wins. `docs/marathon-api.md` describes each endpoint.
 
 use super::endpoint::{Answers, Endpoint, Form, Resource, Right, Special};
 use super::{

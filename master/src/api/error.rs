@@ -1,7 +1,7 @@
-//! Every way the API refuses a request, with the statuses and bodies that Marathon's clients expect
-//! (Marathon's contract, section 1.3), and how errors of other modules map to them.
+//! API errors, with the statuses and bodies that Marathon's clients expect (Marathon's contract,
+//! section 1.3), and conversions from the errors of other modules.
 //!
-//! The texts are Marathon's own, so some of them start with an upper-case letter.
+//! Messages that start with an upper-case letter are Marathon's own, or follow its style.
 
 use super::locals::Local;
 use super::relay::NOT_LEADER_HEADER;
@@ -54,7 +54,7 @@ pub(crate) enum ApiError {
     PodIdMismatch { path: AppId, own: AppId },
     #[error("Instance '{0}' does not exist")]
     InstanceUnknown(String),
-    #[error("App '{0}' was stopped: only `bramble scale` starts it again")]
+    #[error("App '{0}' is stopped. Run `bramble scale` to start it")]
     Stopped(AppId),
     #[error("Job '{0}' not found")]
     JobUnknown(JobName),
@@ -72,29 +72,29 @@ pub(crate) enum ApiError {
     AgentUnknown(String),
     #[error("secret '{0}' does not exist")]
     SecretUnknown(String),
-    #[error("there is no volume '{0}'")]
+    #[error("volume '{0}' does not exist")]
     VolumeUnknown(String),
-    #[error("no agent that is here has an image '{0}'")]
+    #[error("image '{0}' not found on any connected agent")]
     ImageUnknown(String),
     #[error("There is no leader")]
     NoLeader,
-    /// The answer to another node: nothing was done, ask the leader.
-    #[error("this master is not the leader any more; send the request again")]
+    /// Tells the forwarding node that nothing was changed and that it must retry on the leader.
+    #[error("this master is no longer the leader. Retry the request")]
     NotLeader,
     #[error("{0}")]
     NoMaster(String),
     #[error(
-        "the leader was lost while it worked on this; it may have been done: look before you \
-         send it again"
+        "the leader was lost while processing the request. The change may have been \
+         applied: check before retrying"
     )]
     LeaderLost,
     #[error("Detected forwarding loop.")]
     ForwardingLoop,
     #[error("Plugin '{0}' does not exist")]
     PluginUnknown(String),
-    #[error("this node keeps no artifacts; {}", turn_on("artifact-store"))]
+    #[error("the artifact store is disabled on this node; {}", turn_on("artifact-store"))]
     NoArtifactStore,
-    #[error("this node holds no join token")]
+    #[error("this node has no join token")]
     NoToken,
     #[error("URI not found")]
     NoRoute,
@@ -104,101 +104,103 @@ pub(crate) enum ApiError {
     NotAcceptable,
     #[error("Unsupported Media Type")]
     MediaType,
-    #[error("the request body is over the limit of {limit} bytes")]
+    #[error("the request body exceeds the limit of {limit} bytes")]
     BodyTooLarge { limit: usize },
-    #[error("the value is over the limit of {limit} bytes; mount larger files as a volume")]
+    #[error("the value exceeds the limit of {limit} bytes. Mount larger files as a volume")]
     SecretTooLarge { limit: usize },
-    #[error("the request body did not arrive in time")]
+    #[error("timed out reading the request body")]
     BodyTimeout,
-    #[error("the request body was cut off")]
+    #[error("the request body is truncated")]
     BodyCut,
-    #[error("upgrade the connection to {0} to use this")]
+    #[error("this endpoint requires a connection upgrade to {0}")]
     UpgradeNeeded(&'static str),
     #[error(
-        "requests from {peer} are not allowed: send the name and password of a user (`bramble user add`), \
-         use this node itself (its local socket or 127.0.0.1, for example through ssh), or {}",
+        "requests from {peer} are not allowed: authenticate as a user (`bramble user add`), \
+         connect from the node itself (local socket or 127.0.0.1, for example over SSH), or \
+         {}",
         turn_on("open-api")
     )]
     AccessDenied { peer: IpAddr },
     #[error(
-        "{} may not use this API, as whoever does is root in the cluster: ask as root or as whoever \
-         started the node, or {}",
+        "{} may not use this API, because it grants root access to the cluster: run as root \
+         or as the user who started the node, or {}",
         stranger(*who),
         turn_on("open-api")
     )]
     Stranger { who: Local },
     #[error(
-        "requests from {peer} are not allowed: by IPv6, open-api admits this machine's own networks only, \
-         unless http is set, too (to [::]:8080 for everybody)"
+        "requests from {peer} are not allowed: over IPv6, open-api only admits this host's \
+         own networks unless http is also set ([::]:8080 admits everyone)"
     )]
     FarNetwork { peer: IpAddr },
-    #[error("the name, the password or the token is wrong")]
+    #[error("invalid user name, password or token")]
     WrongLogin,
-    #[error("too many wrong passwords from your address: try again in {seconds} s")]
+    #[error("too many failed logins from your address. Try again in {seconds} s")]
     TooManyLogins { seconds: u64 },
-    #[error("{user} may not do this: it needs the right '{needed}' for {place}")]
+    #[error("permission denied: {user} needs the '{needed}' role on {place}")]
     NoRight { user: String, needed: &'static str, place: String },
     #[error("{}", bramble_protocol::chronos::NO_METRONOME)]
     NoMetronome,
     #[error("{0}")]
     Forbidden(&'static str),
     #[error(
-        "not all masters have a version with users yet: `bramble status` shows them, and update-grace how \
-         long an update can be taken back"
+        "not all masters support users yet. Check their versions with `bramble status`; \
+         after an upgrade, the rollback period (update-grace) must also expire"
     )]
     NoUsersYet,
     #[error(
-        "{0} require all masters to be upgraded, and the time of update-grace to pass after that"
+        "{0} require all masters to be upgraded and the update-grace period to expire"
     )]
     UpgradeFirst(&'static str),
-    #[error("the cluster has users: log in as one of them")]
+    #[error("the cluster already has users. Log in as one of them")]
     HasUsers,
-    #[error("this is answered on the node itself only: its local socket or 127.0.0.1")]
+    #[error("this endpoint is only available on the node itself. Use its local socket or \
+         127.0.0.1")]
     NodeOnly,
-    #[error("a page of {origin} may not change this cluster")]
+    #[error("cross-origin changes from {origin} are not allowed")]
     ForeignOrigin { origin: String },
     #[error(
-        "requests for the host name {host} are not answered on 127.0.0.1: use localhost or the \
-         local socket, or {}",
+        "the host name {host} is not allowed on 127.0.0.1: use localhost or the local \
+         socket, or {}",
         turn_on("open-api")
     )]
     ForeignHost { host: String },
-    #[error("too many requests at once; try again")]
+    #[error("too many concurrent requests. Try again")]
     TooManyRequests,
-    #[error("too many open log, exec and image streams; try again once one has ended")]
+    #[error("too many open log, exec and image streams. Try again after one closes")]
     TooManyStreams,
-    #[error("{max} event streams are open already; try again once one has ended")]
+    #[error("{max} event streams are already open. Try again after one closes")]
     TooManyEventStreams { max: usize },
-    /// `away` lists the candidates that are away: most likely the user wants to remove one of
-    /// these.
+    /// `away` lists the unreachable candidates: the user most likely wants to remove one of them.
     #[error("'{name}' could be any of: {}", marked(candidates, away))]
     Ambiguous { name: String, candidates: Vec<String>, away: Vec<String> },
     #[error("task {0} is not running")]
     NotRunning(String),
     #[error("no agent is connected")]
     NoAgent,
-    #[error("the change was not committed in time; it may still be, look at /v2/deployments")]
+    #[error("the change was not committed in time but may still be applied. Check /v2/deployments")]
     ProposeTimeout,
-    #[error("agent did not answer in time")]
+    #[error("timed out waiting for the agent")]
     AgentTimeout,
     #[error(transparent)]
     Administration(AdministrationError),
     #[error(transparent)]
     Artifact(#[from] ArtifactError),
     #[error(
-        "a backup holds every key of the cluster, so it is answered on the local socket only: run \
-        `bramble backup` as root on a master, without --url"
+        "backups contain all keys of the cluster and are only served on the local socket. \
+         Run `bramble backup` as root on a master, without --url"
     )]
     SocketOnly,
-    #[error("no backup could be made: {0}")]
+    #[error("failed to create backup: {0}")]
     Backup(String),
     #[error(transparent)]
     Vault(VaultError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("{app} runs {name}: remove the app first, or use force (`images rm --force`)")]
+    #[error("image {name} is in use by {app}. Remove the app first, or use force (`images rm \
+         --force`)")]
     ImageUsed { name: String, app: AppId },
-    #[error("{name} is away ({seconds} s); what is on it can be asked for when it is back")]
+    #[error("{name} has been unreachable for {seconds} s. Try again when it reconnects")]
     AgentAway { name: String, seconds: u64 },
     #[error(transparent)]
     Stream(#[from] StreamError),
@@ -294,7 +296,7 @@ impl ApiError {
         }
     }
 
-    /// The whole answer.
+    /// Builds the HTTP response.
     pub(crate) fn reply(&self) -> Reply {
         let status = self.status();
         let mut answer = match self {
@@ -351,7 +353,7 @@ impl ApiError {
 
 fn marked(candidates: &[String], away: &[String]) -> String {
     let mark = |id: &String| match away.contains(id) {
-        true => format!("{id} (away)"),
+        true => format!("{id} (unreachable)"),
         false => id.clone(),
     };
     candidates.iter().map(mark).collect::<Vec<_>>().join(", ")
@@ -422,7 +424,7 @@ fn rejection_status(rejection: &Rejection) -> StatusCode {
         | Rejection::SecretsFull { .. }
         | Rejection::SecretsTooLarge { .. } => StatusCode::FORBIDDEN,
         Rejection::ServicePortsExhausted { .. } => StatusCode::INTERNAL_SERVER_ERROR,
-        // All other errors mean: not possible in the present state of the cluster.
+        // Every other rejection is a conflict with the current state of the cluster.
         _ => StatusCode::CONFLICT,
     }
 }
@@ -448,12 +450,12 @@ fn rejection_message(rejection: &Rejection) -> String {
     }
 }
 
-/// A description of the refused client on this machine.
+/// Describes a rejected local client.
 fn stranger(who: Local) -> String {
     match who {
         Local::Task => "a task".into(),
-        Local::User(uid) => format!("user {uid} of this machine"),
-        Local::Trusted | Local::Unknown => "a process that has ended".into(),
+        Local::User(uid) => format!("local user {uid}"),
+        Local::Trusted | Local::Unknown => "a process that has exited".into(),
     }
 }
 
@@ -531,7 +533,7 @@ mod tests {
                     away: vec!["a2".into()],
                 },
                 409,
-                r#"{"message":"'a' could be any of: a1, a2 (away)","candidates":["a1","a2"]}"#,
+                r#"{"message":"'a' could be any of: a1, a2 (unreachable)","candidates":["a1","a2"]}"#,
             ),
         ];
         for (error, status, body) in rows {

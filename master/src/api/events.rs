@@ -23,7 +23,7 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 /// `GET /v2/events`.
 ///
-/// Any master answers: the events follow from the log, which all masters apply.
+/// Any master can serve it: events are derived from the log, which all masters apply.
 pub(crate) fn stream(call: &Call) -> Result<Reply, ApiError> {
     if call.method != Method::GET || !asks_for_stream(call) {
         return Err(ApiError::MethodNotAllowed);
@@ -47,7 +47,7 @@ pub(crate) fn stream(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::typed(StatusCode::OK, EVENT_STREAM, body))
 }
 
-/// Whether the client asks for an event stream by name; `*/*` is not enough.
+/// Returns whether the client explicitly accepts an event stream; `*/*` is not enough.
 fn asks_for_stream(call: &Call) -> bool {
     let named = |value: &str| value.to_ascii_lowercase().contains(EVENT_STREAM);
     call.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(named)
@@ -66,8 +66,8 @@ async fn next(mut feed: Feed) -> Option<(Result<Bytes, io::Error>, Feed)> {
     };
     match event {
         Ok(Some(notice)) => Some((Ok(notice.frame(feed.format)), feed)),
-        // The reader was too slow: break the connection, so that the client does not take it for
-        // the regular end.
+        // The reader was too slow. Abort the connection so that the client does not mistake this
+        // for a normal end.
         Ok(None) => Some((Err(io::ErrorKind::TimedOut.into()), feed)),
         Err(_) => Some((Ok(Bytes::from_static(b"\r\n")), feed)),
     }
@@ -88,7 +88,7 @@ pub(crate) async fn subscribe(call: &Call) -> Result<Reply, ApiError> {
     Ok(told(call, EventBody::Subscribe { client_ip, callback_url: url }))
 }
 
-/// `DELETE /v2/eventSubscriptions?callbackUrl=`; a URL that is not subscribed gets the same answer.
+/// `DELETE /v2/eventSubscriptions?callbackUrl=`. An unsubscribed URL gets the same response.
 pub(crate) async fn unsubscribe(call: &Call) -> Result<Reply, ApiError> {
     let url = callback_url(call);
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
@@ -101,7 +101,7 @@ fn callback_url(call: &Call) -> String {
     call.query.get("callbackUrl").unwrap_or_default().to_string()
 }
 
-/// Publish an event, and answer with the same event.
+/// Publishes an event and returns it as the response.
 fn told(call: &Call, body: EventBody) -> Reply {
     let answer = reply::json(StatusCode::OK, &EventJson::new(&body, call.api().store.now()));
     call.api().events.publish(body);

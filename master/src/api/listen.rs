@@ -37,29 +37,29 @@ use tokio_util::task::TaskTracker;
 
 /// File mode of the local socket: its owner may administer the node without further proof.
 const SOCKET_MODE: u32 = 0o600;
-/// The first byte of a client that speaks TLS.
+/// The first byte of a TLS handshake.
 const TLS_GREETING: u8 = 0x16;
 /// Pause after a failed accept (out of descriptors, mostly), so that the loop does not spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// Connections that wait to be accepted; with more, the kernel makes clients try again.
+/// Listen backlog. When it is full, the kernel makes clients retry.
 const WAITING_CONNECTIONS_MAX: i32 = 1024;
 
 #[derive(Debug, Error)]
 pub enum BindError {
     #[error(
-        "the HTTP address {address} is already taken by another process; choose another with --http, or \
-         --chronos"
+        "the HTTP address {address} is in use by another process. Choose another with \
+         --http or --chronos"
     )]
     AddressTaken { address: SocketAddr },
-    #[error("binding the HTTP address {address}")]
+    #[error("failed to bind the HTTP address {address}")]
     Tcp {
         address: SocketAddr,
         #[source]
         source: io::Error,
     },
-    #[error("another process answers on the local socket {}", path.display())]
+    #[error("the local socket {} is in use by another process", path.display())]
     SocketTaken { path: PathBuf },
-    #[error("making the local socket {}", path.display())]
+    #[error("failed to create the local socket {}", path.display())]
     Socket {
         path: PathBuf,
         #[source]
@@ -86,11 +86,11 @@ impl Listeners {
     }
 }
 
-/// Bind the TCP address and the local socket of `config`.
+/// Binds the TCP addresses and the local socket of `config`.
 ///
 /// # Errors
-/// The address is taken or may not be bound, another process answers on the socket, or the socket's
-/// directory cannot be written.
+/// An address is in use or cannot be bound, another process is listening on the socket, or the
+/// socket's directory is not writable.
 pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     let bound = |address: SocketAddr| {
         bind_tcp(address).map_err(|source| match source.kind() {
@@ -112,12 +112,13 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     Ok(Listeners { tcp, second, unix, socket: path.to_path_buf(), http, open_to_far, locals })
 }
 
-/// Listen on an address; `[::]` also accepts IPv4, and only IPv4 if this machine has no IPv6.
+/// Listens on an address. `[::]` also accepts IPv4, and falls back to IPv4 only if the host has no
+/// IPv6.
 fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let listen = |address: SocketAddr| {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         if address.is_ipv6() {
-            // Do not rely on the machine's default.
+            // Do not rely on the host's default.
             socket.set_only_v6(!address.ip().is_unspecified())?;
         }
         socket.set_reuse_address(true)?;
@@ -175,7 +176,7 @@ pub(crate) async fn run(
         shutdown: shutdown.clone(),
         tracker: tracker.clone(),
     };
-    tracing::info!(http = %http, socket = %socket.display(), "the API answers");
+    tracing::info!(http = %http, socket = %socket.display(), "API listening");
     let more = async {
         if let Some(second) = second {
             server.accept_tcp(second).await;
@@ -189,7 +190,7 @@ pub(crate) async fn run(
     );
     tracker.close();
     if tokio::time::timeout(SHUTDOWN_TIME_MAX, tracker.wait()).await.is_err() {
-        tracing::warn!(connections = tracker.len(), "open requests are cut off");
+        tracing::warn!(connections = tracker.len(), "shutdown timed out, closing open connections");
     }
     fs::remove_file(&socket).map_err(|source| ServeError::RemoveSocket { path: socket, source })
 }
@@ -198,9 +199,9 @@ pub(crate) async fn run(
 #[derive(Clone, Copy)]
 enum Source {
     Client(Peer),
-    /// By HTTPS.
+    /// An HTTPS client.
     Secure(Peer),
-    /// A node of the cluster, which names the client of each request.
+    /// A node of the cluster, which identifies the original client of each request.
     Node,
 }
 
@@ -291,11 +292,11 @@ impl Server {
     }
 
     async fn pause(&self, error: &io::Error) {
-        tracing::warn!(%error, "a connection was not accepted");
+        tracing::warn!(%error, "failed to accept connection");
         tokio::time::sleep(ACCEPT_RETRY).await;
     }
 
-    /// Serve a client that speaks TLS or does not: its first byte tells.
+    /// Serves a connection as HTTPS or plain HTTP, depending on its first byte.
     fn spawn_either<F>(&self, stream: TcpStream, source: F, permit: OwnedSemaphorePermit)
     where
         F: Future<Output = Peer> + Send + 'static,
@@ -317,7 +318,7 @@ impl Server {
                 let source = Source::Client(source.await);
                 return converse(router, stream, source, shutdown).await;
             }
-            // Without a certificate, the client sees that the connection ends.
+            // Without a certificate, close the connection.
             let Some(config) = tls() else { return };
             let accepting = TlsAcceptor::from(config).accept(stream);
             if let Ok(Ok(stream)) = timeout(HEAD_TIME_MAX, accepting).await {
@@ -339,7 +340,7 @@ impl Server {
     }
 }
 
-/// Answer the requests of a connection until it ends.
+/// Serves the requests of a connection until it closes.
 async fn converse<S>(router: Router, stream: S, source: Source, shutdown: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -371,11 +372,11 @@ where
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended badly");
+        tracing::debug!(%error, "connection closed with an error");
     }
 }
 
-/// Find out which client connected from an address of this machine.
+/// Identifies a client that connected over loopback.
 async fn near(locals: Locals, from: SocketAddr) -> Peer {
     match tokio::task::spawn_blocking(move || locals.look(from)).await {
         Ok(Local::Trusted) => Peer::Tcp(from),
@@ -387,7 +388,7 @@ async fn near(locals: Locals, from: SocketAddr) -> Peer {
 /// Set the options that every connection needs; ignore errors, because a closed connection fails at
 /// the next read.
 fn tune(stream: &TcpStream) {
-    // Small answers must not wait for an acknowledgement of the ones before.
+    // Small responses must not wait for earlier ones to be acknowledged.
     let _ = stream.set_nodelay(true);
     // Otherwise a followed log would never end if its client lost power.
     keep_alive(stream);

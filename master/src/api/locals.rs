@@ -1,9 +1,8 @@
-//! Finds out which user or task on this machine is at the other end of a connection.
+//! Identifies the local user or task at the other end of a loopback connection.
 //!
-//! A user of the API can run code as root. On 127.0.0.1 that could be every user of the machine and
-//! every task on its network, so this module reads the owner of the client's socket from the
-//! kernel: `/proc/net/tcp` lists each socket with its user and an inode that its processes hold
-//! open.
+//! An API client can run code as root. Every local user and every task on the host network can
+//! reach 127.0.0.1, so this module reads the owner of the client's socket from the kernel:
+//! `/proc/net/tcp` lists each socket with its user and an inode that its processes hold open.
 
 use nix::unistd::geteuid;
 use std::fs;
@@ -11,10 +10,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-/// How often a socket is looked for.
+/// Maximum number of attempts to find a socket.
 const LOOKS_MAX: usize = 3;
 
-/// Who may use this node's API from the machine itself.
+/// Defines which local clients may use this node's API.
 #[derive(Clone, Debug)]
 pub struct Locals {
     /// The user that started the node, besides root.
@@ -29,7 +28,7 @@ pub(crate) enum Local {
     Trusted,
     Task,
     User(u32),
-    /// The kernel does not list the socket, usually because the client has already ended.
+    /// The kernel does not list the socket, usually because the client has exited.
     Unknown,
 }
 
@@ -41,7 +40,7 @@ struct Entry {
 }
 
 impl Locals {
-    /// Find out which process connected from `client`, an address of this machine. Reads files.
+    /// Identifies the process that connected from the local address `client`. Blocks on file reads.
     pub(crate) fn look(&self, client: SocketAddr) -> Local {
         let Some(entry) = listed(client) else { return Local::Unknown };
         if entry.uid != 0 && entry.uid != geteuid().as_raw() && Some(entry.uid) != self.owner {
@@ -49,8 +48,8 @@ impl Locals {
         }
         match self.is_of_task(entry.inode) {
             Ok(true) => Local::Task,
-            // If the socket is gone meanwhile, the client may have been a task that did not wait
-            // for the answer.
+            // If the socket has disappeared, the client may have been a task that did not wait for
+            // the response.
             Ok(false) if listed(client) == Some(entry) => Local::Trusted,
             _ => Local::Unknown,
         }
@@ -78,15 +77,15 @@ impl Locals {
     }
 }
 
-/// Whether a process has a file open; a process that has just ended has none.
+/// Returns whether a process has a file open. A process that has just exited has none.
 fn has_open(process: &Path, name: &str) -> bool {
     let files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
     files.filter_map(|file| fs::read_link(file.path()).ok()).any(|link| link.as_os_str() == name)
 }
 
-/// The entry of the client's socket, for a connection within this machine.
+/// Looks up the client's socket for a connection within this host.
 fn listed(client: SocketAddr) -> Option<Entry> {
-    // The list is read in pieces: while other sockets come and go, it may lack one that is there.
+    // The table is read in chunks, so concurrent changes can hide an existing socket.
     (0..LOOKS_MAX).find_map(|_| listed_once(client))
 }
 
@@ -109,7 +108,7 @@ fn mapped(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// An address as the kernel lists it: words of the machine's byte order in hexadecimal.
+/// Formats an address as in `/proc/net/tcp`: hexadecimal words in native byte order.
 fn written(address: SocketAddr) -> String {
     let octets = match address.ip() {
         IpAddr::V4(ip) => ip.octets().to_vec(),

@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A requested change, which is also the answer.
+/// A requested change, which is also the response.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Change {
@@ -30,10 +30,10 @@ pub(crate) fn list(call: &Call) -> Reply {
     reply::json(StatusCode::OK, &all)
 }
 
-/// Change one level, and answer with the request's values.
+/// Changes one log level and echoes the request.
 ///
-/// If this build has no log lines of that level, a header says so: the body has only Marathon's
-/// keys.
+/// If that level is compiled out of this build, a header reports it, because the body has only
+/// Marathon's keys.
 pub(crate) async fn set(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let change = read(&body::json(&call.headers, body).await?)?;
     let level = LogLevel::parse(change.level).unwrap_or(LogLevel::Info);
@@ -42,7 +42,7 @@ pub(crate) async fn set(call: &Call, body: Body) -> Result<Reply, ApiError> {
     levels
         .set(&change.logger, level, lasting)
         .map_err(|error| ApiError::Argument(error.to_string()))?;
-    tracing::info!(logger = change.logger, level = change.level, "a log level was changed");
+    tracing::info!(logger = change.logger, level = change.level, "log level changed");
     let mut answer = reply::json(StatusCode::OK, &change);
     let most = levels.most();
     let rank = |level| LogLevel::ALL.iter().position(|l| *l == level);

@@ -1,5 +1,5 @@
-//! Answers of a Mesos master and of mesos-dns, for tools that look for nodes and tasks (dcos,
-//! clients of mesos-dns, dashboards). Read only: bramble has one framework, Marathon.
+//! Read-only emulation of the Mesos master and mesos-dns APIs, for tools that discover nodes and
+//! tasks (dcos, mesos-dns clients, dashboards). bramble reports one framework, Marathon.
 
 use super::call::Call;
 use super::native::Live;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Some tools check the version; the answers here are those of this one.
+/// The emulated Mesos version, which some tools check.
 const MESOS_VERSION: &str = "1.9.0";
 const ROLE: &str = "*";
 
@@ -49,7 +49,7 @@ struct Master {
     ip: String,
 }
 
-/// Answer a path of a Mesos master.
+/// Serves a Mesos master endpoint.
 pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let asked = Asked::of(name).ok_or(ApiError::NoRoute)?;
     let live = Live::of(call);
@@ -80,7 +80,7 @@ pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &body))
 }
 
-/// Answer a path of mesos-dns below `/v1`; what it does not know is an empty entry, as there.
+/// Serves a mesos-dns endpoint below `/v1`. As in mesos-dns, an unknown name yields an empty entry.
 pub(crate) fn dns(call: &Call, kind: &str, name: &str) -> Result<Reply, ApiError> {
     let name = name.trim_end_matches('.');
     let host = format!("{name}.");
@@ -120,7 +120,8 @@ fn or_empty(found: Vec<Value>, empty: Value) -> Value {
     if found.is_empty() { json!([empty]) } else { found.into() }
 }
 
-/// The addresses of a name. Masters are shown at the address that the client used, if it asked one of them.
+/// Resolves a name. The master that the client contacted is listed at the address that the client
+/// used.
 fn addresses(call: &Call, name: &str) -> Vec<String> {
     match name {
         "master.mesos" => masters(call).into_iter().map(|master| master.ip).collect(),
@@ -132,7 +133,7 @@ fn addresses(call: &Call, name: &str) -> Vec<String> {
     }
 }
 
-/// The names as the gateways of the nodes answer them.
+/// Returns the DNS names as the nodes' gateways resolve them.
 fn names(call: &Call) -> Names {
     let now = call.api().store.now();
     call.api().store.read(|state| {

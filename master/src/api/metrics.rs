@@ -1,4 +1,4 @@
-//! The numbers of this node, as JSON in Dropwizard's form with Marathon's names, and as text for Prometheus.
+//! This node's metrics, as Dropwizard JSON with Marathon's names and as Prometheus text.
 
 use super::accept::TEXT;
 use super::call::Call;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
-/// Apps with numbers of their own; those of all others are left out.
+/// Maximum number of apps with per-app metrics. Further apps are omitted.
 const APPS_MAX: usize = 1000;
 /// Milliseconds of a tick in `/proc`.
 const TICK_MS: u64 = 10;
@@ -61,7 +61,7 @@ impl Out {
         self.some(name, kind, help, Some(value));
     }
 
-    /// A value that not all machines have.
+    /// Writes a metric that is not available on every host.
     fn some(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
         self.head(name, kind, help);
         if let Some(value) = value {
@@ -78,7 +78,7 @@ fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }
 
-/// bramble itself, by the names that all programs have.
+/// Writes the metrics of the bramble process, with the standard `process_*` names.
 fn own_process(out: &mut Out, call: &Call) {
     let read =
         |file: &str| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
@@ -90,51 +90,51 @@ fn own_process(out: &mut Out, call: &Call) {
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |place: usize| fields.get(place).and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
     let busy = seconds((ticks(11) + ticks(12)) * TICK_MS);
-    out.one("process_cpu_seconds_total", "counter", "Processor time of bramble itself.", busy);
+    out.one("process_cpu_seconds_total", "counter", "CPU time used by the bramble process.", busy);
     let of = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0)
     };
     let memory = of(&read("status"), "VmRSS:") << 10;
-    out.one("process_resident_memory_bytes", "gauge", "Memory of bramble itself.", memory);
+    out.one("process_resident_memory_bytes", "gauge", "Resident memory of the bramble process.", memory);
     let now = call.shared.api.store.now().0 / 1000;
     let start = now.saturating_sub(call.shared.started.elapsed().as_secs());
-    out.one("process_start_time_seconds", "gauge", "When bramble started.", start);
+    out.one("process_start_time_seconds", "gauge", "Start time of the bramble process, in Unix seconds.", start);
     let written = of(&read("io"), "write_bytes:");
     out.one(
         "bramble_written_bytes_total",
         "counter",
-        "Written to disk by bramble itself.",
+        "Bytes written to disk by the bramble process.",
         written,
     );
 }
 
-/// This machine, and the apps on it.
+/// Writes the metrics of this host and its apps.
 fn of_node(out: &mut Out, measured: &Measured) {
     let machine = &measured.machine;
-    out.one("bramble_machine_cpus", "gauge", "Cores of this machine.", machine.cpus);
+    out.one("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", machine.cpus);
     for (name, help, value) in [
-        ("memory_bytes", "Memory of this machine.", machine.memory_bytes),
+        ("memory_bytes", "Total memory of this host.", machine.memory_bytes),
         (
             "memory_available_bytes",
-            "Memory that programs could get.",
+            "Memory available to processes.",
             machine.memory_available_bytes,
         ),
-        ("disk_bytes", "The disk with the data of this node.", machine.disk_bytes),
-        ("disk_free_bytes", "What is free of it.", machine.disk_free_bytes),
+        ("disk_bytes", "Size of the disk that holds this node's data.", machine.disk_bytes),
+        ("disk_free_bytes", "Free space on the disk that holds this node's data.", machine.disk_free_bytes),
     ] {
         out.one(&format!("bramble_machine_{name}"), "gauge", help, value);
     }
     let busy = seconds(machine.busy_ms);
-    out.one("bramble_machine_cpu_seconds_total", "counter", "Work of all cores.", busy);
-    let help = "Written to all disks since the machine started.";
+    out.one("bramble_machine_cpu_seconds_total", "counter", "Busy CPU time, summed over all cores.", busy);
+    let help = "Bytes written to all disks since boot.";
     out.some("bramble_machine_disk_written_bytes_total", "counter", help, machine.written_bytes);
     let vitals = &measured.vitals;
-    let help = "The hottest sensor of this machine.";
+    let help = "Highest temperature sensor reading on this host.";
     out.some("bramble_machine_temperature_celsius", "gauge", help, vitals.temperature_c);
     for (name, help, trouble) in [
-        ("undervoltage", "1 while the power supply is too weak.", vitals.undervoltage),
-        ("throttled", "1 while heat or a weak supply slows the machine down.", vitals.throttled),
+        ("undervoltage", "1 while the power supply voltage is too low.", vitals.undervoltage),
+        ("throttled", "1 while the CPU is throttled by heat or undervoltage.", vitals.throttled),
     ] {
         let now = trouble.map(|trouble| u8::from(trouble == Trouble::Now));
         out.some(&format!("bramble_machine_{name}"), "gauge", help, now);
@@ -153,23 +153,23 @@ fn of_node(out: &mut Out, measured: &Measured) {
             out.value(name, &[("app", app.as_str())], value(used));
         }
     };
-    each("bramble_app_tasks", "gauge", "Tasks of an app on this machine.", &|used| used.0 as f64);
-    let help = "Processor time of its tasks here, also of those that ended.";
+    each("bramble_app_tasks", "gauge", "Number of the app's tasks on this node.", &|used| used.0 as f64);
+    let help = "CPU time of the app's tasks on this node, including exited tasks.";
     each("bramble_app_cpu_seconds_total", "counter", help, &|used| seconds(used.1));
-    each("bramble_app_memory_bytes", "gauge", "Memory of its tasks here.", &|used| used.2 as f64);
+    each("bramble_app_memory_bytes", "gauge", "Memory used by the app's tasks on this node.", &|used| used.2 as f64);
     of_traffic(out, &measured.traffic);
 }
 
 fn of_traffic(out: &mut Out, traffic: &BTreeMap<AppId, AppTraffic>) {
     let apps = || traffic.iter().take(APPS_MAX);
     const REQUESTS: &str = "bramble_http_requests_total";
-    out.head(REQUESTS, "counter", "Requests that this node has led to an app.");
+    out.head(REQUESTS, "counter", "Requests that this node proxied to the app.");
     apps().for_each(|(app, one)| out.value(REQUESTS, &[("app", app.as_str())], one.requests));
     const ERRORS: &str = "bramble_http_errors_total";
-    out.head(ERRORS, "counter", "Those answered with a status from 500.");
+    out.head(ERRORS, "counter", "Proxied requests with a 5xx response.");
     apps().for_each(|(app, one)| out.value(ERRORS, &[("app", app.as_str())], one.errors));
     const DURATION: &str = "bramble_http_request_duration_seconds";
-    out.head(DURATION, "histogram", "Time until the answer of an app began.");
+    out.head(DURATION, "histogram", "Time until the app started to respond.");
     for (app, one) in apps() {
         let mut sum = 0;
         for (place, count) in one.latency.iter().enumerate() {
@@ -186,7 +186,8 @@ fn of_traffic(out: &mut Out, traffic: &BTreeMap<AppId, AppTraffic>) {
     }
 }
 
-/// What masters know; what concerns the whole cluster is told by the leader alone, so that it is counted once.
+/// Writes the metrics of a master. Only the leader reports cluster-wide metrics, so that they are
+/// counted once.
 fn of_master(out: &mut Out, call: &Call) {
     let (api, leads) = (&call.shared.api, call.shared.leads());
     if !api.has_state {
@@ -197,14 +198,14 @@ fn of_master(out: &mut Out, call: &Call) {
     out.one(
         "bramble_raft_applied_index",
         "gauge",
-        "The last entry of the log that holds.",
+        "Index of the last applied Raft log entry.",
         applied,
     );
     if !leads {
         return;
     }
     if let Lead::Here { term } = *api.masters.lead().borrow() {
-        out.one("bramble_raft_term", "gauge", "Grows with each election.", term);
+        out.one("bramble_raft_term", "gauge", "Current Raft term.", term);
     }
     let offers = api.offers.current();
     let vitals: BTreeMap<_, _> =
@@ -213,12 +214,12 @@ fn of_master(out: &mut Out, call: &Call) {
     api.store.read(|state| {
         of_cluster(out, state);
         let problems = attention(state, &vitals, now);
-        out.head("bramble_problems", "gauge", "What needs a person.");
+        out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
         for kind in Concern::KINDS {
             let count = problems.iter().filter(|one| one.concern.kind() == kind).count();
             out.value("bramble_problems", &[("kind", kind)], count);
         }
-        out.head("bramble_problem", "gauge", "Each of them, with the machine or app.");
+        out.head("bramble_problem", "gauge", "1 for each active alert, labeled with its node or app.");
         for one in problems.iter().take(APPS_MAX) {
             let labels = [("kind", one.concern.kind()), ("subject", one.subject.name())];
             out.value("bramble_problem", &labels, 1);
@@ -227,7 +228,7 @@ fn of_master(out: &mut Out, call: &Call) {
 }
 
 fn of_cluster(out: &mut Out, state: &State) {
-    out.head("bramble_machines", "gauge", "Machines of the cluster.");
+    out.head("bramble_machines", "gauge", "Number of nodes by state.");
     let drained = |agent: &AgentId| state.draining.contains_key(agent);
     let away = state.agents.values().filter(|agent| !agent.reachable).count();
     let closed = state.agents.values().filter(|one| one.reachable && drained(&one.id)).count();
@@ -235,22 +236,22 @@ fn of_cluster(out: &mut Out, state: &State) {
     for (name, count) in [("connected", connected), ("away", away), ("drained", closed)] {
         out.value("bramble_machines", &[("state", name)], count);
     }
-    out.one("bramble_deployments", "gauge", "Changes under way.", state.deployments.len());
+    out.one("bramble_deployments", "gauge", "Number of deployments in progress.", state.deployments.len());
     let counts: Vec<_> = state
         .apps
         .values()
         .take(APPS_MAX)
         .map(|record| (record.app.id.as_str(), record.app.instances, state.counts(&record.app.id)))
         .collect();
-    out.head("bramble_app_instances_wanted", "gauge", "Instances that an app should have.");
+    out.head("bramble_app_instances_wanted", "gauge", "Desired number of instances.");
     for (app, wanted, _) in &counts {
         out.value("bramble_app_instances_wanted", &[("app", app)], wanted);
     }
-    out.head("bramble_app_instances_running", "gauge", "Instances that run.");
+    out.head("bramble_app_instances_running", "gauge", "Number of running instances.");
     for (app, _, counts) in &counts {
         out.value("bramble_app_instances_running", &[("app", app)], counts.running);
     }
-    out.head("bramble_app_instances_healthy", "gauge", "Instances whose health checks succeed.");
+    out.head("bramble_app_instances_healthy", "gauge", "Number of instances that pass their health checks.");
     for (app, _, counts) in &counts {
         out.value("bramble_app_instances_healthy", &[("app", app)], counts.healthy);
     }

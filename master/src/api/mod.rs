@@ -87,15 +87,14 @@ use tokio_util::sync::CancellationToken;
 pub struct ApiConfig {
     /// TCP address to bind; port 0 takes any (see [`Listeners::http`]).
     pub http: SocketAddr,
-    /// A second TCP address with the same answers (`--chronos`).
+    /// A second TCP address that serves the same API (`--chronos`).
     pub chronos: Option<SocketAddr>,
     /// Path of the local socket, made with mode 0600.
     pub socket: PathBuf,
-    /// Answer other machines too (`--open-api`).
+    /// Accept requests from other hosts (`--open-api`).
     pub open_api: bool,
-    /// Also answer clients that use IPv6 from other networks. With a router that shares one IPv4
-    /// address, those are on the internet, and a user who set no address did not mean to open the
-    /// API to them.
+    /// Also accept IPv6 clients from other networks. Behind a NAT router, such clients are on the
+    /// internet, and a user who set no address did not intend to expose the API to them.
     pub open_to_far: bool,
     /// The local users that may use the API without `open_api`.
     pub locals: Locals,
@@ -103,13 +102,13 @@ pub struct ApiConfig {
     pub hostname: String,
     /// Name of container networks whose definition gives none (`--default-network-name`).
     pub default_network_name: Option<String>,
-    /// Origins of web pages that may read answers (`--access-control-allow-origin`).
+    /// Origins allowed to read responses (`--access-control-allow-origin`).
     pub allow_origins: Vec<String>,
     /// The store for artifacts, if there is one.
     pub artifacts: Option<Arc<Artifacts>>,
     /// Every setting of the node, as `/config` shows it.
     pub settings: serde_json::Value,
-    /// Measures this machine and its tasks, for `/metrics`.
+    /// Measures the resource usage of this host and its tasks, for `/metrics`.
     pub measured: MeasureSource,
 }
 
@@ -119,7 +118,7 @@ pub type MeasureFuture = Pin<Box<dyn Future<Output = Measured> + Send>>;
 
 #[derive(Debug, Error)]
 pub enum ServeError {
-    #[error("removing the local socket {}", path.display())]
+    #[error("failed to remove the local socket {}", path.display())]
     RemoveSocket {
         path: PathBuf,
         #[source]
@@ -129,19 +128,19 @@ pub enum ServeError {
 
 /// Returns the join token of this cluster, if this node has it.
 pub type TokenSource = Arc<dyn Fn() -> Option<String> + Send + Sync>;
-/// Returns what a node knows by itself: a state with only its own tasks.
+/// Returns the node's local view: a state with only its own tasks.
 pub type OwnState = Arc<dyn Fn() -> OwnFuture + Send + Sync>;
 pub type OwnFuture = Pin<Box<dyn Future<Output = State> + Send>>;
-/// Makes an unsealed backup of the cluster.
+/// Creates an unencrypted backup of the cluster.
 pub type BackupSource = Arc<dyn Fn() -> Result<Vec<u8>, BackupError> + Send + Sync>;
 
 /// Returns the certificates for HTTPS to apps.
 pub type CertificateSource = Arc<dyn Fn() -> Vec<HostCertificate> + Send + Sync>;
 
-/// Returns the settings for a new connection by HTTPS; `None`: there is no certificate.
+/// Returns the TLS configuration for a new connection, or `None` if there is no certificate.
 pub type TlsSource = Arc<dyn Fn() -> Option<Arc<ServerConfig>> + Send + Sync>;
 
-/// Makes this master give up its leadership soon.
+/// Makes this master step down as leader shortly.
 pub type Abdicate = Arc<dyn Fn() + Send + Sync>;
 
 /// The modules that the API reads and calls.
@@ -162,7 +161,7 @@ pub struct Api {
     pub token: TokenSource,
     pub masters: Arc<dyn Masters>,
     pub gate: Arc<dyn ReadGate>,
-    /// The tasks as this node's agent reports them; shown while no master answers.
+    /// The tasks as this node's agent reports them, shown while no master is reachable.
     pub own: Option<OwnState>,
     /// Whether `store` has the cluster's state, which is true on masters.
     pub has_state: bool,
@@ -179,7 +178,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Why no leader responds.
+    /// Explains why no leader is available.
     pub(crate) async fn absence(&self) -> String {
         let Some(damage) = self.log_damage() else { return self.masters.absence().await };
         format!(
@@ -208,11 +207,11 @@ impl Api {
     }
 }
 
-/// Answer requests on `listeners`, and those that other nodes pass on, until `shutdown`; requests
-/// under way get a few seconds more.
+/// Serves requests from `listeners` and from other nodes until `shutdown`. In-flight requests get a
+/// few more seconds.
 ///
 /// # Errors
-/// The local socket could not be removed at the end.
+/// The local socket could not be removed on shutdown.
 pub async fn serve(
     api: Api,
     config: ApiConfig,

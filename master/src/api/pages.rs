@@ -1,10 +1,10 @@
-//! What tells about the API: the list of its paths, and the form of definitions.
+//! Static API documentation: the list of paths and the schema of app definitions.
 
 use super::accept::{JSON, TEXT};
 use super::reply::{self, Reply};
 use http::{HeaderValue, StatusCode, header};
 
-/// `/`: redirect to the page, at the same path as in Marathon.
+/// `/`: redirects to the web UI, which has the same path as in Marathon.
 pub(crate) fn root() -> Reply {
     let mut answer = reply::empty(StatusCode::FOUND);
     answer.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/ui/"));

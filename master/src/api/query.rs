@@ -13,7 +13,7 @@ impl Query {
         Query(Extract::<Vec<(String, String)>>::try_from_uri(uri).map(|q| q.0).unwrap_or_default())
     }
 
-    /// Read the fields of a form, which are written as a query is.
+    /// Parses a URL-encoded form body.
     pub(crate) fn of_text(text: &str) -> Query {
         format!("/?{text}").parse().map(|uri| Query::of(&uri)).unwrap_or_default()
     }
@@ -28,7 +28,8 @@ impl Query {
         self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// A switch. Python clients send `True`, so case is ignored; any other text is false.
+    /// Returns a boolean parameter. Case is ignored because Python clients send `True`; any other
+    /// value is false.
     pub(crate) fn flag(&self, key: &str, default: bool) -> bool {
         self.get(key).map_or(default, |value| value.eq_ignore_ascii_case("true"))
     }

@@ -1,4 +1,4 @@
-//! `/v2/queue` (Marathon's contract, section 2.5): the apps that wait, and the reasons.
+//! `/v2/queue` (Marathon's contract, section 2.5): apps with pending instances, and the reasons.
 
 use super::call::Call;
 use super::change;

@@ -1,4 +1,5 @@
-//! Building answers, and the headers that every answer carries (Marathon's contract, section 1.1).
+//! Builds responses, and the headers that every response carries (Marathon's contract, section
+//! 1.1).
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
@@ -9,18 +10,18 @@ pub(crate) type Reply = Response<Body>;
 pub(crate) const DEPLOYMENT_HEADER: HeaderName = HeaderName::from_static("marathon-deployment-id");
 const LEADER_HEADER: HeaderName = HeaderName::from_static("x-marathon-leader");
 
-/// Answer with `value` as JSON, without a trailing newline.
+/// Builds a response with `value` as JSON, without a trailing newline.
 pub(crate) fn json<T: Serialize>(status: StatusCode, value: &T) -> Reply {
     match serde_json::to_vec(value) {
         Ok(bytes) => typed(status, "application/json", bytes),
         Err(error) => {
-            tracing::error!(%error, "an answer could not be written as JSON");
+            tracing::error!(%error, "failed to serialize response");
             typed(StatusCode::INTERNAL_SERVER_ERROR, "application/json", "{\"message\":\"\"}")
         }
     }
 }
 
-/// Answer with a body of the given content type.
+/// Builds a response with a body of the given content type.
 pub(crate) fn typed(
     status: StatusCode,
     content_type: &'static str,
@@ -32,14 +33,14 @@ pub(crate) fn typed(
     reply
 }
 
-/// Answer without a body.
+/// Builds a response without a body.
 pub(crate) fn empty(status: StatusCode) -> Reply {
     let mut reply = Response::new(Body::empty());
     *reply.status_mut() = status;
     reply
 }
 
-/// Add the headers that every answer has. `leader` is the URL of this node while it leads.
+/// Adds the headers that every response has. `leader` is this node's URL while it is the leader.
 pub(crate) fn decorate(headers: &mut HeaderMap, leader: Option<&str>) {
     for (name, value) in [
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),

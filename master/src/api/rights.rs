@@ -1,7 +1,7 @@
-//! Decides whether a client may do what its request asks for.
+//! Authorizes requests.
 //!
-//! Each endpoint names the right that it needs. Of reads, users get what concerns their groups. Of changes, the
-//! command decides: it names every app that it touches.
+//! Each endpoint declares the permission that it requires. Reads are filtered to the user's groups.
+//! Writes are authorized by their command, which identifies every app that it affects.
 
 use super::call::Call;
 use super::endpoint::{Matched, Right};
@@ -14,29 +14,29 @@ use bramble_core::model::{
 };
 use bramble_protocol::is_cluster_secret;
 
-/// Where something belongs that has no group.
+/// The scope of resources that belong to no group.
 const WHOLE: &str = "/";
 
-/// What a user gets of an endpoint.
+/// A user's access to an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
     Whole,
-    /// Only what belongs to the user's groups.
+    /// Allowed, with the state filtered to the user's groups.
     Part,
     /// The command has to be checked, too.
     ByCommand,
-    /// Whole, once the node that answers has checked who asks.
+    /// Allowed once the serving node has verified the user's token.
     Proven,
     Lacks(Grade, String),
     MachineOnly,
     RootOnly,
 }
 
-/// Check that the client of a call has the right that an endpoint needs. Gives the call that the handler answers, if
-/// it is another one: the user sees a part of the cluster.
+/// Checks that the client meets an endpoint's requirement. If the user may see only part of the
+/// cluster, returns a call with the filtered state for the handler to use.
 ///
 /// # Errors
-/// The client does not have the right.
+/// The client lacks the permission.
 pub(super) fn check(right: Right, target: &Matched, call: &Call) -> Result<Option<Call>, ApiError> {
     let Some(login) = call.who.user() else { return right.check(call).map(|()| None) };
     match judge(right, target, &login.rights) {
@@ -61,14 +61,14 @@ fn judge(right: Right, target: &Matched, rights: &Rights) -> Verdict {
     match right {
         Right::View if rights.is_empty() => Verdict::Lacks(Grade::View, WHOLE.into()),
         Right::View if rights.contains_key(&GroupId::root()) => Verdict::Whole,
-        // Logs of ended tasks are with their machines, of which no part can be left out.
+        // Logs of exited tasks are stored on their nodes, where they cannot be filtered.
         Right::View if names_task(target) => need(Grade::View, place(target)),
         Right::View => Verdict::Part,
         Right::ViewAll => need(Grade::View, WHOLE.into()),
         Right::Own => Verdict::Whole,
         Right::Change if rights.values().max() >= Some(&Grade::Operate) => Verdict::ByCommand,
         Right::Change => Verdict::Lacks(Grade::Operate, WHOLE.into()),
-        // Names of tasks may be shortened: those of others must not fit.
+        // Task names can be abbreviated, and must not match other groups' tasks.
         Right::Operate if target.resource.path.contains("{task+}") => {
             match need(Grade::Operate, place(target)) {
                 Verdict::Whole if !rights.contains_key(&GroupId::root()) => Verdict::Part,
@@ -81,16 +81,16 @@ fn judge(right: Right, target: &Matched, rights: &Rights) -> Verdict {
             Verdict::Whole => Verdict::Proven,
             verdict => verdict,
         },
-        // A user's password proves nothing about the machine from which it comes.
+        // A user's password does not prove that the request is local.
         Right::Machine => Verdict::MachineOnly,
         Right::Root => Verdict::RootOnly,
     }
 }
 
-/// Check that the client of a call may do everything that a command does.
+/// Checks that the client may change everything that a command affects.
 ///
 /// # Errors
-/// The user lacks the right for something that the command touches.
+/// The user lacks the permission for an affected resource.
 pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
     let Some(login) = call.who.user() else { return Ok(()) };
     if let Command::ChangeUser { name, change } = command {
@@ -111,10 +111,10 @@ pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
     touched.iter().try_for_each(|path| permit_path(login, path))
 }
 
-/// Check that the client of a call may change a secret.
+/// Checks that the client may change a secret.
 ///
 /// # Errors
-/// The user lacks the right.
+/// The user lacks the permission.
 pub(super) fn permit_secret(call: &Call, name: &str) -> Result<(), ApiError> {
     call.who.user().map_or(Ok(()), |login| permit_path(login, name))
 }
@@ -127,16 +127,16 @@ fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Check that the client of a call may change the task that its request turned out to be about.
+/// Checks that the client may change the task that its request resolved to.
 ///
 /// # Errors
-/// The user lacks the right.
+/// The user lacks the permission.
 pub(super) fn permit_task(call: &Call, task: &TaskId) -> Result<(), ApiError> {
     let Some(login) = call.who.user() else { return Ok(()) };
     need(login, Grade::Operate, &app_of(task.as_str()))
 }
 
-/// The path of the app with whose name the id of a task begins.
+/// Returns the path of the app that a task id belongs to.
 fn app_of(task: &str) -> String {
     let app = task.split_once(".instance-").map(|(app, _)| app.replace('_', "/"));
     format!("/{}", app.as_deref().unwrap_or(task))
@@ -165,7 +165,7 @@ fn names_task(target: &Matched) -> bool {
     target.resource.path.contains("{task+}") && target.at.text(0).contains(".instance-")
 }
 
-/// The path of what a request names.
+/// Returns the path of the resource that a request targets.
 fn place(target: &Matched) -> String {
     let text = target.at.text(0);
     let named = |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
@@ -185,7 +185,7 @@ fn place(target: &Matched) -> String {
 fn touched(state: &State, command: &Command) -> Vec<String> {
     let of_deployment = |id: &DeploymentId| match state.deployments.get(id) {
         Some(deployment) => deployment.affected().into_iter().map(|id| id.0).collect(),
-        // The command is refused as well.
+        // The state machine rejects the command anyway.
         None => Vec::new(),
     };
     let of_instances = |ids: &[InstanceId]| {
@@ -203,7 +203,7 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
         }
         Command::ChangeGroup { groups, apps, force, .. } => {
             let changed = groups.iter().filter_map(|change| match change {
-                // The groups around the one that is meant stay as they are.
+                // The unchanged parents of the target group need no permission.
                 GroupChange::Put { id, dependencies } => {
                     let known = state.group(id).is_some_and(|g| g.dependencies == *dependencies);
                     (!known).then(|| id.0.clone())
@@ -240,14 +240,15 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
     }
 }
 
-/// The apps of deployments that a forced change ends.
+/// Returns the apps of the deployments that a forced change cancels.
 fn broken(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
     let touched = changes.iter().filter(|_| force).map(AppChange::app_id);
     let deployments = touched.flat_map(|id| state.deployments_touching(id));
     deployments.flat_map(|one| one.affected()).map(|id| id.0).collect()
 }
 
-/// The app, and the secrets that its tasks can read, or that are shown for it, as opposed to before.
+/// Returns the app's path and the secrets that the change newly references, for its tasks or as its
+/// certificate.
 fn of_change(state: &State, change: &AppChange) -> Vec<String> {
     let definition = match change {
         AppChange::Create(app) | AppChange::Update(app) => Some(app),
@@ -271,7 +272,7 @@ mod tests {
     use crate::api::endpoint;
     use crate::api::endpoints::RESOURCES;
 
-    /// What users with these rights get of each endpoint. A new endpoint needs a line here.
+    /// The expected access of each test user to each endpoint. A new endpoint needs a line there.
     const TABLE: &str = include_str!("rights.txt");
 
     fn rights(all: &[(&str, Grade)]) -> Rights {

@@ -26,7 +26,7 @@ pub(crate) fn leader(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &LeaderJson { leader: call.shared.reached_at() }))
 }
 
-/// Give up the leadership, a moment after the answer.
+/// Steps down as leader shortly after responding.
 pub(crate) fn abdicate(call: &Call) -> Result<Reply, ApiError> {
     if !call.shared.leads() {
         return Err(ApiError::NoLeader);
@@ -34,7 +34,7 @@ pub(crate) fn abdicate(call: &Call) -> Result<Reply, ApiError> {
     // In Marathon these options write the store to a backup, or restore it, while there is no
     // leader.
     if let Some(key) = ["backup", "restore"].into_iter().find(|key| call.query.get(key).is_some()) {
-        let message = format!("{key} is not supported: the log is on the masters' own disks");
+        let message = format!("{key} is not supported: the log is stored on the masters' local disks");
         return Err(ApiError::Argument(message));
     }
     (call.api().abdicate)();

@@ -1,15 +1,15 @@
-//! Answers requests while a node is not part of a cluster yet: the answer says that the node waits.
+//! Responds to requests with 503 while a node is waiting to join a cluster.
 
 use super::listen::Listeners;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Longest time for the request and the answer of one client.
+/// Timeout for one client's request and response.
 const CLIENT_MAX: Duration = Duration::from_secs(5);
-/// Bytes of a request that are read: the rest would not change the answer.
+/// Maximum number of request bytes to read. The response does not depend on them.
 const REQUEST_BYTES_MAX: usize = 8192;
 
-/// Answer every request with 503 and `why` until `work` is done.
+/// Responds to every request with 503 and the message `why` until `work` completes.
 pub async fn while_waiting<T>(
     listeners: &Listeners,
     why: &str,
@@ -46,7 +46,7 @@ fn answer(why: &str) -> Vec<u8> {
 fn tell(mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, answer: Vec<u8>) {
     tokio::spawn(tokio::time::timeout(CLIENT_MAX, async move {
         let mut request = vec![0; REQUEST_BYTES_MAX];
-        // Closing with unread data would reset the connection, and the answer could be lost.
+        // Closing with unread data would reset the connection, and the response could be lost.
         let _ = stream.read(&mut request).await;
         let _ = stream.write_all(&answer).await;
         let _ = stream.shutdown().await;

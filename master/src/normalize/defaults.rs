@@ -3,7 +3,7 @@
 use bramble_core::model::*;
 use bramble_protocol::rest::update::{AppUpdate, UpgradeUpdate};
 
-/// For apps with volumes, which cannot be in two places: never more instances than wanted.
+/// For apps with volumes, which cannot be in two places: never exceeds the desired instance count.
 const UPGRADE_WITH_VOLUMES: UpgradeStrategy =
     UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
 /// For singletons: the old instance ends before the new one starts.

@@ -107,7 +107,7 @@ impl<'a> Walk<'a> {
             None => known.unwrap_or_default(),
         };
         self.work.groups.push(GroupChange::Put { id: id.clone(), dependencies });
-        // Pods are defined separately: a group's `pods` are only a copy from an earlier answer.
+        // Pods are defined separately: a group's `pods` are only copied from an earlier response.
         if let Some(apps) = update.apps.given() {
             for (i, app) in apps.iter().enumerate() {
                 self.member(app, id, &format!("{path}/apps({i})"));
@@ -225,7 +225,7 @@ impl<'a> Walk<'a> {
                         self.fail(&path, key);
                     }
                     if update.scale_by_ppm.is_given() {
-                        let message = "only the group that the path names can be scaled";
+                        let message = "only the group in the request path can be scaled";
                         self.fail(&path, FieldError::new("/scaleBy", message));
                     }
                     if listed.insert(id.clone()) {

@@ -1,5 +1,5 @@
-//! Turns a job in Chronos' JSON into the job that runs. Its command, container and sizes become an
-//! app's, so that the same rules hold, and the same errors are found.
+//! Converts a job in Chronos JSON into a `Job`. Its command, container and resources become an app
+//! definition, so that the same validation applies.
 
 use super::job_fields::KEPT;
 use super::job_reader::Reader;
@@ -14,38 +14,38 @@ use std::sync::Arc;
 const DISCONNECT_S_MAX: u64 = 7 * 24 * 3600;
 /// The file in the sandbox to which a command that is a URL is downloaded.
 const FETCHED_COMMAND: &str = "command";
-/// Chronos' values for what is left out.
+/// Chronos' defaults.
 const RETRIES: u64 = 2;
 const CPUS: f64 = 0.1;
 const MEM: f64 = 128.0;
 const DISK: f64 = 256.0;
 
-/// A job as a request wants it.
+/// A parsed job definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobRequest {
     pub job: Job,
-    /// When it starts next, and how often.
+    /// The next start time, followed by the number of remaining runs.
     pub next: Option<Time>,
     pub left: Option<u32>,
-    /// What it has behind it elsewhere.
+    /// Run counts carried over from another scheduler.
     pub counts: RunCounts,
 }
 
-/// Whose endpoint a job was sent to.
+/// The API that a job was submitted to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// Names may also have spaces and `#`.
     Chronos2,
-    /// It has no `async`.
+    /// Ignores `async`.
     Chronos3,
     Own,
 }
 
-/// Read a job. Without a schedule and parents, it starts only when somebody asks for it. `known` gives
-/// the job that has its name already.
+/// Parses a job. Without a schedule or parents, it only runs on demand. `known` looks up an
+/// existing job with the same name.
 ///
 /// # Errors
-/// All that is wrong, by field.
+/// All validation errors, by field.
 pub fn job(
     body: &Value,
     dialect: Dialect,
@@ -53,12 +53,12 @@ pub fn job(
     known: impl Fn(&JobName) -> Option<Arc<JobRecord>>,
 ) -> Result<JobRequest, Vec<FieldError>> {
     let Some(object) = body.as_object() else {
-        return Err(vec![FieldError::new("/", "must be an object: one job")]);
+        return Err(vec![FieldError::new("/", "must be a single job object")]);
     };
     let mut read = Reader { object, errors: Vec::new() };
     let known =
         known(&JobName(read.get("name").and_then(Value::as_str).unwrap_or_default().into()));
-    // A job keeps its name, wherever it is changed.
+    // An existing job keeps its name, even if this dialect would not allow it.
     let name = known
         .as_ref()
         .map_or_else(|| read.name(dialect == Dialect::Chronos2), |known| known.job.name.clone());
@@ -67,7 +67,8 @@ pub fn job(
     let arguments = read.texts("arguments");
     let app = app(&mut read, &command, shell, &arguments, now);
     let late_ms = read.period("epsilon", LATE_MS);
-    // What was due before a job was here is not missed, except for a moment ago.
+    // Runs that were due before the job was created do not count as missed, unless they are within
+    // `epsilon`.
     let kept = known.as_ref().and_then(|record| same_schedule(record, object, dialect));
     let begins = match known.is_some() && !(kept.is_none() && starts_now(object)) {
         true => now,
@@ -117,7 +118,7 @@ pub fn job(
     }
 }
 
-/// What a run does instead when somebody gives other arguments.
+/// Returns the app for a run with overridden arguments.
 pub fn with_arguments(job: &Job, arguments: &str) -> App {
     let mut app = (*job.app).clone();
     // A shell reads quotes itself.
@@ -132,14 +133,14 @@ pub fn with_arguments(job: &Job, arguments: &str) -> App {
     app
 }
 
-/// The command of an app that does what Chronos does with these fields.
+/// Converts Chronos' command fields to an app's `cmd` and `args`.
 fn invocation(
     command: &str,
     shell: bool,
     arguments: &[String],
     has_image: bool,
 ) -> (Option<String>, Option<Vec<String>>) {
-    // After the end of a line, a shell would take the arguments for a command.
+    // After a trailing newline, the shell would run the arguments as a separate command.
     let command = if arguments.is_empty() { command } else { command.trim_end() };
     let fetched = command_url(command, shell)
         .map(|url| command.replacen(url, &format!("\"$MESOS_SANDBOX/{FETCHED_COMMAND}\""), 1));
@@ -149,7 +150,7 @@ fn invocation(
     match shell {
         true => {
             let mut line = given.collect::<Vec<_>>().join(" ");
-            // An app has no command of a single character; a blank changes nothing.
+            // App validation rejects a one-character command, and a trailing space is harmless.
             if line.chars().count() == 1 {
                 line.push(' ');
             }
@@ -168,7 +169,7 @@ fn command_url(command: &str, shell: bool) -> Option<&str> {
     (first.starts_with("http://") || first.starts_with("https://")).then_some(first)
 }
 
-/// The app of a job, read as a definition of Marathon.
+/// Builds the job's app by parsing its fields as a Marathon definition.
 fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], now: Time) -> App {
     let container = read.container();
     let has_image = container.is_some();
@@ -191,7 +192,7 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
     let (cmd, args) = invocation(command, shell, arguments, has_image);
     let (env, secrets) = read.environment();
     let user = read.text("runAsUser");
-    // Chronos writes root for everybody who names nobody; an image has a user of its own.
+    // Chronos fills in root when no user is given, which must not override the image's user.
     let user = Some(user).filter(|user| !(user.is_empty() || (has_image && user == "root")));
     for (key, value) in [
         ("cmd", json!(cmd)),
@@ -206,12 +207,12 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
     let (app, errors) = checked(&definition, now);
     read.errors.extend(errors.into_iter().map(in_chronos));
     if app.is_resident() {
-        read.refuse("container/volumes", "a job has no persistent volumes; give a hostPath");
+        read.refuse("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
     }
     app
 }
 
-/// An app from a definition, and all that is wrong with it.
+/// Parses an app definition and returns the app with all validation errors.
 pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
     let id = AppId::new("/job");
     let none = || App::with_defaults(AppId::new("/job"));
@@ -229,7 +230,7 @@ pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
     }
 }
 
-/// The error with the name that the field has in a job.
+/// Maps an error's path from the app field to the corresponding job field.
 fn in_chronos(error: FieldError) -> FieldError {
     let path = match error.path.as_str() {
         "/cmd" | "/args" => "/command".to_string(),
@@ -246,8 +247,9 @@ fn starts_now(object: &Map<String, Value>) -> bool {
     schedule.split('/').nth(1).is_some_and(|start| start.trim().is_empty())
 }
 
-/// The schedule of a job, if it is sent again as it was written, or as it is shown: from its next start on,
-/// which may be the 28th for a job of the 31st.
+/// Returns the stored schedule if the request repeats it, either as originally written or as
+/// displayed. The displayed form starts at the next run, which may be the 28th for a job that runs
+/// on the 31st.
 fn same_schedule(
     record: &JobRecord,
     object: &Map<String, Value>,
@@ -259,12 +261,12 @@ fn same_schedule(
         && text("scheduleTimeZone") == known.zone;
     let written: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
     let same = |key: &str| written.get(key) == object.get(key);
-    // Chronos' clients so start a job once more.
+    // Chronos clients resubmit a finite schedule to run the job again.
     let anew = dialect != Dialect::Own && known.times.is_some();
     (as_shown || (same("schedule") && same("scheduleTimeZone") && !anew)).then(|| known.clone())
 }
 
-/// The fields as they were written: an answer repeats most of them.
+/// Returns the fields to store verbatim, most of which responses echo.
 fn written(object: &Map<String, Value>) -> Map<String, Value> {
     let named = [
         "container",
@@ -280,7 +282,7 @@ fn written(object: &Map<String, Value>) -> Map<String, Value> {
     let keys = named.iter().chain(&KEPT);
     let given = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));
     let mut all: Map<String, Value> = given.filter(|(_, value)| !value.is_null()).collect();
-    // Chronos' clients know no `docker` in a container.
+    // Chronos clients do not expect a `docker` object in a container.
     if let Some(container) = all.get_mut("container").and_then(Value::as_object_mut)
         && let Some(Value::Object(docker)) = container.remove("docker")
     {

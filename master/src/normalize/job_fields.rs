@@ -1,14 +1,14 @@
-//! The fields that a job can have, and what somebody meant who wrote another one.
+//! The valid fields of a job, and suggestions for unknown ones.
 
 use bramble_core::slip::meant;
 use bramble_protocol::rest::error::FieldError;
 use serde_json::{Map, Value};
 
-/// Fields that are only kept.
+/// Fields that are stored but have no effect.
 pub(super) const KEPT: [&str; 5] =
     ["executor", "executorFlags", "taskInfoData", "highPriority", "dataProcessingJobType"];
 
-/// All others.
+/// All other valid fields.
 const FIELDS: [&str; 37] = [
     "arguments",
     "async",
@@ -49,7 +49,7 @@ const FIELDS: [&str; 37] = [
     "$schema",
 ];
 
-/// Fields of apps, with those of jobs that do the same.
+/// App fields and their job equivalents.
 const OF_APPS: [(&str, &str); 6] = [
     ("cmd", "command"),
     ("args", "arguments"),
@@ -59,7 +59,7 @@ const OF_APPS: [(&str, &str); 6] = [
     ("timezone", "scheduleTimeZone"),
 ];
 
-/// Fields of a container. Those of Marathon's `docker` may stand in it.
+/// Fields of a container, which may include those of Marathon's `docker` object.
 const CONTAINER: [&str; 8] = [
     "type",
     "image",
@@ -82,7 +82,7 @@ const LISTS: [(&str, &[&str]); 6] = [
 ];
 const VOLUME: [&str; 6] = ["hostPath", "containerPath", "mode", "secret", "external", "persistent"];
 
-/// Fields that no job has.
+/// Returns an error for each unknown field of a job.
 pub fn unknown(body: &Value) -> Vec<FieldError> {
     let job = strangers(Some(body), "", "a job", &[&FIELDS, &KEPT]);
     let container = body.get("container");
@@ -112,7 +112,7 @@ fn strangers(
         let near = of_apps.or_else(|| meant(name, known.iter().copied()));
         let end = match near.filter(|near| known.contains(near) || of_apps.is_some()) {
             Some(near) => format!("did you mean {near}?"),
-            None => format!("it has {}", known.join(", ")),
+            None => format!("valid fields: {}", known.join(", ")),
         };
         FieldError::new(format!("{path}/{name}"), format!("{whose} has no such field; {end}"))
     };

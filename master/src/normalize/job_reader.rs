@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 const NAME_CHARS_MAX: usize = 200;
 
-/// Reads fields, and notes what is wrong. Numbers may be written as texts.
+/// Reads fields and collects errors. Numbers may also be given as strings.
 pub(super) struct Reader<'a> {
     pub object: &'a Map<String, Value>,
     pub errors: Vec<FieldError>,
@@ -29,7 +29,7 @@ impl<'a> Reader<'a> {
             None => String::new(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => {
-                self.refuse(field, format!("must be a text, not {other}"));
+                self.refuse(field, format!("must be a string, not {other}"));
                 String::new()
             }
         }
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
     pub fn texts(&mut self, field: &str) -> Vec<String> {
         let list = self.get(field).map(chronos::words);
         list.unwrap_or_else(|| Some(Vec::new())).unwrap_or_else(|| {
-            self.refuse(field, "must be a list of texts");
+            self.refuse(field, "must be a list of strings");
             Vec::new()
         })
     }
@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A number as JSON has it, also from a text.
+    /// Reads a non-negative number, which may be given as a string.
     fn figure(&mut self, field: &str) -> Option<f64> {
         let value = self.get(field)?;
         let number = match value {
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
         };
         let number = number.filter(|number: &f64| number.is_finite() && *number >= 0.0);
         if number.is_none() {
-            self.refuse(field, format!("must be a number of at least 0, not {value}"));
+            self.refuse(field, format!("must be a non-negative number, not {value}"));
         }
         number
     }
@@ -77,24 +77,24 @@ impl<'a> Reader<'a> {
     pub fn number(&mut self, field: &str, usual: u64) -> u64 {
         let Some(number) = self.figure(field) else { return usual };
         if number.fract() != 0.0 || number > f64::from(i32::MAX) {
-            self.refuse(field, format!("must be a whole number up to {}", i32::MAX));
+            self.refuse(field, format!("must be an integer of at most {}", i32::MAX));
             return usual;
         }
         number as u64
     }
 
-    /// A size; 0 stands for the usual one.
+    /// Reads a resource amount; 0 selects the default.
     pub fn amount(&mut self, field: &str, usual: f64) -> f64 {
         self.figure(field).filter(|number| *number > 0.0).unwrap_or(usual)
     }
 
-    /// A time like `PT60S`, in milliseconds.
+    /// Reads a duration such as `PT60S`, in milliseconds.
     pub fn period(&mut self, field: &str, usual: u64) -> u64 {
         let text = self.text(field);
         match text.trim() {
             "" => usual,
             text => jobs::period_ms(text).unwrap_or_else(|| {
-                self.refuse(field, format!("'{text}' is no time, for example PT60S"));
+                self.refuse(field, format!("'{text}' is not a valid duration, such as PT60S"));
                 usual
             }),
         }
@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
         let parents: BTreeSet<JobName> = self.texts("parents").into_iter().map(JobName).collect();
         if !parents.is_empty() {
             if !schedule.trim().is_empty() {
-                self.refuse("schedule", "a job has a schedule or parents, not both");
+                self.refuse("schedule", "a job cannot have both a schedule and parents");
             }
             return (Trigger::Parents(parents), None, None);
         }
@@ -157,7 +157,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Chronos 2 had `epsilon`: what is later than that is left out.
+    /// Reads the policy for missed runs. With Chronos 2's `epsilon`, runs that are later than that
+    /// are skipped by default.
     pub fn missed(&mut self) -> Missed {
         match self.text("missed").to_ascii_lowercase().as_str() {
             "" if self.get("epsilon").is_some() => Missed::Skip,
@@ -198,7 +199,7 @@ impl<'a> Reader<'a> {
             let is_empty = |value: &Value| value.is_null() || value == "" || value == &json!([]);
             if !container.values().all(is_empty) {
                 let told =
-                    "is missing; without a container, a job uses the programs of the machine";
+                    "is missing. Omit the container to run the job directly on the host";
                 self.refuse("container/image", told);
             }
             return None;
@@ -274,7 +275,7 @@ impl<'a> Reader<'a> {
         });
         for pair in pairs {
             let Some((name, value)) = pair else {
-                self.refuse("environmentVariables", "each needs a name and a value");
+                self.refuse("environmentVariables", "each variable needs a name and a value");
                 continue;
             };
             if let Some(source) = value.get("secret").and_then(Value::as_str) {

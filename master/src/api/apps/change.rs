@@ -41,7 +41,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// A copy of an app as it is now, so that the store is not locked during the work.
+    /// Returns the store's current time.
     fn now(&self) -> Time {
         self.call.api().store.now()
     }
@@ -50,13 +50,13 @@ impl<'a> Request<'a> {
         self.call.api().store.read(|state| state.app(id).cloned())
     }
 
-    /// Commit the change of a single app and answer with its deployment.
+    /// Commits a change to one app and responds with its deployment.
     async fn finish_one(&self, status: StatusCode, one: AppChange) -> Result<Reply, ApiError> {
         let started = change::one(self.call, one, self.force).await?;
         Ok(change::result(status, &started))
     }
 
-    /// Commit the changes of a list of apps and answer with their deployment.
+    /// Commits changes to a list of apps and responds with their deployment.
     async fn finish_many(&self, may_create: bool) -> Result<Reply, ApiError> {
         let updates = parse::app_updates(&self.body).map_err(wrong_type)?;
         let changes = many(self, &updates, may_create)?;
@@ -110,7 +110,7 @@ fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
     HeaderValue::try_from(format!("http://{}/v2/apps{id}", request.call.host())).ok()
 }
 
-/// `PUT /v2/apps/{id}`: create or update the app, or go back to a version if the body has only
+/// `PUT /v2/apps/{id}`: creates or updates the app, or rolls it back if the body has only
 /// `version`.
 pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
@@ -286,8 +286,7 @@ fn not_valid(details: Vec<FieldError>, path: &str) -> ApiError {
 fn named(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
     match own_id(update, "") {
         Err(ApiError::NotValid { mut details }) => {
-            // One answer names all errors: a valid id in place of the wrong one shows the other
-            // errors.
+            // Report all errors in one response: validate the rest with a placeholder id.
             let rest = definition(update, AppId::new("/x"), (None, None), now, "");
             if let Err(ApiError::NotValid { details: rest }) = rest {
                 details.extend(rest);
@@ -306,8 +305,8 @@ fn other_kind(body: &Value) -> Option<FieldError> {
         return None;
     }
     let way = match (has("apps") || has("groups"), has("containers")) {
-        (true, _) => "this is a group: send it to /v2/groups",
-        (_, true) => "this is a pod: send it to /v2/pods",
+        (true, _) => "this is a group definition. Send it to /v2/groups",
+        (_, true) => "this is a pod definition. Send it to /v2/pods",
         _ => return None,
     };
     Some(FieldError::new("/", way))

@@ -54,7 +54,7 @@ pub(crate) fn below(call: &Call, prefix: &str) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &body))
 }
 
-/// Refuse a group (as a prefix with its trailing slash) that does not exist.
+/// Fails if the group does not exist. `prefix` is the group's id with a trailing slash.
 pub(crate) fn group_exists(state: &State, prefix: &str) -> Result<(), ApiError> {
     let path = prefix.trim_end_matches('/');
     let group = if path.is_empty() { GroupId::root() } else { GroupId::new(path) };

@@ -1,4 +1,4 @@
-//! The data that an answer adds to an app: counts, deployments, tasks, statistics.
+//! Data embedded in app responses: counts, deployments, tasks and statistics.
 
 use super::stats::{TaskStats, task_stats};
 use crate::api::query::Query;

@@ -129,7 +129,7 @@ fn own_id(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiEr
     id.map_err(|error| ApiError::NotValid { details: vec![error] })
 }
 
-/// The changes that the request means in the present state.
+/// Computes the changes that the request makes to the current state.
 fn work(call: &Call, update: &GroupUpdate, id: &GroupId) -> Result<GroupWork, ApiError> {
     let not_valid = |details| ApiError::NotValid { details };
     check_alone(update).map_err(not_valid)?;
@@ -182,7 +182,7 @@ async fn start(call: &Call, group: &GroupId, work: GroupWork) -> Result<Started,
         _ => None,
     });
     let version: Time = version.unwrap_or_else(|| api.store.read(|state| state.now));
-    tracing::info!(deployment_id = %id, group_id = %group, "a request changed a group");
+    tracing::info!(deployment_id = %id, group_id = %group, "group changed");
     Ok(Started { id, version })
 }
 

@@ -1,4 +1,4 @@
-//! Reading groups: the present and earlier trees, its apps, its versions.
+//! Reads groups: current and earlier trees, their apps and their versions.
 
 use crate::api::apps::{AppInfo, Embed, app_info};
 use crate::api::call::Call;
@@ -16,7 +16,7 @@ use http::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Which members of a group an answer shows.
+/// The kinds of group members that a response includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shown {
     apps: bool,

@@ -1,4 +1,4 @@
-//! What Chronos' clients change.
+//! Chronos endpoints that change jobs.
 
 use super::{as_chronos, find};
 use crate::api::call::Call;
@@ -14,9 +14,9 @@ use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;
 use serde_json::Value;
 
-/// The beginning of Chronos' paths before its version 3.
+/// Path prefix of Chronos before version 3.
 const OLD: &str = "/scheduler/";
-/// The beginning of bramble's own paths.
+/// Path prefix of bramble's native API.
 const OWN: &str = "/v1/bramble/";
 const DONE: StatusCode = StatusCode::NO_CONTENT;
 
@@ -42,7 +42,7 @@ pub(in crate::api) async fn put_dependent(call: &Call, body: Body) -> Result<Rep
         let body = body::any_json(&call.headers, body).await?;
         let parents = body.get("parents").and_then(Value::as_array);
         if parents.is_none_or(Vec::is_empty) {
-            let details = vec![FieldError::new("/parents", "names no job")];
+            let details = vec![FieldError::new("/parents", "must list at least one job")];
             return Err(ApiError::NotValid { details });
         }
         put(call, &body).await
@@ -81,7 +81,7 @@ pub(in crate::api) async fn run(call: &Call, name: &str) -> Result<Reply, ApiErr
     as_chronos(run.map(|_| reply::empty(DONE)))
 }
 
-/// Start a job, perhaps with other arguments; gives the run.
+/// Starts a job, optionally with other arguments, and returns the id of the run.
 pub(super) async fn start(
     call: &Call,
     name: &str,
@@ -95,7 +95,7 @@ pub(super) async fn start(
     super::native::added(&committed).ok_or(ApiError::ProposeTimeout)
 }
 
-/// `PUT job/success/{job}`: let jobs start that wait for it.
+/// `PUT job/success/{job}`: marks the job as successful so that its dependents can start.
 pub(in crate::api) async fn succeed(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let known = find(call, name).is_ok_and(|record| record.job.trigger != Trigger::Single);
     if known {
@@ -108,12 +108,12 @@ pub(in crate::api) async fn succeed(call: &Call, name: &str) -> Result<Reply, Ap
     Ok(reply::typed(StatusCode::OK, "application/json", told))
 }
 
-/// `DELETE task/kill/{job}`: end all runs of a job.
+/// `DELETE task/kill/{job}`: stops all runs of a job.
 pub(in crate::api) async fn kill(call: &Call, name: &str) -> Result<Reply, ApiError> {
     as_chronos(kill_runs(call, name, None).await.map(|()| reply::empty(DONE)))
 }
 
-/// End the runs of a job, or only one.
+/// Stops all runs of a job, or only the run `one`.
 pub(super) async fn kill_runs(call: &Call, name: &str, one: Option<&str>) -> Result<(), ApiError> {
     let record = find(call, name)?;
     let ids: Vec<InstanceId> = call.api().store.read(|state| {

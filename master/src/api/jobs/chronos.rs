@@ -1,4 +1,4 @@
-//! What Chronos' clients read.
+//! Read-only Chronos endpoints.
 
 use super::{activity, as_chronos, find, is_listed};
 use crate::api::call::Call;
@@ -10,7 +10,7 @@ use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
 
-/// Jobs in an answer to a search, if it names no number.
+/// Default `limit` of a search.
 const FOUND_USUAL: usize = 10;
 
 /// `GET leader`.
@@ -39,7 +39,7 @@ pub(in crate::api) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
     as_chronos(found.map(|job| reply::json(StatusCode::OK, &job)))
 }
 
-/// `GET jobs/search?name=&command=&any=&limit=&offset=`: parts of texts, in any case.
+/// `GET jobs/search?name=&command=&any=&limit=&offset=`: case-insensitive substring search.
 pub(in crate::api) fn search(call: &Call) -> Reply {
     let part =
         |key: &str| call.query.get(key).map(str::to_lowercase).filter(|text| !text.is_empty());

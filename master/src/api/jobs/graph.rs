@@ -1,4 +1,4 @@
-//! The jobs and who waits for whom, as text.
+//! Renders the job dependency graph as text.
 
 use super::{activity, is_listed};
 use crate::api::accept::TEXT;
@@ -10,7 +10,7 @@ use http::StatusCode;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// Each parent with a job that waits for it.
+/// Returns the edges of the graph as (parent, child) pairs.
 fn links(state: &State) -> Vec<(&JobName, &JobName)> {
     let mut links = Vec::new();
     for (name, record) in &state.jobs {

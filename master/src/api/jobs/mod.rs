@@ -32,7 +32,7 @@ struct ErrorView {
     status: &'static str,
 }
 
-/// Answer as Chronos does: whatever a client did wrong is a 400 that says so.
+/// Converts errors to Chronos' format, in which client errors are a 400 with a message.
 fn as_chronos(answer: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
     let error = match answer {
         Err(error) => error,
@@ -45,19 +45,19 @@ fn as_chronos(answer: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
             | StatusCode::CONFLICT
             | StatusCode::UNPROCESSABLE_ENTITY
     );
-    // The right that is missing, and the size of a body, have statuses of their own.
+    // Other errors, such as missing permissions or an oversized body, keep their status.
     if !is_own {
         return Err(error);
     }
     let message = match &error {
         ApiError::NotValid { details } | ApiError::WrongType { details } => spelled(details),
-        ApiError::BrokenJson { details } => format!("the body is no JSON: {details}"),
+        ApiError::BrokenJson { details } => format!("the body is not valid JSON: {details}"),
         error => error.message(),
     };
     Ok(reply::json(StatusCode::BAD_REQUEST, &ErrorView { message, status: "Bad Request" }))
 }
 
-/// All errors of a definition in one text.
+/// Joins the field errors of a definition into one message.
 fn spelled(details: &[FieldError]) -> String {
     let one = |field: &FieldError| {
         let told = field.errors.last().map(String::as_str).unwrap_or_default();
@@ -76,12 +76,12 @@ fn find(call: &Call, name: &str) -> Result<Arc<JobRecord>, ApiError> {
     found.ok_or(ApiError::JobUnknown(name))
 }
 
-/// Whether Chronos' clients see a job: one for a single run is none to them.
+/// Returns whether Chronos clients see a job. Jobs created for a one-off run are hidden.
 fn is_listed(record: &JobRecord) -> bool {
     record.job.trigger != Trigger::Single
 }
 
-/// Runs of a job that have a task, and those that wait.
+/// Returns the numbers of running and pending runs of a job.
 fn counted(state: &State, name: &JobName) -> (u32, u32) {
     let runs = state.runs_of(name);
     let running = runs.iter().filter(|run| run.task.is_some()).count();
@@ -89,7 +89,7 @@ fn counted(state: &State, name: &JobName) -> (u32, u32) {
     (count(running), count(runs.len() - running))
 }
 
-/// Chronos' word for what a job does now.
+/// Returns the job's state in Chronos' terms.
 fn activity(state: &State, name: &JobName) -> String {
     let is_queued = |one: &&Instance| one.task.is_none() && one.incarnation == 1;
     match counted(state, name) {
@@ -99,7 +99,7 @@ fn activity(state: &State, name: &JobName) -> String {
     }
 }
 
-/// What a run that has not ended does.
+/// Returns the state of an active run.
 fn stage(instance: &Instance) -> &'static str {
     match &instance.task {
         None => "waiting",

@@ -1,4 +1,4 @@
-//! bramble's own view of jobs, with their runs, and runs without a job.
+//! Native job endpoints: jobs with their runs, and one-off runs.
 
 use super::{change, counted, stage};
 use crate::api::call::Call;
@@ -24,7 +24,7 @@ use http::StatusCode;
 use serde_json::Value;
 use uuid::Uuid;
 
-/// Characters of an image's name in the name of a single run.
+/// Maximum number of characters that a one-off run's name takes from the definition's id.
 const NAME_CHARS_MAX: usize = 40;
 
 /// `GET /v1/bramble/jobs`.
@@ -45,7 +45,7 @@ pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &details))
 }
 
-/// A job with all runs that are known.
+/// Returns a job with its active and retained runs.
 pub(crate) fn details(
     state: &State,
     name: &JobName,
@@ -142,21 +142,21 @@ fn past(run: &PastRun) -> RunView {
     }
 }
 
-/// `PUT /v1/bramble/jobs/{job}?create=&dryRun=`: a job in Chronos' JSON, of any kind; with `create`, only if
-/// there is none of this name.
+/// `PUT /v1/bramble/jobs/{job}?create=&dryRun=`: creates or replaces a job of any kind from Chronos
+/// JSON. With `create`, fails if the job exists.
 pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
     let mut body = body::any_json(&call.headers, body).await?;
     if let Some(job) = body.as_object_mut() {
         let own = job.entry("name").or_insert_with(|| name.into());
         if own.as_str() != Some(name) {
-            let details = vec![FieldError::new("/name", format!("must be {name}, as in the path"))];
+            let details = vec![FieldError::new("/name", format!("must be {name} to match the path"))];
             return Err(ApiError::NotValid { details });
         }
     }
     let mut details = unknown(&body);
     let is_there = || call.api().store.read(|state| state.jobs.contains_key(&JobName::new(name)));
     if call.query.flag("create", false) && is_there() {
-        details.push(FieldError::new("/name", "a job has this name already"));
+        details.push(FieldError::new("/name", "a job with this name already exists"));
     }
     if !details.is_empty() {
         return Err(ApiError::NotValid { details });
@@ -174,7 +174,7 @@ pub(in crate::api) async fn patch(call: &Call, name: &str, body: Body) -> Result
     let only = body.as_object().filter(|fields| fields.len() == 1);
     let disabled = only.and_then(|fields| fields.get("disabled")?.as_bool());
     let disabled =
-        disabled.ok_or_else(|| ApiError::Argument(r#"send {"disabled": true} or false"#.into()))?;
+        disabled.ok_or_else(|| ApiError::Argument(r#"expected {"disabled": true} or {"disabled": false}"#.into()))?;
     let record = super::find(call, name)?;
     let next = match &record.job.trigger {
         Trigger::Schedule(schedule) => schedule.next_after(call.api().store.date()),
@@ -199,7 +199,7 @@ pub(in crate::api) async fn run(call: &Call, name: &str) -> Result<Reply, ApiErr
     Ok(reply::json(StatusCode::CREATED, &started))
 }
 
-/// `DELETE /v1/bramble/jobs/{job}/runs?run=`: without a run, all.
+/// `DELETE /v1/bramble/jobs/{job}/runs?run=`: stops one run, or all runs if `run` is omitted.
 pub(in crate::api) async fn kill(call: &Call, name: &str) -> Result<Reply, ApiError> {
     change::kill_runs(call, name, call.query.get("run")).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
@@ -213,7 +213,8 @@ pub(in crate::api) async fn run_once(call: &Call, body: Body) -> Result<Reply, A
         return Err(ApiError::NotValid { details: errors });
     }
     if app.is_resident() || app.pod.is_some() {
-        let told = "a single run has no volumes that stay: give a directory of the machine, or make it an app";
+        let told = "a one-off run cannot have persistent volumes. Mount a host directory, or \
+             deploy it as an app";
         return Err(ApiError::NotValid { details: vec![FieldError::new("/container", told)] });
     }
     app.instances = 1;
@@ -228,7 +229,7 @@ pub(in crate::api) async fn run_once(call: &Call, body: Body) -> Result<Reply, A
     Ok(reply::json(StatusCode::CREATED, &RunStarted { job: name.0, run: run.0 }))
 }
 
-/// A name that no other run has, and that tells what it is.
+/// Generates a unique, recognizable name for a one-off run.
 fn single_name(body: &Value) -> String {
     let id = body.get("id").and_then(Value::as_str).unwrap_or_default();
     let fits = |c: &char| c.is_ascii_alphanumeric() || *c == '-';

@@ -1,4 +1,4 @@
-//! What runs say of themselves: their progress, and the end of work that goes on elsewhere.
+//! Endpoints through which runs report progress and the completion of asynchronous work.
 
 use super::as_chronos;
 use crate::api::call::Call;
@@ -21,21 +21,21 @@ pub(in crate::api) async fn progress(
     body: Body,
 ) -> Result<Reply, ApiError> {
     let field = "numAdditionalElementsProcessed";
-    let more = number(call, body, field, "must be a whole number of at least 0").await;
+    let more = number(call, body, field, "must be a non-negative integer").await;
     as_chronos(commit(call, JobName::new(name), task, more.map(RunReport::Progress)).await)
 }
 
 /// `PUT task/{id}`.
 pub(in crate::api) async fn end(call: &Call, task: &str, body: Body) -> Result<Reply, ApiError> {
-    let code = number(call, body, "statusCode", "must be a whole number: 0 for a success").await;
+    let code = number(call, body, "statusCode", "must be an integer (0 for success)").await;
     let has_it = |name: &&JobName| task.starts_with(&InstanceId::prefix(&name.path()));
     let name = call.api().store.read(|state| state.jobs.keys().rfind(has_it).cloned());
-    // Without a job, it is refused as any unknown task is.
+    // If no job matches, the command is rejected like any other for an unknown task.
     let name = name.unwrap_or_else(|| JobName::new(""));
     as_chronos(commit(call, name, task, code.map(RunReport::End)).await)
 }
 
-/// A field of the body; it may be written as a text.
+/// Parses a numeric field of the body, which may also be a string.
 async fn number<T: FromStr>(
     call: &Call,
     body: Body,

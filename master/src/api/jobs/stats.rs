@@ -1,4 +1,4 @@
-//! How long runs take.
+//! Run duration statistics.
 
 use super::{as_chronos, find, is_listed};
 use crate::api::call::Call;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// Runs in the history of a job (Chronos' default).
 const HISTORY_MAX: usize = 5;
 
-/// Milliseconds that runs took, the shortest first.
+/// Returns the run durations in milliseconds, sorted in ascending order.
 fn durations(record: &JobRecord) -> Vec<u64> {
     let taken = |run: &PastRun| Some(run.ended.since_ms(run.started?));
     let mut all: Vec<u64> = record.runs.iter().filter_map(taken).collect();
@@ -19,7 +19,7 @@ fn durations(record: &JobRecord) -> Vec<u64> {
     all
 }
 
-/// The value below which this part of `sorted` is.
+/// Returns the nearest-rank quantile `part` (0 to 1) of `sorted`.
 fn quantile(sorted: &[u64], part: f64) -> f64 {
     let at = (part * sorted.len() as f64).ceil() as usize;
     sorted.get(at.max(1) - 1).map_or(0.0, |ms| *ms as f64)

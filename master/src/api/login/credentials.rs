@@ -1,4 +1,4 @@
-//! Reads what a client sends to prove who it is.
+//! Parses the credentials of a request.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -8,7 +8,7 @@ use http::HeaderMap;
 use http::header::{AUTHORIZATION, COOKIE};
 use sha2::{Digest, Sha256};
 
-/// Name of the cookie with the token of the page.
+/// Name of the cookie that holds the web UI's session token.
 pub(crate) const SESSION_COOKIE: &str = "bramble-session";
 /// The prefix of tokens, by which people and secret scanners recognise them.
 pub(super) const TOKEN_BEGIN: &str = "bramble-";
@@ -25,12 +25,12 @@ pub(super) enum Credentials {
 }
 
 impl Credentials {
-    /// `None`: the client sends none that this API knows.
+    /// Returns `None` if the request has no credentials in a supported scheme.
     pub fn of(headers: &HeaderMap) -> Option<Credentials> {
         Self::of_header(headers).or_else(|| Some(Credentials::Token(secret(cookie(headers)?))))
     }
 
-    /// Whether a user could have them; without a look at the password.
+    /// Returns whether these credentials could belong to a user, without verifying the password.
     pub fn could_be_of(&self, state: &State) -> bool {
         match self {
             Credentials::Password { name, .. } => state.users.contains_key(name),
@@ -50,7 +50,7 @@ impl Credentials {
 
     fn of_header(headers: &HeaderMap) -> Option<Credentials> {
         let value = headers.get(AUTHORIZATION)?.to_str().ok()?.trim();
-        // As clients of DC/OS write it.
+        // The format of DC/OS clients.
         if let Some(token) = value.strip_prefix("token=") {
             return Some(Credentials::Token(secret(token.trim())));
         }
@@ -68,7 +68,7 @@ impl Credentials {
     }
 }
 
-/// The headers with credentials, and no others.
+/// Returns only the headers that carry credentials.
 pub(super) fn alone(headers: &HeaderMap) -> HeaderMap {
     let kept = [AUTHORIZATION, COOKIE].into_iter();
     kept.flat_map(|name| {
@@ -77,7 +77,7 @@ pub(super) fn alone(headers: &HeaderMap) -> HeaderMap {
     .collect()
 }
 
-/// The token that the page has, if any.
+/// Returns the web UI's session token, if any.
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut all = all.flat_map(|value| value.split(';'));

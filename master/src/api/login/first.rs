@@ -1,5 +1,5 @@
-//! The first user of a cluster of node images, which nobody has a shell on: whoever reads the code on a node's
-//! screen or card may add it.
+//! Setup code for the first user of a cluster of node images, where nobody has a shell. Anyone who
+//! can read the code from a node's console or SD card may create that user.
 
 use super::{Shared, token_hash};
 use crate::api::access::Peer;
@@ -12,15 +12,15 @@ use bramble_protocol::FIRST_USER_CODE;
 use bramble_protocol::secret::Secret;
 use rand::Rng;
 
-/// What people do not take for one another.
+/// Characters that are hard to confuse with each other.
 const SIGNS: &[u8; 32] = b"23456789ABCDEFGHJKLMNPQRSTUVWXYZ";
-/// Signs of a code: 40 bits, of which few can be tried.
+/// Length of a code. 40 bits are enough because attempts are rate-limited.
 const CODE_SIGNS: usize = 8;
 
-/// The code, which is made at first need.
+/// Returns the setup code, generating it on first use.
 ///
 /// # Errors
-/// The cluster has users, or cannot keep the code.
+/// The cluster already has users, or cannot store the code.
 pub(crate) async fn code(call: &Call) -> Result<String, ApiError> {
     let api = call.api();
     let _one = call.shared.logins.editing.lock().await;
@@ -44,10 +44,10 @@ pub(crate) async fn code(call: &Call) -> Result<String, ApiError> {
     Ok(code)
 }
 
-/// The code, if the cluster waits for its first user.
+/// Returns the setup code if one exists and the cluster has no users yet.
 ///
 /// # Errors
-/// This master cannot read it.
+/// This master cannot decrypt the code.
 pub(crate) fn known(shared: &Shared) -> Result<Option<String>, ApiError> {
     let api = &shared.api;
     let code = api.store.read(|state| match state.users.is_empty() {
@@ -57,17 +57,17 @@ pub(crate) fn known(shared: &Shared) -> Result<Option<String>, ApiError> {
     Ok(code.map(|code| String::from_utf8_lossy(code.expose()).into_owned()))
 }
 
-/// Check a code that somebody typed.
+/// Verifies a submitted setup code.
 ///
 /// # Errors
-/// It is wrong, or the client has to wait before it tries again.
+/// The code is wrong, or the client is rate-limited.
 pub(crate) fn check(shared: &Shared, peer: Peer, typed: &str) -> Result<(), ApiError> {
     let (tries, address) = (&shared.logins.tries, peer.address());
     if let Some(seconds) = address.and_then(|address| tries.waits(address)) {
         return Err(ApiError::TooManyLogins { seconds });
     }
     let typed: String = typed.chars().filter(char::is_ascii_alphanumeric).collect();
-    // The time for comparing hashes tells nothing about the code.
+    // Compare hashes so that timing reveals nothing about the code.
     let hash = |code: String| token_hash(&Secret::new(code.into_bytes()));
     let typed = hash(typed.to_ascii_uppercase());
     let right = known(shared)?.is_some_and(|code| hash(code) == typed);
@@ -75,7 +75,7 @@ pub(crate) fn check(shared: &Shared, peer: Peer, typed: &str) -> Result<(), ApiE
     if right { Ok(()) } else { Err(ApiError::WrongLogin) }
 }
 
-/// Forget the code: it is good for one user.
+/// Deletes the setup code, which is single-use.
 ///
 /// # Errors
 /// The change was not committed.

@@ -1,7 +1,7 @@
-//! Finds out who sends a request: somebody on the machine itself, or a user with a password or a token.
+//! Authenticates requests: the client is either local, or a user with a password or token.
 //!
-//! The node that a request reaches first decides. A node without the cluster's state leaves that to the master to
-//! which it passes the request on.
+//! The node that receives a request authenticates it. A node without the cluster state leaves that
+//! to the master to which it forwards the request.
 
 mod credentials;
 pub(crate) mod first;
@@ -34,27 +34,27 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tries::Tries;
 
-/// The path at which masters say who somebody is.
+/// The endpoint at which masters identify a client.
 const WHO_PATH: &str = "/v1/bramble/whoami";
 
-/// The client of a request, as its rights go.
+/// The identity of a client for authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Who {
-    /// Somebody on the machine itself, or anybody with `open-api`: everything is allowed.
+    /// A trusted local client, or any client with `open-api`. Has full access.
     Machine,
     User(Arc<Login>),
-    /// Somebody with credentials that only a master can check.
+    /// A client with credentials that only a master can verify.
     Unchecked,
 }
 
-/// A user whose credentials are right.
+/// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(crate) name: String,
     pub(crate) rights: Rights,
 }
 
-/// What decides about logins, the same for all requests.
+/// Authentication state shared by all requests.
 #[derive(Default)]
 pub(crate) struct Logins {
     passwords: Passwords,
@@ -72,10 +72,10 @@ impl Who {
     }
 }
 
-/// Decide who sends a request that reaches its first node here.
+/// Authenticates a request that this node received directly from the client.
 ///
 /// # Errors
-/// The client may not use the API, or its credentials are wrong.
+/// The client may not use the API, or its credentials are invalid.
 pub(crate) async fn admit(
     shared: &Arc<Shared>,
     peer: Peer,
@@ -85,14 +85,15 @@ pub(crate) async fn admit(
     let credentials = Credentials::of(headers);
     access::check(peer, method, headers, shared.open_api, credentials.is_some())?;
     let Some(credentials) = credentials else { return Ok(Who::Machine) };
-    // Browsers send the cookie by themselves, and say which page made them do it.
+    // Browsers attach the cookie automatically, so require the Origin header to prevent CSRF.
     if access::acts(method, headers)
         && credentials::cookie(headers).is_some()
         && !headers.contains_key(ORIGIN)
     {
         return Err(ApiError::ForeignOrigin { origin: "an unknown site".into() });
     }
-    // These had all rights before there were users, whatever their clients send along.
+    // Trusted clients had full access before users existed, and keep it whatever credentials they
+    // send.
     let trusted = shared.open_api || access::check(peer, method, headers, false, false).is_ok();
     match (shared.api.has_state, trusted) {
         (false, true) => Ok(Who::Machine),
@@ -108,7 +109,8 @@ pub(crate) async fn admit(
             }
             verified => verified.map(Who::User),
         },
-        // Wrong ones neither cost time, if there is no such user, nor make others at the address wait.
+        // Invalid credentials of a trusted client cost no hashing if the user does not exist, and
+        // never rate-limit others at its address.
         (true, true) if !shared.api.store.read(|state| credentials.could_be_of(state)) => {
             Ok(Who::Machine)
         }
@@ -118,11 +120,11 @@ pub(crate) async fn admit(
     }
 }
 
-/// Decide who sends a request that another node passed on, which says the user's name; without one, that node has
-/// checked that everything is allowed.
+/// Authenticates a forwarded request by the user name that the forwarding node sent. Without a
+/// name, that node has verified that the client has full access.
 ///
 /// # Errors
-/// The credentials are wrong, or the user is gone.
+/// The credentials are invalid, or the user no longer exists.
 pub(crate) async fn passed_on(
     shared: &Shared,
     peer: Peer,
@@ -142,7 +144,8 @@ pub(crate) async fn passed_on(
     }
 }
 
-/// Whether the token that came with a request is this user's. Another node may say who asks, but has to show it.
+/// Returns whether the request carries a valid token of this user. The forwarding node's claim
+/// alone is not enough.
 pub(crate) fn proves(call: &Call, name: &str) -> bool {
     let store = &call.shared.api.store;
     match Credentials::of(&call.headers) {
@@ -189,7 +192,8 @@ fn kind_of(
 }
 
 impl Logins {
-    /// The user of credentials that are not known, once it is their turn.
+    /// Verifies credentials that are not cached and returns their user. Password checks are queued
+    /// and rate-limited.
     async fn check(
         &self,
         store: &Store,
@@ -197,7 +201,7 @@ impl Logins {
         credentials: &Credentials,
     ) -> Result<Option<String>, ApiError> {
         let Logins { passwords, tries, .. } = self;
-        // Nobody can guess a token.
+        // Tokens cannot be guessed, so only passwords are rate-limited.
         let guesser = address.filter(|_| matches!(credentials, Credentials::Password { .. }));
         let waits = || match guesser.and_then(|address| tries.waits(address)) {
             Some(seconds) => Err(ApiError::TooManyLogins { seconds }),
@@ -208,7 +212,8 @@ impl Logins {
             Credentials::Token(_) => None,
             Credentials::Password { .. } => {
                 let turn = passwords.turn().await.ok_or(ApiError::TooManyLogins { seconds: 1 })?;
-                // The same credentials may have had their turn meanwhile, and others of the address failed.
+                // While this check was queued, the same credentials may have been verified, or
+                // other attempts from the address may have failed.
                 if let Some(known) = passwords.remembered(store, credentials) {
                     return Ok(Some(known));
                 }
@@ -231,8 +236,8 @@ async fn verify(
     let mut name = logins.passwords.remembered(&store, credentials);
     if name.is_none() {
         let (address, own) = (peer.address(), credentials.clone());
-        // It goes on if the client gives up: where a check takes longer than clients wait, the next try finds
-        // its result.
+        // The check continues if the client disconnects. If it takes longer than the client's
+        // timeout, the retry finds the cached result.
         let check = tokio::spawn(async move { logins.check(&store, address, &own).await });
         name = check.await.map_err(|_| ApiError::TooManyRequests)??;
     }
@@ -240,10 +245,10 @@ async fn verify(
     login.ok_or(ApiError::WrongLogin)
 }
 
-/// Check a name and a password or token that a user has typed.
+/// Verifies a user name with a password or token from a form or request body.
 ///
 /// # Errors
-/// They are wrong, or the client has to wait.
+/// The credentials are invalid, or the client is rate-limited.
 pub(crate) async fn typed(
     shared: &Shared,
     peer: Peer,
@@ -262,10 +267,10 @@ fn login(state: &State, name: &str) -> Option<Arc<Login>> {
     Some(Arc::new(Login { name: name.to_string(), rights }))
 }
 
-/// Ask a master who the client of a request is, on a node that cannot check it.
+/// Has a master authenticate a request that this node cannot verify.
 ///
 /// # Errors
-/// No master answers, or the credentials are wrong.
+/// No master is reachable, or the credentials are invalid.
 pub(crate) async fn ask(call: &Call) -> Result<Who, ApiError> {
     let question = Call { aim: call.aim, ..question(&call.shared, call.peer, &call.headers) };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
@@ -306,7 +311,7 @@ fn question(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
 
 /// Read the response to a [`question`].
 async fn identity(answer: Reply) -> Result<Who, ApiError> {
-    let unavailable = || ApiError::NoMaster("no master could check the credentials".into());
+    let unavailable = || ApiError::NoMaster("no master is available to verify the credentials".into());
     if answer.status().is_server_error() {
         return Err(unavailable());
     }

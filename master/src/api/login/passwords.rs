@@ -1,5 +1,5 @@
-//! Checks passwords and tokens. Those that were right are remembered for a while, as the check of a password is
-//! slow on purpose.
+//! Verifies passwords and tokens. Valid credentials are cached for a while, because password
+//! hashing is deliberately slow.
 
 use super::credentials::{Credentials, TOKEN_BEGIN, token_hash};
 use crate::store::Store;
@@ -18,29 +18,29 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-/// Memory in KiB and passes of a check, as OWASP advises for small machines.
+/// Argon2 memory in KiB and number of passes, as OWASP recommends for small hosts.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
 /// Bytes of randomness in a token.
 const TOKEN_BYTES: usize = 32;
-/// Passwords that wait to be checked.
+/// Maximum number of queued password checks.
 const QUEUE_MAX: usize = 16;
-/// How long right credentials are remembered, and how many.
+/// Lifetime and capacity of the cache of valid credentials.
 const REMEMBER: Duration = Duration::from_secs(5 * 60);
 const REMEMBERED_MAX: usize = 1000;
 
-/// See the module.
+/// Verifies credentials and caches the valid ones.
 pub(super) struct Passwords {
-    /// By the hash of the credentials with `salt`.
+    /// Keyed by the hash of the credentials and `salt`.
     known: Mutex<HashMap<[u8; 32], Known>>,
     salt: [u8; 32],
-    /// One check at a time: guesses must not take memory and processor from others.
+    /// Serializes checks, so that password guessing cannot starve other work of memory and CPU.
     checking: tokio::sync::Mutex<()>,
-    /// Places to wait for it.
+    /// Limits the number of queued checks.
     queue: Arc<Semaphore>,
 }
 
-/// The right to check a password now.
+/// A permit to check a password.
 pub(super) struct Turn<'a> {
     _checking: tokio::sync::MutexGuard<'a, ()>,
     _place: OwnedSemaphorePermit,
@@ -48,7 +48,7 @@ pub(super) struct Turn<'a> {
 
 struct Known {
     user: String,
-    /// When the user was made, and how often changed since.
+    /// The user's creation time and number of changes since.
     version: (Time, u64),
     until: Instant,
 }
@@ -63,13 +63,13 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// Wait for one's turn; `None`: too many wait already.
+    /// Waits for a permit. Returns `None` if the queue is full.
     pub async fn turn(&self) -> Option<Turn<'_>> {
         let _place = self.queue.clone().try_acquire_owned().ok()?;
         Some(Turn { _checking: self.checking.lock().await, _place })
     }
 
-    /// The user of credentials that were right a short while ago.
+    /// Returns the user of cached credentials.
     pub fn remembered(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let key = self.key(credentials);
         let known = self.known();
@@ -106,7 +106,8 @@ impl Passwords {
         hash.chain_update(secret.expose()).finalize().into()
     }
 
-    /// The user, the version of it, and for how many milliseconds the credentials are still valid.
+    /// Returns the user, the user's version, and the remaining validity of the credentials in
+    /// milliseconds.
     async fn find(
         &self,
         store: &Store,
@@ -127,7 +128,7 @@ impl Passwords {
             Some((user.password.clone()?, user.edition()))
         };
         let known = store.read(user);
-        // Whoever guesses names must not notice which ones exist.
+        // Timing must not reveal which user names exist.
         let version = known.as_ref().map(|(_, version)| *version);
         let (hash, password) = (known.map(|(hash, _)| hash), password.clone());
         let right = spawn_blocking(move || is_right(hash.as_deref(), &password)).await;
@@ -135,7 +136,7 @@ impl Passwords {
     }
 }
 
-/// Whether a token is one of this user's.
+/// Returns whether a token belongs to this user.
 pub(super) fn is_of(store: &Store, token: &Secret, name: &str) -> bool {
     let now = store.now();
     store.read(|state| of_token(state, Some(name), token, now)).is_some()
@@ -162,7 +163,7 @@ fn argon() -> Argon2<'static> {
     Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
 }
 
-/// Whether a password fits a hash; without a hash it takes as long, and does not.
+/// Verifies a password against a hash. Without a hash, it takes equally long and returns false.
 fn is_right(hash: Option<&str>, password: &Secret) -> bool {
     match hash {
         Some(hash) => argon().verify_password(password.expose(), hash).is_ok(),
@@ -173,7 +174,7 @@ fn is_right(hash: Option<&str>, password: &Secret) -> bool {
     }
 }
 
-/// Hash a password, as the cluster keeps it; `None`: the system has no memory or randomness for it.
+/// Hashes a password for storage. Returns `None` if memory or randomness is unavailable.
 pub(crate) async fn hash(password: Secret) -> Option<String> {
     let hashing = spawn_blocking(move || argon().hash_password(password.expose()));
     hashing.await.ok()?.ok().map(|hash| hash.to_string())

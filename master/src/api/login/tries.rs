@@ -1,5 +1,4 @@
-//! Slows down clients that guess. Only the address from which wrong passwords come has to wait: nobody can lock
-//! others out.
+//! Rate-limits failed logins by client address, so that an attacker cannot lock out other clients.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -7,15 +6,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Wrong passwords from one address before it has to wait.
+/// Failed attempts from one address before delays begin.
 const FREE: u32 = 5;
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Time without a wrong password after which an address is forgotten.
+/// Time without a failure after which an address's count resets.
 const FORGET_AFTER: Duration = Duration::from_secs(15 * 60);
-/// Addresses that are remembered; when there are more, those that failed least recently are not.
+/// Maximum number of tracked addresses. The least recently failed are evicted first.
 const ADDRESSES_MAX: usize = 10_000;
 
-/// See the module.
+/// Failed login attempts by client address.
 #[derive(Default)]
 pub(super) struct Tries(Mutex<HashMap<IpAddr, Failed>>);
 
@@ -36,7 +35,7 @@ impl Failed {
 }
 
 impl Tries {
-    /// For how many seconds an address still has to wait, if at all.
+    /// Returns the seconds until an address may try again, if it is rate-limited.
     pub fn waits(&self, address: IpAddr) -> Option<u64> {
         let failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let until = failed.get(&network(address))?.until();
@@ -44,7 +43,7 @@ impl Tries {
         (!left.is_zero()).then(|| left.as_secs() + 1)
     }
 
-    /// Note whether a client had the right password.
+    /// Records the result of a login attempt.
     pub fn note(&self, address: IpAddr, right: bool) {
         let (address, now) = (network(address), Instant::now());
         let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -67,7 +66,8 @@ impl Tries {
     }
 }
 
-/// The address, or its network by IPv6, in which one client has as many addresses as it wants.
+/// Returns the rate-limit key: the IPv4 address, or the IPv6 /64, in which one client can use any
+/// address.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & !u128::from(u64::MAX)).into(),

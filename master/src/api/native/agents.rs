@@ -1,4 +1,4 @@
-//! Agents: their resources, what is free, and the settings of users.
+//! Agents: their total and free resources, and their user-defined settings.
 
 use crate::api::body;
 use crate::api::call::Call;
@@ -37,16 +37,16 @@ pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
-/// `PATCH agents/{agent}`: attributes and roles; answers with the changed agent.
+/// `PATCH agents/{agent}`: changes attributes and roles, and responds with the updated agent.
 pub(in crate::api) async fn change(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
     let bytes = body::read(&call.headers, body).await?;
     let patch: AgentPatch = serde_json::from_slice(&bytes).map_err(|error| {
-        let form = r#"send {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
+        let form = r#"expected {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
         ApiError::Argument(format!("{form}: {error}"))
     })?;
     let wanted = wanted(patch)?;
-    tracing::info!(%agent_id, change = ?wanted, "an agent's settings change");
+    tracing::info!(%agent_id, change = ?wanted, "changing agent settings");
     change::commit(call, Command::ChangeAgent { agent_id, change: wanted }).await?;
     one(call, name)
 }
@@ -74,8 +74,8 @@ fn wanted(patch: AgentPatch) -> Result<AgentChange, ApiError> {
     for (name, value) in &patch.attributes {
         if !is_plain(name) {
             return Err(ApiError::Argument(format!(
-                "'{name}' cannot be the name of an attribute: use at most {NAME_BYTES_MAX} bytes \
-                 without spaces; hostname is the agent's name"
+                "invalid attribute name '{name}': use at most {NAME_BYTES_MAX} bytes \
+                 without spaces; hostname is reserved for the agent's name"
             )));
         }
         let value = value.as_deref().unwrap_or_default();
@@ -88,8 +88,8 @@ fn wanted(patch: AgentPatch) -> Result<AgentChange, ApiError> {
     }
     if let Some(role) = patch.roles.iter().flatten().find(|role| !is_role(role)) {
         return Err(ApiError::Argument(format!(
-            "'{role}' cannot be a role: use \"*\", or a name without spaces and slashes that does \
-             not begin with '-' or '.'"
+            "invalid role '{role}': use \"*\", or a name without spaces or slashes that \
+             does not start with '-' or '.'"
         )));
     }
     let roles = patch.roles.map(|roles| roles.into_iter().collect());
@@ -107,7 +107,7 @@ fn is_role(role: &str) -> bool {
     is_plain(role) && !role.starts_with(['-', '.']) && !role.contains('/')
 }
 
-/// What this master knows of agents besides the stored state.
+/// Agent data that is not replicated: connections and current offers.
 pub(in crate::api) struct Live {
     connected: Vec<AgentId>,
     pub offers: Vec<Offer>,
@@ -240,10 +240,10 @@ mod tests {
             (r#"{}"#, None),
             (r#"{"attributes":{"":"x"}}"#, Some("''")),
             (r#"{"attributes":{"a b":"x"}}"#, Some("'a b'")),
-            (r#"{"attributes":{"hostname":"x"}}"#, Some("hostname is the agent's name")),
+            (r#"{"attributes":{"hostname":"x"}}"#, Some("hostname is reserved for the agent's name")),
             ("{\"attributes\":{\"a\":\"x\\ny\"}}", Some("'a' must be one line")),
-            (r#"{"roles":["a/b"]}"#, Some("'a/b' cannot be a role")),
-            (r#"{"roles":["-a"]}"#, Some("'-a' cannot be a role")),
+            (r#"{"roles":["a/b"]}"#, Some("invalid role 'a/b'")),
+            (r#"{"roles":["-a"]}"#, Some("invalid role '-a'")),
         ];
         for (body, problem) in rows {
             let patch: AgentPatch = serde_json::from_str(body).expect("well formed");

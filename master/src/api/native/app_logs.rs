@@ -1,4 +1,5 @@
-//! The output of all tasks of an app in one stream, each line with its machine and instance.
+//! Merges the output of all tasks of an app into one stream, prefixing each line with its node and
+//! instance.
 
 use super::{open, stream_permit};
 use crate::api::call::{Call, Shared};
@@ -19,7 +20,7 @@ use tokio::task::JoinSet;
 
 /// Tasks whose output is read at once.
 const TASKS_MAX: usize = 20;
-/// Pieces of output that wait for a slow reader.
+/// Chunks buffered for a slow reader.
 const PIECES_MAX: usize = 16;
 /// Characters of an instance's id that are shown.
 const INSTANCE_CHARS: usize = 6;
@@ -45,7 +46,7 @@ pub(in crate::api) fn logs_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiE
         let _permit = permit;
         tokio::select! {
             () = shared.shutdown.cancelled() => {}
-            // Nobody reads any more.
+            // The client has disconnected.
             () = pieces.closed() => {}
             () = gather(&shared, &id, (follow, tail), &pieces) => {}
         }
@@ -131,6 +132,6 @@ async fn copy(
             return;
         }
     }
-    // Nobody reads: then there is nothing to do.
+    // A send error means that the client has disconnected.
     let _ = pieces.send(lines.rest()).await;
 }

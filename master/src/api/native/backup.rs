@@ -10,18 +10,18 @@ use http::StatusCode;
 /// Shortest passphrase in characters.
 const PASSPHRASE_MIN: usize = 8;
 
-/// `GET backup`. The answer contains every key unencrypted: the client encrypts it.
+/// `GET backup`. The response contains every key unencrypted; the client encrypts it.
 pub(in crate::api) async fn backup(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::typed(StatusCode::OK, "application/octet-stream", make(call, None).await?))
 }
 
-/// A backup that opens with this passphrase alone.
+/// Creates a backup that is encrypted with `passphrase`.
 ///
 /// # Errors
-/// The passphrase is too short, or no backup could be made.
+/// The passphrase is too short, or the backup failed.
 pub(in crate::api) async fn seal(call: &Call, passphrase: &str) -> Result<Vec<u8>, ApiError> {
     if passphrase.chars().count() < PASSPHRASE_MIN {
-        let text = format!("the passphrase must have {PASSPHRASE_MIN} characters or more");
+        let text = format!("the passphrase must have at least {PASSPHRASE_MIN} characters");
         return Err(ApiError::Argument(text));
     }
     make(call, Some(Secret::new(passphrase.as_bytes().to_vec()))).await

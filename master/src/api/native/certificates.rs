@@ -1,4 +1,4 @@
-//! The certificates for HTTPS that gateways show.
+//! The HTTPS certificates that gateways serve.
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;

@@ -1,4 +1,5 @@
-//! `/v1/bramble/deployments`: versions on trial, and the requests that end a trial.
+//! `/v1/bramble/deployments`: rollout progress, and promoting or withdrawing canary and blue/green
+//! deployments.
 
 use crate::api::call::Call;
 use crate::api::change::{self, Started};
@@ -17,17 +18,18 @@ pub(in crate::api) fn deployments(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &all))
 }
 
-/// Let the waiting new versions replace the old ones.
+/// Promotes a canary or blue/green deployment, so that the new versions replace the old ones.
 pub(in crate::api) async fn promote(call: &Call, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
     let version = call.api().store.read(|state| state.deployments.get(&id).map(|d| d.version));
     let version = version.ok_or_else(|| ApiError::DeploymentUnknown(id.clone()))?;
     change::commit(call, Command::Promote { id: id.clone() }).await?;
-    tracing::info!(deployment_id = %id, "a request promotes a deployment");
+    tracing::info!(deployment_id = %id, "deployment promoted");
     Ok(change::result(StatusCode::OK, &Started { id, version }))
 }
 
-/// Stop the versions on trial; the old versions stay. Answers with the deployment that does this.
+/// Withdraws a canary or blue/green deployment and keeps the old versions. Responds with the
+/// rollback deployment.
 pub(in crate::api) async fn withdraw(call: &Call, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
     let started = change::roll_back(call, id, UndoReason::Withdrawn).await?;

@@ -1,4 +1,4 @@
-//! Draining an agent: starting, ending, and the tasks that are left on it.
+//! Starts and stops draining an agent, and lists its remaining tasks.
 
 use super::agents::{drain_state, find};
 use crate::api::call::Call;
@@ -19,10 +19,10 @@ pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
-/// `POST` and `DELETE agents/{agent}/drain`; both may be repeated.
+/// `POST` and `DELETE agents/{agent}/drain`. Both are idempotent.
 pub(in crate::api) async fn change(call: &Call, name: &str, on: bool) -> Result<Reply, ApiError> {
     let agent_id = call.api().store.read(|state| find(state, name).map(|a| a.id.clone()))?;
-    tracing::info!(%agent_id, draining = on, "an agent is drained, or opened again");
+    tracing::info!(%agent_id, draining = on, "changing agent drain state");
     let command = match on {
         true => Command::Drain { agent_id },
         false => Command::Undrain { agent_id },
@@ -52,28 +52,29 @@ fn task(state: &State, agent_id: &AgentId, left: &Left<'_>) -> DrainTask {
     }
 }
 
-/// Why a task is still on an agent.
+/// Explains why a task is still on an agent.
 fn words(state: &State, agent_id: &AgentId, stay: &Stay) -> String {
     match stay {
-        Stay::Run => "goes when this run of a job ends".into(),
-        Stay::Open => "its agent is open".into(),
-        Stay::Stopping => "stops".into(),
-        Stay::Going => "goes as soon as its app can spare it".into(),
-        Stay::Away => "its agent is away; what follows is for its app's unreachableStrategy".into(),
-        Stay::Data => "stays, because its data is there: its app has a persistent volume".into(),
+        Stay::Run => "waiting for the job run to finish".into(),
+        Stay::Open => "its agent is not draining".into(),
+        Stay::Stopping => "stopping".into(),
+        Stay::Going => "will migrate as soon as its app can spare it".into(),
+        Stay::Away => "its agent is unreachable; the app's unreachableStrategy applies".into(),
+        Stay::Data => "cannot migrate: its app has a persistent volume on this node".into(),
         Stay::Device => {
-            "stays, because its device is there: unplug it, and the task follows".into()
+            "cannot migrate: it uses a device on this node. Unplug the device to move the \
+             task".into()
         }
         Stay::Deployments(ids) => {
             let ids: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
-            format!("goes once deployment {} has ended", ids.join(", "))
+            format!("will migrate after deployment {} finishes", ids.join(", "))
         }
         Stay::NoRoom(agents) => {
             let others = agents.iter().filter(|(id, _)| id != agent_id);
             let others: Vec<String> = others.map(|(id, why)| refusal(state, id, why)).collect();
             match others.is_empty() {
-                true => "stays, because there is no other agent".into(),
-                false => format!("stays, because no other agent takes it: {}", others.join("; ")),
+                true => "cannot migrate: there is no other agent".into(),
+                false => format!("cannot migrate: no other agent can run it: {}", others.join("; ")),
             }
         }
     }

@@ -41,10 +41,10 @@ pub(in crate::api) async fn exec(
         match upgrade.await {
             Ok(upgraded) => {
                 let ended = relay(TokioIo::new(upgraded), stream, access.ended.clone()).await;
-                tracing::debug!(name, ?ended, "an exec session ended");
+                tracing::debug!(name, ?ended, "exec session ended");
             }
             Err(error) => {
-                tracing::debug!(name, %error, "an exec upgrade failed");
+                tracing::debug!(name, %error, "exec upgrade failed");
             }
         }
     });
@@ -55,10 +55,10 @@ pub(in crate::api) async fn exec(
     Ok(answer)
 }
 
-/// Start the command that a request names inside a task.
+/// Starts the requested command inside a task.
 ///
 /// # Errors
-/// There is no such task that runs, or its agent does not answer.
+/// The task does not exist or is not running, or its agent does not respond.
 pub(super) async fn begin(
     call: &Call,
     name: &str,
@@ -66,7 +66,7 @@ pub(super) async fn begin(
 ) -> Result<(OwnedSemaphorePermit, AgentStream), ApiError> {
     let command: Vec<String> = call.query.all("arg").map(str::to_string).collect();
     if command.is_empty() {
-        return Err(ApiError::Argument("give the command as one or more arg= values".into()));
+        return Err(ApiError::Argument("no command given. Pass it as one or more arg= parameters".into()));
     }
     let permit = stream_permit(&call.shared)?;
     let found = call.api().store.read(|state| find(state, name))?;

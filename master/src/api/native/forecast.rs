@@ -1,6 +1,7 @@
-//! Dry runs: where an app would be placed, without any change.
+//! Dry runs: where an app would be placed, without changing anything.
 //!
-//! `core::place` computes the answers; this module only collects its input and formats the result.
+//! `core::place` computes the placement; this module only collects its input and formats the
+//! result.
 
 use crate::api::call::Call;
 use crate::api::reply::{self, Reply};
@@ -9,7 +10,7 @@ use bramble_core::place::{Forecast, INSTANCES_CONSIDERED_MAX, Reason, forecast};
 use bramble_protocol::native::{ForecastView, ObstacleView, PlacementView, ReasonView};
 use http::StatusCode;
 
-/// Answer where a definition's tasks would be placed, and change nothing.
+/// Responds with where a definition's tasks would be placed, without changing anything.
 pub(in crate::api) fn dry_run(call: &Call, app: &App) -> Reply {
     let offers = call.api().offers.current();
     let answer = call.api().store.read(|state| view(state, app, forecast(state, offers, app)));
@@ -60,6 +61,6 @@ fn held_port(state: &State, agent: &AgentId, missing: &[u16]) -> Option<(String,
         let mut tasks = state.tasks_on(agent);
         tasks.find(|(_, task)| task.ports.contains(port)).map(|(instance, _)| (port, instance))
     })?;
-    let missing = format!("host port {port} is held by {}", holder.app_id);
-    Some((missing, "a machine has each port once: take port 0 (any), or add machines".into()))
+    let missing = format!("host port {port} is in use by {}", holder.app_id);
+    Some((missing, "only one task per node can use a host port: use port 0 (any free port), or add nodes".into()))
 }

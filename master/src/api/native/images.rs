@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 /// QUIC's error code of an upload that ended early.
 const ABORTED: u32 = 1;
 
-/// `GET images`: the images of the connected agents. An agent that does not answer is left out.
+/// `GET images`: the images of the connected agents. Agents that do not respond are omitted.
 pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &all(call).await))
 }
@@ -43,7 +43,7 @@ pub(in crate::api) async fn all(call: &Call) -> Vec<ImageView> {
     for (agent, held) in agents.iter().zip(held) {
         match held {
             Ok(images) => all.extend(images.into_iter().map(|image| (agent.clone(), image))),
-            Err(error) => tracing::warn!(agent_id = %agent, %error, "an agent lists no images"),
+            Err(error) => tracing::warn!(agent_id = %agent, %error, "failed to list images on agent"),
         }
     }
     merge(all)
@@ -68,9 +68,9 @@ fn merge(held: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
     merged.into_values().collect()
 }
 
-/// `POST images?agent=&name=&file=`: the answer has one line of JSON for each step, while the
-/// archive is still arriving. `name` is for an image without a name in its archive, `file` is the
-/// archive's file name.
+/// `POST images?agent=&name=&file=`: streams one JSON line per step while the archive is still
+/// uploading. `name` names an image that has no name in its archive; `file` is the archive's file
+/// name.
 pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, ApiError> {
     let text = |key| call.query.get(key).filter(|text| !text.is_empty()).map(str::to_string);
     let (name, file) = (text("name"), text("file"));
@@ -92,7 +92,7 @@ pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, Ap
         }
         match stream {
             Ok(stream) => opened.push((agent, stream)),
-            // Once the agent is back, it fetches images from the others when it needs them.
+            // When the agent reconnects, it fetches images from the others on demand.
             Err(error) if all => away.push((agent, error)),
             Err(error) => return Err(error),
         }
@@ -101,12 +101,12 @@ pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, Ap
         return Err(away.pop().map_or(ApiError::NoAgent, |(_, error)| error));
     }
     for (agent_id, error) in &away {
-        tracing::info!(%agent_id, %error, "an image is loaded without an agent");
+        tracing::info!(%agent_id, %error, "skipping unavailable agent for image load");
     }
     relayed(call, opened, archive, Some(call.shared.clone()))
 }
 
-/// Record in the cluster which images the loaded names stand for from now on.
+/// Records in the cluster state which digests the loaded names refer to from now on.
 async fn name(shared: &Shared, images: &[ImageView]) {
     let api = &shared.api;
     if images.is_empty() || api.store.read(|state| state.level) < level::IMAGE_NAMES {
@@ -119,11 +119,12 @@ async fn name(shared: &Shared, images: &[ImageView]) {
     if let Err(error) =
         change::within(api.propose.propose(Command::NameImages { images: names })).await
     {
-        tracing::warn!(%error, "agents that were away may go on with an older image");
+        tracing::warn!(%error, "failed to record image names, unreachable agents may keep using an older image");
     }
 }
 
-/// `DELETE images/{name}`: from every connected agent. Answers with the agents that had it.
+/// `DELETE images/{name}`: removes the image from every connected agent and responds with the
+/// agents that had it.
 pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
     if !call.query.flag("force", false) {
         let wanted = whole_name(name);
@@ -260,7 +261,7 @@ fn named(call: &Call, name: &str) -> Result<AgentId, ApiError> {
         let mut agents = state.agents.values();
         agents.find(|a| a.id.as_str() == name || a.name == name).map(|a| a.id.clone())
     });
-    known.ok_or_else(|| ApiError::Argument(format!("there is no agent '{name}'")))
+    known.ok_or_else(|| ApiError::Argument(format!("agent '{name}' does not exist")))
 }
 
 /// Copy the archive to every agent while their progress comes back; the last line is the result.
@@ -313,7 +314,7 @@ impl Upload {
             for wrote in join_all(writes).await {
                 // An agent that stops reading sends the reason in its last frame.
                 if let Err(error) = wrote {
-                    tracing::debug!(%error, "an agent stopped reading an archive");
+                    tracing::debug!(%error, "agent stopped reading the archive");
                 }
             }
         }
@@ -353,10 +354,10 @@ async fn follow(
             Ok(Some(LoadProgress::Done(images))) => return Ok(images),
             Ok(Some(LoadProgress::Failed(reason))) => return Err((LoadLine::Failed, reason)),
             Ok(None) => {
-                return Err((LoadLine::Lost, "the agent broke off without a verdict".into()));
+                return Err((LoadLine::Lost, "the agent closed the stream without a result".into()));
             }
             Err(error) => {
-                return Err((LoadLine::Lost, format!("the agent went away: {error}")));
+                return Err((LoadLine::Lost, format!("lost connection to the agent: {error}")));
             }
         }
     }

@@ -42,8 +42,8 @@ fn request(call: &Call, task_id: TaskId) -> StreamRequest {
     }
 }
 
-/// The log of a task that has ended: the cluster has forgotten it, but the agent that ran it keeps
-/// its output for a while. `None` if `name` is not a complete task id or no agent knows it.
+/// Opens the log of an exited task. The cluster no longer tracks the task, but its agent retains
+/// the output for a while. Returns `None` if `name` is not a full task id or no agent has the log.
 async fn of_the_past(call: &Call, name: &str) -> Option<AgentStream> {
     let task_id = TaskId::new(name);
     task_id.instance()?;

@@ -11,7 +11,7 @@ use bramble_protocol::native::{MasterView, Token};
 use http::StatusCode;
 use std::sync::Arc;
 
-/// A master that sent something within this time counts as present.
+/// A master counts as reachable if it sent a message within this time.
 const PRESENT_SECONDS: u64 = 5;
 
 /// `GET masters`.
@@ -19,10 +19,10 @@ pub(in crate::api) fn masters(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &views(call)?))
 }
 
-/// Every master, as this one sees it.
+/// Returns all masters as this master sees them.
 ///
 /// # Errors
-/// This node is none.
+/// This node is not a master.
 pub(in crate::api) fn views(call: &Call) -> Result<Vec<MasterView>, ApiError> {
     let roster = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
     let mut views = call.api().store.read(|state| roster.views(state));
@@ -37,8 +37,8 @@ fn administration(call: &Call) -> Result<&Arc<Administration>, ApiError> {
 
 /// `DELETE nodes/{node}`.
 pub(in crate::api) async fn remove_node(call: &Call, name: &str) -> Result<Reply, ApiError> {
-    // This task continues even if the client leaves: a leader that is being removed passes its vote
-    // on in the middle, and the removal must not stop there.
+    // The task continues even if the client disconnects: a leader that is being removed transfers
+    // leadership midway, and the removal must not stop there.
     let (administration, name) = (administration(call)?.clone(), name.to_string());
     let removing = tokio::spawn(async move { administration.remove(&name).await });
     let removed = within(removing).await?.map_err(|_| ApiError::NoLeader)?;
@@ -52,7 +52,7 @@ pub(in crate::api) async fn remove_node(call: &Call, name: &str) -> Result<Reply
     }
 }
 
-/// The nodes that have no session with this leader and have not been heard as masters recently.
+/// Returns the nodes that have no session with this leader and no recent contact as masters.
 fn away(call: &Call, ids: &[String]) -> Vec<String> {
     let live = Live::of(call);
     let roster = call.api().roster.as_ref();

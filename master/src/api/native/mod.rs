@@ -69,7 +69,7 @@ use bramble_protocol::message::StreamRequest;
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Ask an agent for a stream, with a time limit.
+/// Opens a stream to an agent, with a timeout.
 async fn open(api: &Api, agent: &AgentId, request: StreamRequest) -> Result<AgentStream, ApiError> {
     tokio::time::timeout(AGENT_TIME_MAX, api.streams.open(agent, request))
         .await
@@ -80,7 +80,7 @@ async fn open(api: &Api, agent: &AgentId, request: StreamRequest) -> Result<Agen
         })
 }
 
-/// The error for an agent that cannot be reached, with the name that users know.
+/// Builds the error for an unreachable agent, using its name instead of its id.
 fn away(api: &Api, agent: AgentId) -> ApiError {
     let now = api.store.now();
     let known = api.store.read(|state| {
@@ -93,7 +93,7 @@ fn away(api: &Api, agent: AgentId) -> ApiError {
     }
 }
 
-/// Send a request to an agent that it answers in one frame.
+/// Sends a request to an agent and reads its single-frame response.
 async fn ask<T: DeserializeOwned>(
     api: &Api,
     agent: &AgentId,

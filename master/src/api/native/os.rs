@@ -1,8 +1,7 @@
-//! The images that machines run from: the image that each machine runs, and a new one for its spare
-//! slot. Masters without an agent are included: they are addressed by their node id.
+//! OS images: the image that each node runs, and updates for its spare slot. Masters without an
+//! agent are included and addressed by node id.
 //!
-//! The client decides the order of updates: it waits until each machine is back before the next
-//! one.
+//! The client orders the updates: it waits for each node to come back before it updates the next.
 
 use super::agents::find;
 use super::{ask, images};
@@ -17,7 +16,7 @@ use bramble_protocol::native::OsView;
 use futures_util::future::join_all;
 use http::StatusCode;
 
-/// `GET os`: every node's machine; if one does not answer, the reason.
+/// `GET os`: the OS slots of every node, or the error for a node that does not respond.
 pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
     let machines: Vec<OsView> = call.api().store.read(|state| {
         let agents = state.agents.values().map(|agent| view(&agent.id, &agent.name, false));
@@ -52,9 +51,9 @@ pub(in crate::api) async fn one(call: &Call, name: &str) -> Result<Reply, ApiErr
 /// images.
 pub(in crate::api) async fn stage(call: &Call, name: &str, file: Body) -> Result<Reply, ApiError> {
     let (id, _) = named(call, name)?;
-    // Ask first: a machine without slots then refuses before a hundred megabytes are sent.
+    // Query first, so that a node without slots fails before a hundred megabytes are uploaded.
     slots(call, &id).await?;
-    tracing::info!(agent_id = %id, "an agent is sent an update of its image");
+    tracing::info!(agent_id = %id, "sending OS update to agent");
     images::upload(call, vec![id], StreamRequest::StageOs, file).await
 }
 
@@ -72,7 +71,7 @@ pub(in crate::api) async fn confirm(call: &Call, name: &str) -> Result<Reply, Ap
 
 async fn tell(call: &Call, name: &str, request: OsRequest) -> Result<Reply, ApiError> {
     let (id, view) = named(call, name)?;
-    tracing::info!(agent_id = %id, ?request, "an agent's machine is told");
+    tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
     match ask(call.api(), &id, StreamRequest::Os(request)).await? {
         OsReply::Refused(reason) => Err(refused(reason)),
         OsReply::Slots(slots) => {
@@ -86,7 +85,7 @@ async fn slots(call: &Call, agent: &AgentId) -> Result<OsSlots, ApiError> {
     match ask(call.api(), agent, StreamRequest::Os(OsRequest::Slots)).await? {
         OsReply::Slots(slots) => Ok(slots),
         OsReply::Refused(reason) => Err(refused(reason)),
-        OsReply::Done => Err(refused("the agent answered something else".into())),
+        OsReply::Done => Err(refused("unexpected response from the agent".into())),
     }
 }
 

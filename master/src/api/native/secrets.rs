@@ -1,4 +1,4 @@
-//! Secrets: storing, listing by name, removing. No answer ever contains a value.
+//! Stores, lists and removes secrets. Responses never contain a value.
 
 use crate::api::accept::says_json;
 use crate::api::body;
@@ -33,14 +33,14 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
     let bytes = body::read(&call.headers, body).await?;
     let value = Secret::new(if says_json(&call.headers) { of_json(&bytes)? } else { bytes });
     if value.expose().is_empty() {
-        return Err(ApiError::Argument("the value is empty: send it as the body".into()));
+        return Err(ApiError::Argument("the value is empty. Send it as the request body".into()));
     }
     if value.expose().len() > SECRET_BYTES_MAX {
         return Err(ApiError::SecretTooLarge { limit: SECRET_BYTES_MAX });
     }
     let value = if name == HTTPS_AUTHORITY { followed(call, value)? } else { value };
     change::within(call.api().vault.put(name, &value)).await??;
-    tracing::info!(name, "a secret was put");
+    tracing::info!(name, "secret stored");
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     // Another request may have removed it already.
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
@@ -48,7 +48,8 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
     Ok(reply::json(status, &view))
 }
 
-/// Check an authority for HTTPS, and let the present one vouch for it: who has logged in needs not do so again.
+/// Validates a new HTTPS CA and has the current CA cross-sign it, so that users need not log in
+/// again.
 fn followed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
     WebAuthority::open(&next).map_err(|error| ApiError::Argument(error.to_string()))?;
     let api = call.api();
@@ -58,7 +59,7 @@ fn followed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
     Ok(match vouched {
         Some(Ok(vouched)) if vouched.expose().len() <= SECRET_BYTES_MAX => vouched,
         Some(Err(error)) => {
-            tracing::warn!(%error, "people have to log in again: the authority before cannot vouch for this one");
+            tracing::warn!(%error, "failed to cross-sign the new HTTPS CA, users must log in again");
             next
         }
         _ => next,
@@ -79,13 +80,13 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
         ));
     }
     change::commit(call, Command::RemoveSecret { name: name.into() }).await?;
-    tracing::info!(name, "a secret was removed");
+    tracing::info!(name, "secret removed");
     Ok(reply::json(StatusCode::OK, &view))
 }
 
-/// `GET https-authority`: the certificate of the authority for HTTPS, which machines can trust.
+/// `GET https-authority`: the certificate of the HTTPS CA, for clients to trust.
 pub(in crate::api) fn https_authority(call: &Call) -> Result<Reply, ApiError> {
-    // It concerns no group, so everybody gets it.
+    // The certificate belongs to no group, so read it from the unfiltered state.
     let api = &call.shared.api;
     let opened = api.store.read(|state| api.vault.open(state, HTTPS_AUTHORITY))?;
     let certificate =
@@ -97,15 +98,15 @@ pub(in crate::api) fn https_authority(call: &Call) -> Result<Reply, ApiError> {
 fn checked(name: &str) -> Result<&str, ApiError> {
     secret_name(name).ok_or_else(|| {
         ApiError::Argument(format!(
-            "'{name}' cannot be the name of a secret: use letters, digits and '._-', in parts \
-             between '/', at most 255 bytes"
+            "invalid secret name '{name}': use letters, digits and '._-' in segments \
+             separated by '/', at most 255 bytes"
         ))
     })
 }
 
 /// Read the JSON form. Error messages never repeat any part of the body.
 fn of_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let form = || ApiError::Argument("send {\"value\": \"...\"}, or the bytes themselves".into());
+    let form = || ApiError::Argument("expected {\"value\": \"...\"}, or the raw bytes with another content type".into());
     let Ok(Value::Object(mut object)) = serde_json::from_slice(bytes) else { return Err(form()) };
     match (object.remove("value"), object.is_empty()) {
         (Some(Value::String(value)), true) => Ok(value.into_bytes()),

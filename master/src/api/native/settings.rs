@@ -22,7 +22,7 @@ pub(in crate::api) fn get(call: &Call) -> Reply {
     reply::json(StatusCode::OK, &json!({ DROPOUT_TOLERANCE: tolerance }))
 }
 
-/// `PATCH settings`: settings that the body does not name stay as they are.
+/// `PATCH settings`: settings that the body omits stay unchanged.
 pub(in crate::api) async fn patch(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let invalid = |name: &str, message: String| ApiError::NotValid {
         details: vec![FieldError::new(format!("/{name}"), message)],
@@ -42,7 +42,7 @@ pub(in crate::api) async fn patch(call: &Call, body: Body) -> Result<Reply, ApiE
             _ => {
                 return Err(invalid(
                     name,
-                    format!("is not a setting; there is {DROPOUT_TOLERANCE}"),
+                    format!("is not a setting. Available settings: {DROPOUT_TOLERANCE}"),
                 ));
             }
         }

@@ -54,8 +54,8 @@ fn name_of(state: &State, id: &NodeId) -> String {
     agent.or_else(|| state.nodes.get(id).map(|node| node.name.clone())).unwrap_or_default()
 }
 
-/// The token admits machines to the cluster, so other machines do not get it even with
-/// `--open-api`.
+/// Returns the join token. It admits nodes to the cluster, so `--open-api` does not expose it to
+/// other hosts.
 pub(in crate::api) fn token(call: &Call) -> Result<Reply, ApiError> {
     let token = (call.api().token)().ok_or(ApiError::NoToken)?;
     Ok(reply::json(StatusCode::OK, &Token { token }))

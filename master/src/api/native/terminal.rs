@@ -1,5 +1,5 @@
-//! A terminal in a task for browsers, by WebSocket. Binary messages are what is typed and shown; texts are JSON: the
-//! terminal's size from the browser, and the end of the command from here.
+//! A WebSocket terminal into a task, for browsers. Binary messages carry input and output. Text
+//! messages are JSON: the terminal size from the browser, and the command's exit from the server.
 
 use super::exec::begin;
 use crate::api::call::Call;
@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 
 type Browser = WebSocketStream<TokioIo<Upgraded>>;
 
-/// The browser's terminal has another size now.
+/// A terminal resize message from the browser.
 #[derive(Deserialize)]
 struct Size {
     rows: u16,
@@ -74,7 +74,7 @@ async fn carry(browser: Browser, agent: AgentStream) {
         tokio::select! {
             () = &mut typed => {}
             () = show(&mut receive, to_browser) => {
-                // The browser closes once it has read the end.
+                // The browser closes the connection after it reads the exit message.
                 let _ = timeout(LINGER_MAX, typed).await;
             }
         }
@@ -84,7 +84,7 @@ async fn carry(browser: Browser, agent: AgentStream) {
     let _ = receive.stop(0u32.into());
 }
 
-/// Give the command what the browser sends, until it is gone.
+/// Forwards the browser's input to the command until the browser disconnects.
 async fn type_in(browser: &mut SplitStream<Browser>, command: &mut quinn::SendStream) {
     while let Some(Ok(message)) = browser.next().await {
         let input = match message {
@@ -101,7 +101,7 @@ async fn type_in(browser: &mut SplitStream<Browser>, command: &mut quinn::SendSt
     }
 }
 
-/// Show what the command writes, until it ends.
+/// Forwards the command's output to the browser until the command exits.
 async fn show(command: &mut quinn::RecvStream, mut browser: SplitSink<Browser, Message>) {
     loop {
         let (message, last) = match read_frame::<ExecOutput>(command).await {
@@ -114,7 +114,7 @@ async fn show(command: &mut quinn::RecvStream, mut browser: SplitSink<Browser, M
             Ok(Some(ExecOutput::Failed(reason))) => {
                 (Message::text(json!({ "failed": reason }).to_string()), true)
             }
-            // The agent is gone: the browser sees that the connection ends.
+            // The agent disconnected. The browser sees the connection close.
             Ok(None) | Err(_) => return,
         };
         if browser.send(message).await.is_err() || last {

@@ -1,4 +1,4 @@
-//! What people have for Docker, as an app or a group that they can create.
+//! Translates a `docker run` command or a Compose file into an app or group definition.
 
 use crate::api::body;
 use crate::api::call::Call;
@@ -15,15 +15,15 @@ use std::collections::BTreeMap;
 pub(in crate::api) async fn translate(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let text = String::from_utf8(bytes).map_err(|_| {
-        ApiError::Argument("the text is not UTF-8: save the file in that encoding".into())
+        ApiError::Argument("the text is not valid UTF-8. Save the file as UTF-8".into())
     })?;
     let project = call.query.get("project").unwrap_or_default().to_string();
     let work = move || match looks_like_run(&text) {
         true => run_line(&text),
-        // This node's own variables are nobody's business.
+        // Do not leak this node's environment variables.
         false => compose(&text, &project, &|_| None),
     };
-    // A large file takes a moment.
+    // A large file takes long enough to block the runtime.
     let made = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
     let Translation { apps, mut notes } =
         made.map_err(|error| ApiError::Argument(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! What machines and apps use, as their agents measure it.
+//! Resource usage of nodes and apps, as measured by their agents.
 
 use super::ask;
 use crate::api::call::Call;
@@ -11,7 +11,7 @@ use bramble_protocol::usage::{Measured, Span, UsageStep};
 use futures_util::future::join_all;
 use http::StatusCode;
 
-/// `GET usage`: what has been used so far, machine by machine. Agents that do not answer are left out.
+/// `GET usage`: cumulative usage per node. Agents that do not respond are omitted.
 pub(in crate::api) async fn usage(call: &Call) -> Result<Reply, ApiError> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
@@ -31,7 +31,7 @@ pub(in crate::api) async fn usage(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
-/// The usage of an app on all machines, the latest step first.
+/// Returns an app's usage summed over all nodes, newest step first.
 pub(in crate::api) async fn steps_of_app(call: &Call, app: &AppId, span: Span) -> Vec<UsageStep> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
@@ -47,10 +47,10 @@ pub(in crate::api) async fn steps_of_app(call: &Call, app: &AppId, span: Span) -
     sum
 }
 
-/// The usage of a machine, the latest step first.
+/// Returns a node's usage, newest step first.
 ///
 /// # Errors
-/// It does not answer.
+/// The node's agent does not respond.
 pub(in crate::api) async fn steps_of_machine(
     call: &Call,
     agent: &AgentId,

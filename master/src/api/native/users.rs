@@ -23,15 +23,15 @@ use std::collections::BTreeMap;
 
 /// Shortest password in characters.
 const PASSWORD_MIN: usize = 8;
-/// Longest password in bytes: the hash of a long one takes long.
+/// Maximum password length in bytes, which bounds the hashing time.
 const PASSWORD_BYTES_MAX: usize = 1024;
 const USER_FORM: &str =
     r#"{"password": "...", "rights": {"/shop": "operate"}}, with view, operate or admin"#;
-/// Longest time of a token.
+/// Maximum lifetime of a token.
 const DAYS_MAX: u32 = 3650;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// `PUT users/{user}`: what is absent stays as it is.
+/// The body of `PUT users/{user}`. Omitted fields stay unchanged.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Change {
@@ -41,9 +41,9 @@ struct Change {
     /// Fail if the user exists.
     #[serde(default)]
     create: bool,
-    /// By group.
+    /// Roles by group.
     rights: Option<BTreeMap<String, Grade>>,
-    /// Rights besides those that the user has in other groups.
+    /// Roles to add to those that the user has in other groups.
     #[serde(default)]
     grant: BTreeMap<String, Grade>,
 }
@@ -60,7 +60,7 @@ struct OwnPassword {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct TokenChange {
-    /// For how long it is valid; absent: until it is removed.
+    /// Lifetime in days. If omitted, the token is valid until it is removed.
     days: Option<u32>,
     /// Lets the new token outlast the one that the request was sent with.
     current_password: Option<String>,
@@ -99,16 +99,16 @@ pub(in crate::api) async fn put_user(
         require_password(call, current_password).await?;
     }
     if !known && !grant.is_empty() && password.is_none() {
-        return Err(ApiError::Argument("give the new user a password".into()));
+        return Err(ApiError::Argument("a new user needs a password".into()));
     }
     let password = match password {
-        // None any more: the user has tokens only.
+        // An empty password removes it, leaving the user with tokens only.
         Some(password) if password.is_empty() => Some(password),
         Some(password) => Some(hashed(password).await?),
         None => None,
     };
     if !known && grant.is_empty() && rights.as_ref().is_none_or(BTreeMap::is_empty) {
-        let text = "give the new user rights, for example {\"rights\": {\"/\": \"view\"}}";
+        let text = "a new user needs a role, for example {\"rights\": {\"/\": \"view\"}}";
         return Err(ApiError::Argument(text.into()));
     }
     let mut rights = rights.map(groups).transpose()?;
@@ -121,7 +121,7 @@ pub(in crate::api) async fn put_user(
     one(call, name, status)
 }
 
-/// Add the first user, who may do everything.
+/// Creates the first user, an administrator of the whole cluster.
 pub(in crate::api) async fn put_administrator(
     call: &Call,
     name: &str,
@@ -135,16 +135,16 @@ pub(in crate::api) async fn put_administrator(
     Ok(())
 }
 
-/// `POST first-user`: the code with which somebody adds the first user in the page.
+/// `POST first-user`: returns the setup code for creating the first user in the web UI.
 pub(in crate::api) async fn first_user_code(call: &Call) -> Result<Reply, ApiError> {
     let code = login::first::code(call).await?;
     Ok(reply::json(StatusCode::OK, &FirstUser { code }))
 }
 
-/// From the first user on, the API answers HTTPS.
+/// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
 async fn begin_https(call: &Call) {
     if let Err(error) = authority(&call.api().store, &call.api().vault).await {
-        tracing::warn!(%error, "there is no authority for HTTPS");
+        tracing::warn!(%error, "failed to create the HTTPS CA");
     }
 }
 
@@ -154,7 +154,7 @@ pub(in crate::api) async fn remove_user(call: &Call, name: &str) -> Result<Reply
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// `PUT users/{user}/tokens/{token}`: makes a token, which is in no other answer.
+/// `PUT users/{user}/tokens/{token}`: creates a token. Only this response contains its value.
 pub(in crate::api) async fn put_token(
     call: &Call,
     (user, name): (&str, &str),
@@ -168,7 +168,7 @@ pub(in crate::api) async fn put_token(
     };
     if days.is_some_and(|days| !(1..=DAYS_MAX).contains(&days)) {
         let text = format!(
-            "days must be from 1 to {DAYS_MAX}; without it the token lasts until it is removed"
+            "days must be between 1 and {DAYS_MAX}. Omit it for a token that never expires"
         );
         return Err(ApiError::Argument(text));
     }
@@ -197,7 +197,7 @@ pub(in crate::api) async fn remove_token(
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// `PUT whoami`: a new password for the user who asks.
+/// `PUT whoami`: changes the requesting user's password.
 pub(in crate::api) async fn put_own_password(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let form = r#"{"password": "...", "currentPassword": "..."}"#;
@@ -213,7 +213,7 @@ pub(in crate::api) fn own_tokens(call: &Call) -> Result<Reply, ApiError> {
     one(call, own(call)?, StatusCode::OK)
 }
 
-/// `PUT whoami/tokens/{token}`: a token for the user who asks.
+/// `PUT whoami/tokens/{token}`: creates a token for the requesting user.
 pub(in crate::api) async fn put_own_token(
     call: &Call,
     name: &str,
@@ -277,7 +277,7 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time)
 }
 
 fn own(call: &Call) -> Result<&str, ApiError> {
-    let none = "you are no user here: send a name and a password";
+    let none = "you are not logged in as a user. Send a user name and password";
     call.who.user().map(|login| login.name.as_str()).ok_or_else(|| ApiError::Argument(none.into()))
 }
 
@@ -299,11 +299,12 @@ async fn commit(call: &Call, name: &str, change: UserChange) -> Result<(), ApiEr
     change::commit(call, Command::ChangeUser { name: name.into(), change }).await.map(drop)
 }
 
-/// Read a request of this form. Messages repeat no part of it: it may be a password.
+/// Parses a request body that should look like `form`. Errors never quote the body, which may
+/// contain a password.
 fn read<T: DeserializeOwned>(bytes: &[u8], form: &str) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
         ApiError::Argument(format!(
-            "send {form} (line {}, column {})",
+            "invalid request body: expected {form} (line {}, column {})",
             error.line(),
             error.column()
         ))
@@ -313,7 +314,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8], form: &str) -> Result<T, ApiError> {
 fn checked(name: &str) -> Result<&str, ApiError> {
     is_user_name(name).then_some(name).ok_or_else(|| {
         ApiError::Argument(format!(
-            "'{name}' cannot be a name: use letters, digits and '._-@', at most 64 bytes"
+            "invalid name '{name}': use letters, digits and '._-@', at most 64 bytes"
         ))
     })
 }
@@ -321,7 +322,8 @@ fn checked(name: &str) -> Result<&str, ApiError> {
 async fn hashed(password: String) -> Result<String, ApiError> {
     if password.chars().count() < PASSWORD_MIN || password.len() > PASSWORD_BYTES_MAX {
         return Err(ApiError::Argument(format!(
-            "the password must have {PASSWORD_MIN} characters or more, and at most {PASSWORD_BYTES_MAX} bytes"
+            "the password must have at least {PASSWORD_MIN} characters and at most \
+             {PASSWORD_BYTES_MAX} bytes"
         )));
     }
     let hash = login::hash(Secret::new(password.into_bytes())).await;
@@ -334,7 +336,8 @@ fn groups(rights: BTreeMap<String, Grade>) -> Result<Rights, ApiError> {
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
         if !inner.chars().all(good) || inner.contains("//") {
             let text =
-                format!("'{path}' is no group: write a path such as /shop, or / for everything");
+                format!("invalid group '{path}': use a path such as /shop, or / for the whole \
+                     cluster");
             return Err(ApiError::Argument(text));
         }
         Ok((GroupId::new(format!("/{inner}")), grade))

@@ -1,4 +1,4 @@
-//! Persistent volumes: listing them with their app and size, and giving one up by name.
+//! Lists persistent volumes with their app and size, and releases them by id.
 
 use super::ask;
 use crate::api::call::Call;
@@ -34,11 +34,11 @@ pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
                 sizes.extend(volumes.into_iter().map(sized));
                 answered.insert(agent);
             }
-            Err(error) => tracing::warn!(agent_id = %agent, %error, "an agent lists no volumes"),
+            Err(error) => tracing::warn!(agent_id = %agent, %error, "failed to list volumes on agent"),
         }
     }
-    // Read the state after the agents have answered, so that a volume made meanwhile is not taken
-    // for a leftover.
+    // Read the state after the agents respond, so that a volume created in the meantime is not
+    // mistaken for an orphan.
     let mut views = call.api().store.read(known);
     for (key, view) in &mut views {
         let nothing = answered.contains(&key.0).then_some(0);
@@ -109,8 +109,8 @@ fn view(agent_id: &AgentId, host: String, id: &VolumeId, state: VolumeState) -> 
     }
 }
 
-/// `DELETE volumes/{id}`: a volume of a parked instance, or a leftover one. Answers with the
-/// volumes that are given up.
+/// `DELETE volumes/{id}`: releases the volume of a parked instance, or an orphaned volume, and
+/// responds with it.
 pub(in crate::api) async fn remove(call: &Call, id: &str) -> Result<Reply, ApiError> {
     let named = views(call).await.into_iter().find(|view| view.id == id);
     let named = named.ok_or_else(|| ApiError::VolumeUnknown(id.into()))?;
@@ -119,7 +119,7 @@ pub(in crate::api) async fn remove(call: &Call, id: &str) -> Result<Reply, ApiEr
         let in_use = Rejection::VolumeInUse(id);
         return Err(crate::propose::ProposeError::Rejected(in_use).into());
     }
-    tracing::info!(volume_id = %id, %agent_id, "a request gives up a volume");
+    tracing::info!(volume_id = %id, %agent_id, "releasing volume");
     change::commit(call, Command::GiveUpVolume { agent_id, id }).await?;
     Ok(reply::json(StatusCode::OK, &named))
 }

@@ -1,4 +1,4 @@
-//! Starts an app that went to zero by itself, because somebody asks for it.
+//! Wakes an app that was scaled to zero automatically.
 
 use crate::api::call::Call;
 use crate::api::change;
@@ -10,7 +10,8 @@ use bramble_core::model::{AppId, DeploymentId};
 use http::StatusCode;
 use uuid::Uuid;
 
-/// `POST wake/{app}`. An app that runs, or that a person stopped, stays as it is: the answer is 409 for the latter.
+/// `POST wake/{app}`. Does nothing for a running app, and responds with 409 for an app that a user
+/// stopped.
 pub(in crate::api) async fn wake(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
     let found = call.api().store.read(|state| {
         let record = state.apps.get(id)?;

@@ -39,7 +39,7 @@ pub(in crate::api) async fn why(call: &Call, id: &AppId) -> Result<Reply, ApiErr
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
-/// `GET /v1/bramble/ended`: the last ends of every app's tasks, the latest last.
+/// `GET /v1/bramble/ended`: the recent task exits of all apps, oldest first.
 pub(in crate::api) fn ended(call: &Call) -> Reply {
     let store = &call.api().store;
     let mut all: Vec<EndView> = store.read(|state| {
@@ -99,8 +99,8 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
         let verdict = sizes.iter().find(|(id, _)| *id == instance.id).map(|(_, verdict)| verdict);
         let stays = own.is_resident();
         let moving = |why: &String| match stays {
-            true => format!("stays, because its data is there, although {why}"),
-            false => format!("moves when it finds another place: {why}"),
+            true => format!("cannot move because its data is on this node, although {why}"),
+            false => format!("will move when another node is available: {why}"),
         };
         let words = task
             .misplaced
@@ -123,9 +123,9 @@ fn scaled(record: &AppRecord, now: Time) -> Option<String> {
             let how = how.map(|how| format!("{how}; ")).unwrap_or_default();
             Some(format!("{how}the next request starts it"))
         }
-        (0, false, _) => Some(format!("it is stopped: bramble scale {}=1", record.app.id)),
+        (0, false, _) => Some(format!("stopped. Start it with: bramble scale {}=1", record.app.id)),
         _ if is_held(record, now) && policy(&record.app).0.is_some() => {
-            Some("somebody set its number of instances, which stays for 5 minutes".into())
+            Some("scaled manually; autoscaling is paused for 5 minutes".into())
         }
         (_, _, how) => how,
     }
@@ -134,7 +134,7 @@ fn scaled(record: &AppRecord, now: Time) -> Option<String> {
 fn scaled_itself(record: &AppRecord) -> Option<String> {
     let own = |note: &AppNote| match &note.deed {
         Deed::Scaled { before, instances, reason } if note.at == record.app.version => {
-            Some(format!("scaled itself from {before} to {instances}: {reason}"))
+            Some(format!("autoscaled from {before} to {instances}: {reason}"))
         }
         _ => None,
     };
@@ -162,7 +162,7 @@ fn unreached(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
     found
 }
 
-/// The service ports of an app that nodes do not answer.
+/// Returns the app's service ports that nodes cannot serve because they are in use.
 fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<LostPortView> {
     let mut lost = Vec::new();
     for port in services::ports_of(state, id) {
@@ -230,54 +230,54 @@ fn way_back_view(app: &App) -> WayBackView {
     }
 }
 
-/// The text on what will happen because a task's agent is away.
+/// Describes what will happen to a task whose agent is unreachable.
 fn absence_words(patience: Patience, now: Time) -> String {
     let seconds = |at: Time| at.since_ms(now).div_ceil(SECOND_MS);
     let coming = |at: Option<Time>| at.filter(|at| *at > now).map(seconds);
     match (coming(patience.inactive), coming(patience.expunge), patience.expunge) {
-        (Some(replaced), ..) => format!("its agent is away; replaced in {replaced} s"),
-        (None, Some(gone), _) => format!("its agent is away; given up in {gone} s"),
-        (None, None, Some(_)) => "its agent is away; given up now".into(),
-        (None, None, None) => "its agent is away; waits for it to return".into(),
+        (Some(replaced), ..) => format!("its agent is unreachable; will be replaced in {replaced} s"),
+        (None, Some(gone), _) => format!("its agent is unreachable; will be expunged in {gone} s"),
+        (None, None, Some(_)) => "its agent is unreachable; being expunged".into(),
+        (None, None, None) => "its agent is unreachable; waiting for it to reconnect".into(),
     }
 }
 
-/// The text on restarts by the agent while it could reach no master.
+/// Describes restarts that the agent performed while it was disconnected.
 fn restarts_words(task: &Task) -> Option<String> {
     let message = if task.message.is_empty() { "" } else { ": " };
     (task.restarts > 0).then(|| {
-        format!("its machine started it again, {} times{message}{}", task.restarts, task.message)
+        format!("restarted {} times by its node{message}{}", task.restarts, task.message)
     })
 }
 
-/// The text on how a task gets the new size of its app.
+/// Describes how a task is resized to match its app.
 fn size_words(task: &Task, verdict: Option<&Result<(), Unresizable>>) -> Option<String> {
     if task.resizing().is_some() {
-        return Some("is being given its new size as it runs".into());
+        return Some("being resized in place".into());
     }
     match verdict? {
         Err(Unresizable::NewTask) | Ok(()) => None,
-        Err(why) => Some(format!("is replaced instead of given its new size: {}", why.describe())),
+        Err(why) => Some(format!("will be replaced instead of resized in place: {}", why.describe())),
     }
 }
 
-/// The text on the progress of a task that does not work yet.
+/// Describes the progress of a task that is not ready yet.
 fn words(app: &App, task: &Task) -> String {
     if task.state != TaskState::Running {
         let message = task.message.as_str();
         return if message.is_empty() { task.state.as_str().to_string() } else { message.into() };
     }
     if task.healthy == Some(true) || !app.has_health_checks() {
-        return "runs, and its readiness check has not said yes yet".into();
+        return "running, but its readiness check has not passed yet".into();
     }
     let sick = task.containers.iter().find(|c| c.status.healthy == Some(false));
     if let Some(container) = sick {
-        return format!("runs, and the health check of {} fails", container.status.name);
+        return format!("running, but the health check of {} is failing", container.status.name);
     }
     let cause = task.probes.health.iter().find_map(|h| h.last_failure_cause.as_deref());
     match (task.healthy, cause) {
-        (Some(false), Some(cause)) => format!("runs, and its health check fails: {cause}"),
-        (Some(false), None) => "runs, and its health check fails".into(),
-        _ => "runs, and no health check has succeeded yet".into(),
+        (Some(false), Some(cause)) => format!("running, but its health check is failing: {cause}"),
+        (Some(false), None) => "running, but its health check is failing".into(),
+        _ => "running, but no health check has passed yet".into(),
     }
 }

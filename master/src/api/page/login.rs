@@ -1,4 +1,4 @@
-//! Logins to the page: the form, the first user of a new cluster, and the cookie that the browser keeps.
+//! Web UI login: the form, the first user of a new cluster, and the session cookie.
 
 use super::{page, texts};
 use crate::api::accept::{self, HTML, JSON};
@@ -19,7 +19,7 @@ use bramble_ui::LoginForm;
 use http::header::{HOST, LOCATION, ORIGIN, SET_COOKIE};
 use http::{HeaderValue, Method, Request, StatusCode};
 
-/// Days for which a login to the page lasts.
+/// Lifetime of a web UI session in days.
 const LOGIN_DAYS: u64 = 30;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -29,7 +29,7 @@ fn lead_to(path: &str) -> Option<Reply> {
     Some(answer)
 }
 
-/// Whether a browser asks for something that it shows to people.
+/// Returns whether a browser is requesting an HTML page of the web UI.
 fn is_of_browser(request: &Request<Body>) -> bool {
     let path = request.uri().path();
     let is_page = path == "/" || path == "/ui" || path.starts_with("/ui/");
@@ -37,14 +37,14 @@ fn is_of_browser(request: &Request<Body>) -> bool {
     is_page && request.method() == Method::GET && wants()
 }
 
-/// For a browser that asks for the page without a login: lead it there.
+/// Redirects an unauthenticated browser to the login form.
 pub(crate) fn to_login(request: &Request<Body>) -> Option<Reply> {
     let path = request.uri().path();
     let next = if path.starts_with("/ui/") { path } else { "/ui/" };
     is_of_browser(request).then(|| lead_to(&format!("/ui/login?next={next}")))?
 }
 
-/// For a browser on another machine, which would send passwords that everybody can read: lead it to HTTPS.
+/// Redirects a remote browser to HTTPS, so that it does not send passwords in clear text.
 pub(crate) fn to_https(shared: &Shared, origin: &Origin, request: &Request<Body>) -> Option<Reply> {
     let reads_openly = !origin.secure && origin.aim.is_none() && !origin.peer.is_local();
     if !reads_openly || shared.open_api || !is_of_browser(request) {
@@ -102,7 +102,7 @@ pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
         token: UserToken { sha256, created_at, expires_at },
     };
     change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
-    // Never to another site.
+    // Never redirect to another site.
     let next = if next.starts_with("/ui/") { next } else { "/ui/" };
     let mut answer = lead_to(next).ok_or(ApiError::NoRoute)?;
     let token = String::from_utf8_lossy(token.expose()).into_owned();
@@ -110,7 +110,8 @@ pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
     Ok(answer)
 }
 
-/// `POST /ui/first-user`: the code of a new cluster makes an administrator, who then logs in.
+/// `POST /ui/first-user`: creates an administrator from the setup code, then redirects to the login
+/// form.
 pub(crate) async fn first_user(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();
@@ -148,9 +149,10 @@ pub(crate) async fn log_out(call: &Call) -> Result<Reply, ApiError> {
     Ok(answer)
 }
 
-/// Let the browser keep a token, out of reach for scripts and other sites.
+/// Sets the session cookie, which scripts and other sites cannot access.
 fn keep(call: &Call, answer: &mut Reply, token: &str, seconds: u64) {
-    // Only the browser knows whether it asked the first node by HTTPS.
+    // The request may have been forwarded, so only the Origin header shows whether the browser used
+    // HTTPS.
     let origin = call.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
     let secure = if origin.is_some_and(|o| o.starts_with("https://")) { "; Secure" } else { "" };
     let cookie = format!(

@@ -1,4 +1,4 @@
-//! The page that people open in a browser.
+//! Serves the web UI.
 
 mod login;
 mod parts;
@@ -15,15 +15,15 @@ use bramble_ui::{Language, Texts};
 use http::header::{ACCEPT_LANGUAGE, CONTENT_SECURITY_POLICY, COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 
-/// Everything comes from this node; nothing stands in the page itself that a browser would run.
+/// Content Security Policy: all resources come from this node, and inline scripts are not allowed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Where the page asks the API. Its cookie is for this path alone: browsers send cookies to all ports of a machine,
-/// and apps must not get it.
+/// The API prefix for the web UI. The session cookie is limited to `/ui`, because browsers send
+/// cookies to every port of a host and apps must not receive it.
 const API: &str = "/ui/api";
 
-/// The address that a request of the page means.
+/// Strips the web UI's API prefix from a URI. Returns `None` if the URI does not have it.
 pub(crate) fn meant(uri: &Uri) -> Option<Uri> {
     uri.path_and_query()?
         .as_str()
@@ -33,14 +33,14 @@ pub(crate) fn meant(uri: &Uri) -> Option<Uri> {
         .ok()
 }
 
-/// `GET /ui/file/...`: what the page needs besides itself.
+/// Serves a static asset of the web UI.
 pub(crate) fn file(name: &str) -> Result<Reply, ApiError> {
     let file = bramble_ui::FILES.iter().find(|(known, ..)| *known == name);
     let (_, kind, content) = file.ok_or(ApiError::NoRoute)?;
     Ok(reply::typed(StatusCode::OK, kind, *content))
 }
 
-/// The language that was chosen on the page, else the browser's.
+/// Returns the texts in the language selected in the web UI, or else the browser's.
 fn texts(headers: &HeaderMap) -> &'static Texts {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let chosen = text(COOKIE)

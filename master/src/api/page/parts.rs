@@ -1,4 +1,4 @@
-//! Parts of the page for which agents or masters have to be asked.
+//! Web UI fragments that need data from agents or masters.
 
 use super::{page, texts};
 use crate::api::body;
@@ -17,7 +17,7 @@ use http::{HeaderValue, StatusCode};
 use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
 
-/// Whether somebody may change what belongs to no group.
+/// Returns whether the client may change resources that belong to no group.
 fn operates(call: &Call) -> bool {
     let grade = |login: &Login| grade_at(&login.rights, "/") >= Some(Grade::Operate);
     call.who.user().is_none_or(grade)
@@ -41,7 +41,7 @@ pub(crate) fn masters(call: &Call) -> Result<Reply, ApiError> {
     Ok(page(StatusCode::OK, parts::masters(texts(&call.headers), &masters)))
 }
 
-/// How another machine joins.
+/// Renders the instructions for joining another node.
 pub(crate) fn join(call: &Call) -> Result<Reply, ApiError> {
     let token = (call.api().token)().ok_or(ApiError::NoToken)?;
     let picture = QrCode::encode_text(&token, QrCodeEcc::Low).map(|code| {
@@ -73,7 +73,7 @@ fn charts(call: &Call, hour: &[UsageStep], day: &[UsageStep]) -> Reply {
     page(StatusCode::OK, parts::usage(texts(&call.headers), hour, day, now_s))
 }
 
-/// `POST /ui/backup`: a file that opens with the passphrase of the form.
+/// `POST /ui/backup`: downloads a backup encrypted with the form's passphrase.
 pub(crate) async fn backup(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
     let form = Query::of_text(&String::from_utf8_lossy(&bytes));

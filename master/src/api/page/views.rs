@@ -1,4 +1,5 @@
-//! The views that follow the cluster's state. Each is rendered once for all browsers that look at the same.
+//! Web UI views that update with the cluster state. Each is rendered once and shared by all
+//! browsers that request it.
 
 use super::{page, texts};
 use crate::api::call::Call;
@@ -17,20 +18,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Longest wait until a view differs.
+/// Maximum duration of a long poll.
 const WAIT_MAX: Duration = Duration::from_secs(20);
-/// Shortest time between two views: a deployment changes many things one after the other.
+/// Minimum time between two updates, because a deployment makes many changes in quick succession.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Time after which a view may differ without a change of the state, as instances wait for too long.
+/// Interval at which a view is rendered again without a state change, for example because instances
+/// have been pending for too long.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Views that are remembered.
+/// Maximum number of cached views.
 const VIEWS_MAX: usize = 32;
 
-/// See the module.
+/// Cache of rendered views.
 #[derive(Default)]
 pub(crate) struct Views(Mutex<Vec<Known>>);
 
-/// What a view depends on besides the state.
+/// The inputs of a view other than the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
     path: String,
@@ -41,7 +43,7 @@ struct Key {
     user: Option<(String, Rights)>,
 }
 
-/// The moment of a view: the state, the offers, and the time.
+/// The revision of a view's inputs: state, offers and time slot.
 type Moment = (u64, u64, u64);
 
 struct Known {
@@ -55,15 +57,16 @@ struct Shown {
     hash: String,
 }
 
-/// Whether a request waits until a view differs.
+/// Returns whether a request is a long poll.
 pub(crate) fn waits(uri: &Uri) -> bool {
     uri.path().starts_with("/ui/") && Query::of(uri).get("after").is_some()
 }
 
-/// `GET /ui/...`. With `after`, the answer comes when the view is another one than that, or after a while.
+/// `GET /ui/...`. With `after`, waits until the view's hash differs from that value or the long
+/// poll times out.
 pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
     let (after, mut until) = (call.query.get("after"), Instant::now() + WAIT_MAX);
-    // A part of the state is a copy, which would never change.
+    // Watch the shared store: a filtered state is a copy and would never change.
     let store = match call.shared.api.has_state {
         true => &call.shared.api.store,
         false => &call.api().store,
@@ -90,7 +93,7 @@ pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
         tokio::select! {
             () = tokio::time::sleep_until(until) => {}
             () = sleep(LOOK_EVERY) => {}
-            // The browser asks again, and finds another node or the same one anew.
+            // The browser retries and reaches another node, or this one after its restart.
             () = call.shared.shutdown.cancelled() => until = Instant::now(),
             changed = changes.changed() => match changed {
                 Ok(()) => sleep(PAUSE).await,
@@ -124,7 +127,7 @@ fn request<'a>(call: &Call, key: &'a Key, user: Option<(&'a str, &'a Rights)>) -
     }
 }
 
-/// The view as it is now, rendered only if nobody has asked for the same since the last change.
+/// Returns the current view, from the cache if it was rendered since the last change.
 fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<Shown>> {
     let offers = *call.api().offers.watch().borrow();
     let moment = (*store.watch().borrow(), offers, store.now().0 / LOOK_EVERY.as_millis() as u64);

@@ -45,7 +45,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
     Ok(answer)
 }
 
-/// `PUT /v2/pods/{id}`: the definition replaces the present one whole.
+/// `PUT /v2/pods/{id}`: replaces the whole definition.
 pub(crate) async fn put(call: &Call, path: AppId, body: Body) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let id = resolve_id(path.as_str(), "/").map_err(not_valid)?;
@@ -68,7 +68,7 @@ pub(crate) async fn put(call: &Call, path: AppId, body: Body) -> Result<Reply, A
     Ok(stored(call, app, StatusCode::OK, &started))
 }
 
-/// `DELETE /v2/pods/{id}`: the answer comes at once; the removal ends with its deployment.
+/// `DELETE /v2/pods/{id}`: responds immediately. The pod is gone when its deployment finishes.
 pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
     let _turn = call.shared.editing.one(&id).await;
     if call.api().store.read(|state| state.pod(&id).is_none()) {
@@ -87,8 +87,8 @@ async fn start(call: &Call, change: AppChange) -> Result<Started, ApiError> {
     change::one(call, change, call.query.flag("force", false)).await
 }
 
-/// Answer with the stored pod, or, if another change has removed it meanwhile, with the requested
-/// one.
+/// Responds with the stored pod, or with the requested one if another change has already removed
+/// it.
 fn stored(call: &Call, app: App, status: StatusCode, started: &Started) -> Reply {
     let known = call.api().store.read(|state| state.pod(&app.id).map(|record| record.app.clone()));
     let app = known.unwrap_or_else(|| App { version: started.version, ..app }.into());

@@ -1,4 +1,4 @@
-//! Ending single instances of a pod; the deployer replaces them.
+//! Kills individual instances of a pod. The deployer replaces them.
 
 use super::read::unknown;
 use crate::api::call::Call;
@@ -12,7 +12,7 @@ use bramble_protocol::rest::parse;
 use bramble_protocol::rest::pod::{InstanceJson, instance};
 use http::StatusCode;
 
-/// `DELETE /v2/pods/{id}::instances/{instance}`; with `wipe` its volumes are given up, too.
+/// `DELETE /v2/pods/{id}::instances/{instance}`. With `wipe`, also releases the instance's volumes.
 pub(crate) async fn kill_one(call: &Call, id: &AppId, name: &str) -> Result<Reply, ApiError> {
     let mut shown = end(call, id, &[name.to_string()]).await?;
     match shown.pop() {
@@ -28,7 +28,7 @@ pub(crate) async fn kill_many(call: &Call, id: &AppId, body: Body) -> Result<Rep
     Ok(reply::json(StatusCode::OK, &end(call, id, &names).await?))
 }
 
-/// End the named instances of a pod, and return them as they were before.
+/// Kills the named instances of a pod and returns their previous state.
 async fn end(call: &Call, id: &AppId, names: &[String]) -> Result<Vec<InstanceJson>, ApiError> {
     let shown: Vec<InstanceJson> = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
@@ -39,7 +39,7 @@ async fn end(call: &Call, id: &AppId, names: &[String]) -> Result<Vec<InstanceJs
     let ids: Vec<InstanceId> = shown.iter().map(|i| InstanceId::new(&*i.instance_id)).collect();
     if !ids.is_empty() {
         let command = if call.query.flag("wipe", false) {
-            tracing::info!(instances = ?ids, "a request gives up instances and their volumes");
+            tracing::info!(instances = ?ids, "wiping instances and their volumes");
             Command::Wipe { ids }
         } else {
             Command::Decommission { ids }

@@ -1,5 +1,4 @@
-//! Keeps what a client sends after the head of its request, so that it can be sent again if
-//! possible.
+//! Buffers the body of a request so that it can be resent when possible.
 
 use crate::api::body;
 use crate::api::call::Content;
@@ -21,7 +20,7 @@ pub(super) struct Kept {
 enum Held {
     /// In memory: it can be sent as often as needed.
     Whole(Bytes),
-    /// Too large, or of unknown length: it is sent once, while it arrives.
+    /// Too large or of unknown length, so it is streamed and sent only once.
     Passing(Body),
     Gone,
 }
@@ -67,7 +66,7 @@ impl Kept {
         }
     }
 
-    /// The whole content, for an answer by this node itself.
+    /// Returns the content for serving the request on this node.
     pub(super) fn content(&mut self) -> Content {
         Content { body: self.body(), upgrade: self.upgrade.take() }
     }

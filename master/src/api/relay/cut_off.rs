@@ -1,5 +1,5 @@
-//! The state that a master without a leader can show: the last replicated state, with the present
-//! status of this machine's tasks from their agent.
+//! The state that a master serves without a leader: the last replicated state, updated with the
+//! current status of this node's tasks from its agent.
 
 use bramble_core::model::State;
 

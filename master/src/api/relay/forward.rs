@@ -1,7 +1,7 @@
-//! Passes one request on to another node, over a separate connection, and returns the answer.
+//! Forwards one request to another node over a separate connection and returns the response.
 //!
-//! It uses HTTP/1 over the connection between the nodes: bodies stream both ways, upgrades are
-//! passed through, and if one side closes, the other side notices.
+//! It uses HTTP/1 over the link between the nodes: bodies stream both ways, upgrades are passed
+//! through, and each side notices when the other closes.
 
 use super::content::Kept;
 use super::head::{self, Aim, NOT_LEADER_HEADER, UNCHECKED};
@@ -27,14 +27,14 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Pass a request on to `node`.
+/// Forwards a request to `node`.
 pub(super) async fn forward(call: &Call, kept: &mut Kept, node: &NodeId, aim: Aim) -> Attempt {
     let masters = &call.api().masters;
     let pipe = match tokio::time::timeout(OPEN_TIME_MAX, masters.open(node)).await {
         Ok(Ok(pipe)) => pipe,
         Ok(Err(error)) => {
             let error: &dyn std::error::Error = &error;
-            tracing::debug!(%node, error, "a master was not reached");
+            tracing::debug!(%node, error, "failed to connect to master");
             return Attempt::NotDone;
         }
         Err(_) => return Attempt::NotDone,
@@ -49,8 +49,8 @@ pub(super) async fn forward(call: &Call, kept: &mut Kept, node: &NodeId, aim: Ai
     };
     let Ok((mut sender, connection)) = connect(pipe).await else { return Attempt::NotDone };
     let answer = sender.send_request(request(call, kept, aim));
-    // While the sender exists, hyper 1.12 may lose a request whose connection ends at that moment,
-    // and the answer never comes.
+    // While the sender exists, hyper 1.12 may lose a request whose connection closes at that
+    // moment, and the response never arrives.
     drop(sender);
     let answer = tokio::select! {
         answer = answer => answer,
@@ -61,7 +61,7 @@ pub(super) async fn forward(call: &Call, kept: &mut Kept, node: &NodeId, aim: Ai
         Ok(answer) if is_refusal(&answer) => Attempt::NotDone,
         Ok(answer) => Attempt::Answered(Ok(pass(call, kept, answer, connection, permit))),
         Err(error) => {
-            tracing::debug!(%node, %error, "a request passed on was not answered");
+            tracing::debug!(%node, %error, "forwarded request failed");
             // A cancelled request never left this node.
             if error.is_canceled() { Attempt::NotDone } else { Attempt::Unsure }
         }
@@ -74,7 +74,7 @@ async fn connect(pipe: BoxPipe) -> hyper::Result<(SendRequest<Body>, Connection)
     let (sender, connection) = http1::handshake(TokioIo::new(pipe)).await?;
     let running = tokio::spawn(async move {
         if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "a connection between nodes ended badly");
+            tracing::debug!(%error, "connection between nodes closed with an error");
         }
     });
     Ok((sender, AbortOnDropHandle::new(running)))
@@ -95,7 +95,8 @@ fn request(call: &Call, kept: &mut Kept, aim: Aim) -> Request<Body> {
     request
 }
 
-/// Returns once another master leads and `node` has had time to answer earlier requests.
+/// Completes once another master is the leader and `node` has had time to respond to in-flight
+/// requests.
 async fn lost(call: &Call, node: &NodeId) {
     let masters = &call.api().masters;
     let (mut lead, sent, packets) = (masters.lead(), Instant::now(), masters.packets(node));
@@ -104,7 +105,7 @@ async fn lost(call: &Call, node: &NodeId) {
             // This node is shutting down, which ends the connection too.
             std::future::pending::<()>().await;
         }
-        // A host that has not even acknowledged the request in that time will not answer it.
+        // A host that has not even acknowledged the request by then will not respond to it.
         let noticed = Instant::now();
         sleep_until(sent + LOST_LEADER_GRACE).await;
         if packets.is_none() || masters.packets(node) != packets {
@@ -121,7 +122,7 @@ fn is_refusal(answer: &Response<Incoming>) -> bool {
         && answer.headers().contains_key(NOT_LEADER_HEADER)
 }
 
-/// Turn another node's answer into this node's.
+/// Converts another node's response into the response to the client.
 fn pass(
     call: &Call,
     kept: &mut Kept,
@@ -146,7 +147,7 @@ fn pass(
                     ended = splice(client, leader) => ended,
                     () = access.ended.cancelled() => Ok(()),
                 };
-                tracing::debug!(?ended, "an upgraded connection between nodes ended");
+                tracing::debug!(?ended, "upgraded connection between nodes closed");
             });
             Body::empty()
         }
@@ -162,8 +163,7 @@ fn pass(
     reply
 }
 
-/// The body of an answer that is passed on; if it is dropped early, the connection to the other
-/// node breaks.
+/// The body of a forwarded response. Dropping it early aborts the connection to the other node.
 struct Passing {
     body: Incoming,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,

@@ -1,5 +1,5 @@
-//! Heads of requests and answers between nodes: which headers are added or removed, and which ones
-//! clients may not send.
+//! Headers of forwarded requests and responses: which are added or removed, and which clients may
+//! not send.
 
 use crate::api::access::Peer;
 use http::header::{
@@ -9,31 +9,32 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The client that sent the request to its first node: `unix`, or an address with its port.
+/// The original client: `unix`, or an address with its port.
 const PEER_HEADER: HeaderName = HeaderName::from_static("x-bramble-peer");
-/// Which node is to answer.
+/// The node that must serve the request.
 const AIM_HEADER: HeaderName = HeaderName::from_static("x-bramble-aim");
-/// The user whose request it is; absent if everything is allowed.
+/// The requesting user; absent if the client has full access.
 const USER_HEADER: HeaderName = HeaderName::from_static("x-bramble-user");
-/// Nodes without users do not know these, and refuse: they would allow everything.
+/// Targets for a user's request. Versions without user support reject these values instead of
+/// granting full access.
 const LEADER_FOR_USER: &str = "leader-for-user";
 const MASTER_FOR_USER: &str = "master-for-user";
-/// In place of a name: the node that passes the request on could not check the credentials.
+/// Sent instead of a user name when the forwarding node could not verify the credentials.
 pub(crate) const UNCHECKED: &str = "?";
-/// Marks an answer that means: this node does not lead, and nothing was done.
+/// Marks a response that means that this node is not the leader and changed nothing.
 pub(crate) const NOT_LEADER_HEADER: HeaderName = HeaderName::from_static("x-bramble-not-leader");
-/// Nodes that passed a request or an answer on (Marathon's contract, section 1.1).
+/// The nodes that forwarded a request or response (Marathon's contract, section 1.1).
 pub(crate) const VIA_HEADER: HeaderName = HeaderName::from_static("x-marathon-via");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
-/// Which node is to answer a request that another node passed on. A request that a master has
-/// passed on is never passed on again, so there are no loops.
+/// The node that must serve a forwarded request. A request that a master forwarded is never
+/// forwarded again, which prevents loops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aim {
     /// Only the leader; another node refuses.
     Leader,
-    /// Any master: it may pass the request on to the leader.
+    /// Any master, which may forward the request to the leader.
     Master,
 }
 
@@ -41,11 +42,11 @@ pub(crate) enum Aim {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) peer: Peer,
-    /// As the node says that passed the request on.
+    /// The user, as reported by the forwarding node.
     pub(crate) user: Option<String>,
     /// `None`: this node got the request first.
     pub(crate) aim: Option<Aim>,
-    /// Whether the client asked this node by HTTPS.
+    /// Whether the client connected to this node over HTTPS.
     pub(crate) secure: bool,
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn forget(headers: &mut HeaderMap) {
     }
 }
 
-/// Read and remove the headers of the node that passed the request on; `None` if they are invalid.
+/// Reads and removes the forwarding node's headers. Returns `None` if they are invalid.
 pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
     let peer = headers.remove(PEER_HEADER)?;
     let aim = headers.remove(AIM_HEADER)?;
@@ -75,7 +76,7 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
     Some(Origin { peer, user, aim: Some(aim), secure: false })
 }
 
-/// The head of a request as the node at `own` passes it on (`host:port`).
+/// Builds the headers with which the node at `own` (`host:port`) forwards a request.
 pub(crate) fn request(
     of: &HeaderMap,
     (peer, user): (Peer, Option<&str>),
@@ -89,8 +90,7 @@ pub(crate) fn request(
     let peer = match peer {
         Peer::Unix => "unix".to_string(),
         Peer::Tcp(address) | Peer::Far(address) => address.to_string(),
-        // Replace the address with an unspecified one: an address of the machine itself would be
-        // trusted.
+        // Send an unspecified address, because a loopback address would be trusted.
         Peer::Stranger(address, _) => {
             SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()).to_string()
         }
@@ -113,7 +113,7 @@ pub(crate) fn request(
     headers
 }
 
-/// The head of an answer as the node at `own` passes it on.
+/// Builds the headers with which the node at `own` forwards a response.
 pub(crate) fn answer(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderMap {
     let mut headers = end_to_end(of, status == StatusCode::SWITCHING_PROTOCOLS);
     if status == StatusCode::UPGRADE_REQUIRED
@@ -126,7 +126,7 @@ pub(crate) fn answer(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderMap
     headers
 }
 
-/// Whether this node passed the request on before.
+/// Returns whether this node has already forwarded the request.
 pub(crate) fn is_loop(headers: &HeaderMap, own: &str) -> bool {
     let own = via(own);
     headers.get_all(VIA_HEADER).iter().any(|value| value.as_bytes() == own.as_bytes())
@@ -148,7 +148,7 @@ fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     }
 }
 
-/// Without headers that apply only to one connection (RFC 9110, 7.6.1).
+/// Returns the headers without the hop-by-hop ones (RFC 9110, 7.6.1).
 fn end_to_end(of: &HeaderMap, upgrades: bool) -> HeaderMap {
     let mut headers = of.clone();
     let named: Vec<HeaderName> = of

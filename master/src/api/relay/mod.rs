@@ -1,12 +1,12 @@
-//! Lets every node answer requests: decides whether this node or another one answers, and what to
-//! return if no node can.
+//! Lets every node accept requests: decides which node serves a request, and what to return if none
+//! can.
 //!
 //! ```text
-//! request -> of this node alone? -> handlers
-//!            this node leads      -> gate (reads) -> handlers
-//!            another leads        -> forward -> its relay (never passed on again) -> handlers
-//!            no master            -> forward to any -> its relay -> as above
-//!            nobody, for a while  -> reads: local state, marked stale; the rest: 503
+//! request -> node-local endpoint  -> handlers
+//!            this node is leader  -> gate (reads) -> handlers
+//!            another is leader    -> forward -> its relay (never forwarded again) -> handlers
+//!            not a master         -> forward to any master -> its relay -> as above
+//!            no leader in time    -> reads: local state, marked stale; the rest: 503
 //! ```
 //!
 //! This module does not depend on what handlers do, on consensus, or on the connections between
@@ -40,16 +40,16 @@ use http::{HeaderName, HeaderValue, Method};
 use std::sync::{Mutex, PoisonError};
 use tokio::time::Instant;
 
-/// Load balancers request this path and need the answer that there is no leader.
+/// Load balancers poll this path and need an explicit response when there is no leader.
 const LEADER_PATH: &str = "/v2/leader";
-/// Says that an answer may lack recent changes.
+/// Marks a response that may lack recent changes.
 const STALE_HEADER: HeaderName = HeaderName::from_static("x-bramble-stale");
 
-/// Marks an answer that another node has completed: it needs no more headers and no compression.
+/// Marks a response that another node produced. It needs no more headers and no compression.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Passed;
 
-/// Since when no leader has answered, so that not every read waits.
+/// The time since which no leader has responded, so that not every read waits for the full timeout.
 #[derive(Default)]
 pub(crate) struct Quiet(Mutex<Option<Instant>>);
 
@@ -64,16 +64,16 @@ impl Quiet {
     }
 }
 
-/// The result of one attempt to get an answer.
+/// The result of one attempt to serve a request.
 enum Attempt {
     Answered(Result<Reply, ApiError>),
-    /// No node has done anything: the request may be tried again.
+    /// No node executed the request, so it can be retried.
     NotDone,
-    /// There was no answer, but the leader may have carried the request out.
+    /// There was no response, but the leader may have executed the request.
     Unsure,
 }
 
-/// Get an answer from the node that can give it.
+/// Routes a request to the node that can serve it, retrying while there is no leader.
 pub(crate) async fn settle(
     target: Matched,
     call: &Call,
@@ -88,8 +88,8 @@ pub(crate) async fn settle(
     let mut lead = call.api().masters.lead();
     let arrived = Instant::now();
     loop {
-        // The leader would close this node's connection without an answer, which looks the same as
-        // a lost answer.
+        // The leader would close this node's connection without a response, which is
+        // indistinguishable from a lost response.
         if call.aim.is_none() && call.api().dismissal().is_some() {
             return nobody(&target, call, kept).await;
         }
@@ -157,7 +157,7 @@ async fn attempt(target: &Matched, call: &Call, kept: &mut Kept, lead: Lead) -> 
     }
 }
 
-/// Answer as the leader, once it is certain that this node still leads.
+/// Serves a request as the leader, after confirming that this node still is the leader.
 async fn here(target: &Matched, call: &Call, kept: &mut Kept, term: u64) -> Attempt {
     let (api, reads) = (call.api(), dispatch::reads(&call.method));
     if reads && api.gate.fresh().await.is_err() {
@@ -177,7 +177,7 @@ async fn here(target: &Matched, call: &Call, kept: &mut Kept, term: u64) -> Atte
     }
 }
 
-/// Give the answer that is possible without a leader.
+/// Serves a request as far as possible without a leader.
 async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, ApiError> {
     let answers = target.resource.answers;
     if target.resource.path == LEADER_PATH {
@@ -193,7 +193,8 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
         (_, Answers::Task) => true,
         // A leader that was replaced must not admit nodes.
         (true, answers) => answers != Answers::LeaderAlone,
-        // Not as text: load balancers take that for the list of all tasks, whatever a header says.
+        // JSON only: load balancers treat the text format as the complete task list and ignore
+        // warning headers.
         (false, Answers::Tasks) => accept::choose(&call.headers, &[JSON, TEXT]) == Some(JSON),
         (false, _) => false,
     };
@@ -203,7 +204,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
         return Err(match dismissal {
             Some(dismissal) if reads => ApiError::NoMaster(dismissal.told()),
             Some(dismissal) => {
-                ApiError::NoMaster(format!("nothing was done: {}", dismissal.told()))
+                ApiError::NoMaster(format!("no changes were made: {}", dismissal.told()))
             }
             None => ApiError::NoMaster(api.absence().await),
         });
@@ -230,7 +231,7 @@ async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, 
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
     let why = match (dismissal, api.knows_cluster()) {
         (Some(dismissal), _) => dismissal.told(),
-        (None, false) => "no master answers: these are the tasks of this node alone".into(),
+        (None, false) => "no master is reachable: showing only this node's tasks".into(),
         (None, true) => "no leader: recent changes may be missing".into(),
     };
     if let Ok(warning) = HeaderValue::from_str(&format!("110 - \"{why}\"")) {

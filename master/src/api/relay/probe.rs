@@ -1,4 +1,4 @@
-//! Whether the API of another node answers at all.
+//! Probes whether another node's API is responsive.
 
 use super::head::{self, Aim};
 use crate::api::access::Peer;
@@ -7,7 +7,7 @@ use axum::body::Body;
 use http::{HeaderMap, Request, Uri};
 use hyper_util::rt::TokioIo;
 
-/// Ask for a ping at the other end of `pipe`. Waits without a time limit.
+/// Sends `GET /ping` over `pipe` and returns whether it succeeded. Has no timeout.
 pub async fn answers(pipe: BoxPipe) -> bool {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(pipe)).await;
     let Ok((mut sender, connection)) = handshake else { return false };

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy)]
 struct Manner {
     scale: bool,
-    /// Give the volumes up, too.
+    /// Also release the volumes.
     wipe: bool,
     force: bool,
 }
@@ -150,7 +150,7 @@ impl Victims {
             return Ok(());
         }
         let command = if manner.wipe {
-            tracing::info!(instances = ?ids, "a request gives up instances and their volumes");
+            tracing::info!(instances = ?ids, "wiping instances and their volumes");
             Command::Wipe { ids }
         } else {
             Command::Decommission { ids }
@@ -158,8 +158,8 @@ impl Victims {
         change::commit(call, command).await.map(drop)
     }
 
-    /// The apps without the victims; refused here if one is locked, so that a request that fails
-    /// kills nothing.
+    /// Returns the changes that scale the apps down by the killed tasks. Fails here if an app is
+    /// locked, so that a rejected request kills nothing.
     fn smaller(&self, state: &State, force: bool) -> Result<Vec<AppChange>, ApiError> {
         let locks = state.locked_by(self.by_app.keys());
         if !force && !locks.iter().all(|id| gives_way(state, id)) {

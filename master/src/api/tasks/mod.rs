@@ -28,7 +28,7 @@ pub(crate) fn below(call: &Call, prefix: String) -> Result<Reply, ApiError> {
     list(call, &Scope::Below(prefix))
 }
 
-/// Answer a list in the format that the client prefers.
+/// Responds with a task list in the format that the client prefers.
 fn list(call: &Call, scope: &Scope) -> Result<Reply, ApiError> {
     let form = accept::choose(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
     let store = &call.api().store;

@@ -1,4 +1,4 @@
-//! An agent at the other end of a real QUIC connection, with fixed answers for tests.
+//! A fake agent with canned responses, connected over real QUIC.
 
 use super::state::AGENT;
 use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};

@@ -11,7 +11,7 @@ use std::path::Path;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// A whole answer.
+/// A fully read response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -49,7 +49,7 @@ impl Client {
         Client(send)
     }
 
-    /// Send a request and return the answer with an unread body.
+    /// Sends a request and returns the response with its body unread.
     pub(crate) async fn open(
         &mut self,
         method: &str,
@@ -67,7 +67,7 @@ impl Client {
         self.0.send_request(request.body(body.into()).unwrap()).await.unwrap()
     }
 
-    /// Send a request and read the whole answer.
+    /// Sends a request and reads the whole response.
     pub(crate) async fn ask(
         &mut self,
         method: &str,

@@ -1,4 +1,4 @@
-//! The parts of membership, for a single master.
+//! Membership fakes for a single master.
 
 use super::Memory;
 use crate::membership::administration::Administration;

@@ -80,7 +80,7 @@ impl Propose for Memory {
     }
 }
 
-/// The reasons that a placer would give.
+/// The reasons that the scheduler would report.
 #[derive(Default)]
 pub(crate) struct Refusals(pub(crate) Mutex<BTreeMap<AppId, QueueEntry>>);
 

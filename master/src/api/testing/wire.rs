@@ -13,7 +13,7 @@ use tokio::sync::watch;
 /// Bytes that a pipe holds: few, so that no test succeeds only because data is buffered.
 const PIPE_BYTES: usize = 4096;
 
-/// The data that a node has on the others.
+/// A node's fake connections to the other masters.
 pub(crate) struct Wire {
     lead: watch::Sender<Lead>,
     nodes: Mutex<BTreeMap<NodeId, Sender<Relayed>>>,
@@ -34,7 +34,7 @@ impl Wire {
         }
     }
 
-    /// Set who leads, as this node knows it.
+    /// Sets the leader as this node sees it.
     pub(crate) fn set(&self, lead: Lead) {
         self.lead.send_replace(lead);
     }
