@@ -1,4 +1,5 @@
-//! The life of a gateway: takes over from the one before, then follows what its node's agent says.
+//! Gateway lifecycle: takes over from the previous gateway, then applies updates from the node's
+//! agent.
 
 use crate::dns::Dns;
 use crate::handover::{self, Heritage};
@@ -23,31 +24,32 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// Pause between two tries to get ports that other programs have.
+/// Delay between attempts to bind ports that other processes hold.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
-/// How long a gateway goes on without an agent and without tasks that could use it.
+/// How long a gateway keeps running with no agent and no tasks that could use it.
 const ALONE_MAX: Duration = Duration::from_secs(30);
-/// How long requests that are under way may take when a gateway ends.
+/// How long in-flight DNS queries may take when the gateway exits.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
-/// How long connections to service ports may go on after another gateway has taken over.
+/// How long connections to service ports may stay open after another gateway has taken over.
 const LAST_CONNECTIONS: Duration = Duration::from_secs(3600);
-/// How long the gateway before may take to hear something.
+/// Timeout for forwarding a message to the previous gateway.
 const PASS_ON_MAX: Duration = Duration::from_secs(1);
-/// Directory of the run directory with an entry for each task.
+/// Subdirectory of the run directory with one entry per task.
 const TASKS_DIR: &str = "tasks";
 
-/// Run the gateway of the node with this run directory until it is told to stop; gives the exit code.
+/// Runs the gateway for the node with this run directory until it is stopped. Returns the exit
+/// code.
 pub fn main(run_dir: &Path) -> i32 {
-    // It outlives the terminal and the process that started it.
+    // The gateway outlives the terminal and the process that started it.
     let _ = nix::unistd::setsid();
-    // Whoever looks for the program that has port 53 finds it by this name.
+    // This name shows up when a user looks for the process that holds port 53.
     let _ = nix::sys::prctl::set_name(c"bramble-gateway");
-    // A shell's limit is for a person's programs: each connection needs two.
+    // The shell's default limit is too low for a proxy: each connection needs two descriptors.
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
     let socket = run_dir.join(GATEWAY_SOCKET);
-    // What cannot be taken over is opened anew.
+    // Sockets that cannot be inherited are opened again.
     let inherited = handover::take(&socket).unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.and_then(|runtime| runtime.block_on(serve(run_dir, &socket, inherited)));
@@ -60,12 +62,12 @@ pub fn main(run_dir: &Path) -> i32 {
     }
 }
 
-/// A message of a peer, with the way to answer it.
+/// An event on a control connection.
 enum Said {
     Frame(ToGateway, Arc<Peer>),
-    /// The next gateway wants the sockets, over this stream.
+    /// The next gateway requests the sockets over this stream.
     HandOver(std::os::unix::net::UnixStream),
-    /// The peer has gone.
+    /// The peer disconnected.
     Left,
 }
 
@@ -73,21 +75,21 @@ enum Said {
 struct Peer(tokio::sync::Mutex<OwnedWriteHalf>);
 
 impl Peer {
-    /// A peer that has gone needs no answer.
+    /// Sends a message. Errors are ignored because a disconnected peer needs no response.
     async fn tell(&self, said: &FromGateway) {
         let _ = write_frame(&mut *self.0.lock().await, said).await;
     }
 }
 
-/// What the gateway knows and does.
+/// The gateway's state and its DNS and proxy servers.
 struct Gateway {
     dns: Arc<Dns>,
     services: Services,
-    /// The table as the agent tells it.
+    /// The service table as last received from the agent.
     told: ServiceTable,
     followed: FollowedServices,
     certificates: BTreeMap<String, Secret>,
-    /// The gateway before, for as long as it has connections.
+    /// Connection to the previous gateway while it drains its connections.
     predecessor: Option<UnixStream>,
 }
 
@@ -122,7 +124,7 @@ impl Gateway {
         Knowledge { table, number, machine, certificates: self.certificates.clone() }
     }
 
-    /// Take up what the agent says, and pass it on to the gateway before.
+    /// Applies a message from the agent and forwards it to the previous gateway.
     async fn hear(&mut self, said: ToGateway) {
         if let Some(predecessor) = &mut self.predecessor {
             let passing = timeout(PASS_ON_MAX, write_frame(predecessor, &said));
@@ -135,14 +137,14 @@ impl Gateway {
                 let number = news.number;
                 let Some(table) = self.followed.take(&self.told, news) else { return };
                 self.told = table.clone();
-                // An agent that has just started has an old table until it has a session.
+                // A newly started agent has a stale table until it has a session.
                 if number != 0 || self.services.sources.borrow().number == 0 {
                     self.learn(table, number);
                 }
             }
             ToGateway::Certificates(all) if !all.is_empty() => self.certify(all),
             ToGateway::Machine(machine) => self.services.sources.send_modify(|sources| {
-                // An agent that has just started does not know it yet; a machine keeps its last one.
+                // A newly started agent does not have this value yet, so keep the last one.
                 let reach = machine.reach.or(sources.machine.reach);
                 sources.machine = Machine { reach, ..machine };
             }),
@@ -181,7 +183,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
                 Said::Frame(ToGateway::Names(wanted), peer) => {
                     listeners.want(wanted);
                     peer.tell(&listeners.told()).await;
-                    // What has changed before it was there.
+                    // Report the state that changed before the agent connected.
                     let occupied = gateway.services.occupied.borrow().iter().copied().collect();
                     peer.tell(&FromGateway::Occupied(occupied)).await;
                     let number = *gateway.services.serves.borrow();
@@ -191,7 +193,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
                     agent = Some(peer);
                 }
                 Said::HandOver(stream) => {
-                    // The successor opens what it does not get.
+                    // The successor opens any socket that it does not receive.
                     let _ = handover::give(&stream, &listeners.close(), gateway.knowledge());
                     break Some(stream);
                 }
@@ -224,7 +226,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
                     agent.tell(&FromGateway::Alert(alert)).await;
                 }
             }
-            // Without anything to look for, an idle gateway does not wake the processor.
+            // Tick only when there is something to check, so an idle gateway does not wake the CPU.
             _ = ticks.tick(), if listeners.lacks() || peers == 0 => {
                 if listeners.open_free() && let Some(agent) = &agent {
                     agent.tell(&listeners.told()).await;
@@ -235,7 +237,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
             }
         }
     };
-    // A successor has a socket of its own at this path by now.
+    // A successor has already bound its own socket at this path.
     if fs::metadata(socket).is_ok_and(|now| is_same(&now, &own)) {
         let _ = fs::remove_file(socket);
     }
@@ -248,7 +250,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
     Ok(())
 }
 
-/// Serve the connections that are open, with what the successor hears.
+/// Serves the remaining connections, applying the updates that the successor forwards.
 async fn gone_on(mut gateway: Gateway, successor: std::os::unix::net::UnixStream) {
     let stream = successor.set_nonblocking(true).and_then(|()| UnixStream::from_std(successor));
     gateway.services.leave();
@@ -260,7 +262,7 @@ async fn gone_on(mut gateway: Gateway, successor: std::os::unix::net::UnixStream
             () = &mut ended => return,
             said = read_frame::<ToGateway>(&mut stream) => match said {
                 Ok(Some(said)) => gateway.hear(said).await,
-                // The successor has ended as well.
+                // The successor has exited too.
                 _ => return ended.await,
             }
         }
@@ -287,7 +289,7 @@ fn has_tasks(run_dir: &Path) -> bool {
     fs::read_dir(tasks).is_ok_and(|mut tasks| tasks.next().is_some())
 }
 
-/// Pass on what a peer says until it leaves.
+/// Forwards a peer's messages to the main loop until the peer disconnects.
 async fn hear(stream: UnixStream, says: mpsc::Sender<Said>) {
     let whole = stream.as_fd().try_clone_to_owned();
     let (mut receive, send) = stream.into_split();
@@ -302,11 +304,12 @@ async fn hear(stream: UnixStream, says: mpsc::Sender<Said>) {
         };
         let last = matches!(said, Said::HandOver(_));
         if last {
-            // Without that, the end of this half would be the end of the stream.
+            // Dropping the write half would otherwise shut down the stream.
             if let Some(peer) = Arc::into_inner(peer) {
                 peer.0.into_inner().forget();
             }
-            // Both handles of the stream wait from now on: reading here again would stop the whole process.
+            // Both handles of the stream are now blocking: another read here would stall the whole
+            // process.
             let _ = says.send(said).await;
             return;
         }
@@ -317,7 +320,7 @@ async fn hear(stream: UnixStream, says: mpsc::Sender<Said>) {
     let _ = says.send(Said::Left).await;
 }
 
-/// The stream for writing without a runtime.
+/// Converts the stream to blocking mode, for writing without a runtime.
 fn waiting(stream: OwnedFd) -> io::Result<std::os::unix::net::UnixStream> {
     let stream = std::os::unix::net::UnixStream::from(stream);
     stream.set_nonblocking(false)?;
@@ -359,14 +362,14 @@ mod tests {
             write_frame(&mut agent, &ToGateway::Services(news)).await.expect("it listens");
         }
         write_frame(&mut agent, &ToGateway::Names(Vec::new())).await.expect("it listens");
-        // It answers the second one after the first.
+        // Messages are handled in order, so this response means that the table was applied.
         read_frame::<FromGateway>(&mut agent).await.expect("an answer");
         let path = socket.clone();
         let taken = tokio::task::spawn_blocking(move || handover::take(&path)).await;
         let Heritage { knowledge, stream, .. } = taken.expect("it ends").expect("it hands over");
         let knowledge = knowledge.expect("what it knew");
         assert_eq!((knowledge.table, knowledge.number), (table(&["a"]), 7));
-        assert!(stream.is_some(), "it wants to hear more");
+        assert!(stream.is_some(), "the previous gateway expects further updates");
         serving.abort();
     }
 }

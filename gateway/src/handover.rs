@@ -1,4 +1,5 @@
-//! Listening sockets go from a gateway to its successor, so that no request is lost in between.
+//! Passes listening sockets from a gateway to its successor, so that no request is lost during a
+//! restart.
 
 use bramble_protocol::codec::{self, CodecError, FRAME_HEAD_BYTES};
 use bramble_protocol::gateway::{FromGateway, Knowledge, ToGateway};
@@ -12,16 +13,16 @@ use std::path::Path;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Sockets that one message can have.
+/// Maximum number of sockets in one message.
 const SOCKETS_MAX: usize = 64;
-/// Longest wait for the earlier gateway.
+/// Read and write timeout for the connection to the previous gateway.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub(crate) enum HandoverError {
-    #[error("the other gateway")]
+    #[error("failed to communicate with the other gateway")]
     Socket(#[from] io::Error),
-    #[error("a message of the other gateway")]
+    #[error("invalid message from the other gateway")]
     Frame(#[from] CodecError),
     #[error("the other gateway sent {got} sockets instead of {want}")]
     Missing { got: usize, want: usize },
@@ -34,16 +35,16 @@ pub(crate) struct Sockets {
     pub tcp: OwnedFd,
 }
 
-/// What the gateway before leaves.
+/// Sockets and state inherited from the previous gateway.
 #[derive(Default)]
 pub(crate) struct Heritage {
     pub sockets: Vec<Sockets>,
     pub knowledge: Option<Knowledge>,
-    /// It hears there what its successor hears.
+    /// Used to forward the agent's updates to the previous gateway.
     pub stream: Option<UnixStream>,
 }
 
-/// Take over from the gateway that answers at `socket`, if there is one.
+/// Takes over from the gateway that listens on `socket`, if there is one.
 pub(crate) fn take(socket: &Path) -> Result<Heritage, HandoverError> {
     let Ok(mut stream) = UnixStream::connect(socket) else { return Ok(Heritage::default()) };
     stream.set_read_timeout(Some(ANSWER_MAX))?;
@@ -57,7 +58,7 @@ pub(crate) fn take(socket: &Path) -> Result<Heritage, HandoverError> {
     let mut sockets = receive(&stream, addresses.len() * 2)?.into_iter();
     let pair = |address| Some(Sockets { address, udp: sockets.next()?, tcp: sockets.next()? });
     let sockets = addresses.into_iter().map_while(pair).collect();
-    // An earlier version ends here.
+    // Older versions send nothing after the sockets.
     let knowledge = match read(&mut stream) {
         Ok(FromGateway::Knows(knowledge)) => Some(*knowledge),
         _ => None,
@@ -87,7 +88,8 @@ fn receive(stream: &UnixStream, want: usize) -> Result<Vec<OwnedFd>, HandoverErr
     let mut sockets = Vec::new();
     for part in message.cmsgs().map_err(io::Error::from)? {
         if let ControlMessageOwned::ScmRights(received) = part {
-            // SAFETY: the kernel made these descriptors for this process, and nothing else has them.
+            // SAFETY: the kernel created these descriptors for this process, and nothing else owns
+            // them.
             #[allow(unsafe_code)]
             sockets.extend(received.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
         }
@@ -98,8 +100,8 @@ fn receive(stream: &UnixStream, want: usize) -> Result<Vec<OwnedFd>, HandoverErr
     }
 }
 
-/// Send these sockets, and what is known, to the gateway that asked for them on `stream`, which must wait for
-/// writes.
+/// Sends the sockets and the state to the gateway that requested them on `stream`, which must be in
+/// blocking mode.
 pub(crate) fn give(
     mut stream: &UnixStream,
     sockets: &[Sockets],

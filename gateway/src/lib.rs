@@ -1,7 +1,7 @@
-//! The gateway of a node: leads clients to the apps of the cluster, by their names.
+//! The node's gateway: DNS server and load balancer for the cluster's apps.
 //!
-//! A process of its own, which the agent starts: it goes on while bramble is stopped, updated or killed. It
-//! knows the service table, and nothing of containers.
+//! The agent starts the gateway as a separate process, so it keeps running while bramble is
+//! stopped, updated or killed. It uses only the service table and knows nothing about containers.
 
 mod control;
 mod dns;

@@ -1,4 +1,4 @@
-//! The sockets at which the gateway answers: as many as the agent asks for and other programs leave free.
+//! DNS listeners on every address that the agent requests and that no other process has bound.
 
 use crate::dns::{self, Dns};
 use crate::handover::Sockets;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 
-/// Connections that wait to be accepted.
+/// Length of the accept queue.
 const BACKLOG: i32 = 128;
 
 /// The listening sockets, each with the tasks that serve it.
@@ -20,7 +20,7 @@ pub(crate) struct Listeners {
     dns: Arc<Dns>,
     wanted: Vec<NamesAt>,
     open: BTreeMap<IpAddr, Listener>,
-    /// From the gateway before, not yet in use.
+    /// Sockets from the previous gateway that are not in use yet.
     inherited: Vec<Sockets>,
 }
 
@@ -28,7 +28,7 @@ struct Listener {
     at: NamesAt,
     udp: std::net::UdpSocket,
     tcp: std::net::TcpListener,
-    /// Ends with the listener.
+    /// Aborted when the listener is dropped.
     _serving: JoinSet<()>,
 }
 
@@ -37,7 +37,7 @@ impl Listeners {
         Self { dns, wanted: Vec::new(), open: BTreeMap::new(), inherited }
     }
 
-    /// Answer at these addresses, and no others.
+    /// Listens on exactly these addresses.
     pub fn want(&mut self, wanted: Vec<NamesAt>) {
         self.open.retain(|_, listener| wanted.contains(&listener.at));
         self.wanted = wanted;
@@ -46,14 +46,15 @@ impl Listeners {
         self.dns.listens_at(self.open.keys().copied().collect());
     }
 
-    /// Open what is wanted and not open yet: another program may have ended. Says whether anything changed.
+    /// Retries the addresses that are not bound yet, since another process may have exited. Returns
+    /// whether anything changed.
     pub fn open_free(&mut self) -> bool {
         let before = self.open.len();
         for at in &self.wanted {
             if self.open.contains_key(&at.ip) {
                 continue;
             }
-            // A port that another program has is theirs.
+            // A port that another process holds is left to that process.
             if let Ok(listener) = listener(*at, &self.dns, &mut self.inherited) {
                 self.open.insert(at.ip, listener);
             }
@@ -64,18 +65,19 @@ impl Listeners {
         self.open.len() != before
     }
 
-    /// Whether an address that is wanted is not open.
+    /// Returns whether any desired address is not bound.
     pub fn lacks(&self) -> bool {
         self.open.len() < self.wanted.len()
     }
 
-    /// For the agent: where the gateway answers, and where other programs do.
+    /// Returns the report for the agent: which addresses the gateway has bound, and which are in
+    /// use by other processes.
     pub fn told(&self) -> FromGateway {
         let taken = self.wanted.iter().map(|at| at.ip).filter(|ip| !self.open.contains_key(ip));
         FromGateway::Listens { at: self.open.keys().copied().collect(), taken: taken.collect() }
     }
 
-    /// Stop answering, and give up the sockets with the requests that wait in them.
+    /// Stops serving and returns the sockets, with their queued requests intact.
     pub fn close(self) -> Vec<Sockets> {
         let sockets = self.open.into_iter().map(|(ip, listener)| {
             let Listener { udp, tcp, .. } = listener;
@@ -112,7 +114,7 @@ fn bind(address: SocketAddr, kind: Type) -> io::Result<Socket> {
         SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
     if stream {
-        // Connections of the gateway before may still be in the kernel.
+        // Connections of the previous gateway may still exist in the kernel.
         socket.set_reuse_address(true)?;
     }
     socket.bind(&address.into())?;

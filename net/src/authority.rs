@@ -1,8 +1,7 @@
-//! The cluster's certificate authority: it certifies that a key is a node of this cluster, and its
-//! role.
+//! The cluster CA, which certifies that a key belongs to a node of this cluster with a given role.
 //!
-//! The authority never gets a node's private key. Its certificates practically never expire,
-//! because a Pi has no clock at boot; a node is excluded by removing it from the membership.
+//! The CA never sees a node's private key. Its certificates practically never expire, because a Pi
+//! has no clock at boot. A node is revoked by removing it from the membership.
 
 use super::certificate::{CertificateError, cluster_id_of, role_text};
 use super::durable::{DurableError, write_private};
@@ -22,41 +21,41 @@ use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Years in which every certificate is valid. They include `tls::VERIFY_AT_UNIX_S`.
+/// Validity period of every certificate. It includes `tls::VERIFY_AT_UNIX_S`.
 const YEAR_FIRST: i32 = 1975;
 const YEAR_LAST: i32 = 4096;
 /// Common name of every CA; its organization is the cluster id.
 const CA_NAME: &str = "bramble cluster authority";
 /// Used in errors instead of a path when the key comes from the replicated state.
 const IN_MEMORY: &str = "the cluster's state";
-/// Purpose of the key that encrypts the authority's key.
+/// Derivation label of the key that encrypts the CA key.
 const SEALING_PURPOSE: &str = "key of the cluster's authority";
 
 #[derive(Debug, Error)]
 pub enum AuthorityError {
-    #[error("making the authority's key")]
+    #[error("failed to generate or load the CA key")]
     Key(#[source] IdentityError),
-    #[error("signing a certificate")]
+    #[error("failed to sign a certificate")]
     Sign(#[source] rcgen::Error),
-    #[error("the public key ({bytes} bytes) is no Ed25519 key (SPKI DER)")]
+    #[error("the public key ({bytes} bytes) is not an Ed25519 key (SPKI DER)")]
     PublicKey {
         bytes: usize,
         #[source]
         source: rcgen::Error,
     },
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the authority's file is damaged")]
+    #[error("the CA file is corrupt")]
     Decode(#[source] CodecError),
-    #[error("sealing the authority's key")]
+    #[error("failed to encrypt the CA key")]
     Seal(#[source] SealError),
     #[error(
-        "the authority's key in {} was sealed for another node: restore the identity directory \
-         that belongs to it",
+        "the CA key in {} was encrypted for another node. Restore the matching identity \
+         directory",
         path.display()
     )]
     Open {
@@ -64,21 +63,21 @@ pub enum AuthorityError {
         #[source]
         source: SealError,
     },
-    #[error("encoding the authority")]
+    #[error("failed to encode the CA")]
     Encode(#[source] CodecError),
-    #[error("saving the authority")]
+    #[error("failed to save the CA")]
     Save(#[source] DurableError),
-    #[error("the authority's certificate is unusable")]
+    #[error("the CA certificate is invalid")]
     Certificate(#[source] CertificateError),
 }
 
-/// The authority with its private key.
+/// The cluster CA, including its private key.
 pub struct ClusterCa {
     key: NodeKey,
     certificate: Vec<u8>,
 }
 
-/// The authority's file. The field names are part of the format.
+/// The CA file. The field names are part of the format.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     /// The unencrypted key, as early versions wrote it.
@@ -90,7 +89,7 @@ struct Stored {
 }
 
 impl ClusterCa {
-    /// Create a new authority for the cluster `cluster_id`.
+    /// Creates a new CA for the cluster `cluster_id`.
     ///
     /// # Errors
     /// When the system provides no randomness or signing fails.
@@ -106,23 +105,23 @@ impl ClusterCa {
         Ok(ClusterCa { key, certificate })
     }
 
-    /// The authority's own certificate, DER.
+    /// Returns the CA certificate (DER).
     pub fn certificate(&self) -> &[u8] {
         &self.certificate
     }
 
-    /// The id of the cluster that this authority belongs to.
+    /// Returns the ID of the cluster that this CA belongs to.
     ///
     /// # Errors
-    /// When the certificate contains no cluster id.
+    /// When the certificate contains no cluster ID.
     pub fn cluster_id(&self) -> Result<String, AuthorityError> {
         cluster_id_of(&self.certificate).map_err(AuthorityError::Certificate)
     }
 
-    /// Build the authority from its key (PKCS #8) and certificate (DER).
+    /// Builds the CA from its key (PKCS #8) and certificate (DER).
     ///
     /// # Errors
-    /// When one of them is invalid.
+    /// When either is invalid.
     pub fn from_parts(pkcs8: &Secret, certificate: Vec<u8>) -> Result<ClusterCa, AuthorityError> {
         let key = NodeKey::from_stored(pkcs8.expose().to_vec(), Path::new(IN_MEMORY))
             .map_err(AuthorityError::Key)?;
@@ -130,12 +129,12 @@ impl ClusterCa {
         Ok(ClusterCa { key, certificate })
     }
 
-    /// The authority's private key (PKCS #8), to be encrypted.
+    /// Returns the CA's private key (PKCS #8), to be encrypted.
     pub fn private_key(&self) -> Secret {
         Secret::new(self.key.pkcs8().to_vec())
     }
 
-    /// Issue a node's certificate (DER) for a public key (SPKI DER).
+    /// Issues a node certificate (DER) for a public key (SPKI DER).
     ///
     /// # Errors
     /// When the public key is invalid, or signing fails.
@@ -161,7 +160,8 @@ impl ClusterCa {
         Ok(issued.der().to_vec())
     }
 
-    /// Write key and certificate to one file of mode 0600, with the key encrypted for this node.
+    /// Writes the key and certificate to one file with mode 0600. The key is encrypted for this
+    /// node.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -177,10 +177,11 @@ impl ClusterCa {
         write_private(path, &bytes).map_err(AuthorityError::Save)
     }
 
-    /// Read what [`ClusterCa::save`] wrote. A key that was stored unencrypted is encrypted now.
+    /// Reads a file written by [`ClusterCa::save`]. An unencrypted key is encrypted and saved
+    /// again.
     ///
     /// # Errors
-    /// When the file is missing or damaged, or was encrypted for another node.
+    /// When the file is missing or corrupt, or was encrypted for another node.
     pub fn load(path: &Path, node: &NodeKey) -> Result<ClusterCa, AuthorityError> {
         let bytes = fs::read(path)
             .map_err(|source| AuthorityError::Read { path: path.to_path_buf(), source })?;
@@ -264,7 +265,7 @@ mod tests {
         fs::write(&path, to_bytes(&early).expect("encodes")).expect("writes");
         assert!(holds_key());
         ClusterCa::load(&path, &node).expect("loads a key in the clear");
-        assert!(!holds_key(), "and seals it");
+        assert!(!holds_key(), "loading encrypts the key");
         let loaded = ClusterCa::load(&path, &node).expect("loads");
         assert_eq!(loaded.certificate(), ca.certificate());
         let key = NodeKey::generate().expect("a key");

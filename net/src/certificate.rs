@@ -1,6 +1,6 @@
-//! Reads a bramble certificate: the node's id, its role, its cluster.
+//! Parses the node ID, role and cluster ID from bramble certificates.
 //!
-//! Only reads. Trust the content only after the chain was verified (see `tls`), never before.
+//! Nothing is verified here. Trust the content only after the chain has been verified (see `tls`).
 
 use super::identity::node_id_of;
 use bramble_core::model::{NodeId, NodeRole};
@@ -9,17 +9,17 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 #[derive(Debug, Error)]
 pub enum CertificateError {
-    #[error("parsing a certificate of {bytes} bytes")]
+    #[error("failed to parse a certificate of {bytes} bytes")]
     Parse {
         bytes: usize,
         #[source]
         source: x509_parser::nom::Err<x509_parser::error::X509Error>,
     },
-    #[error("the certificate names no {field}")]
+    #[error("the certificate has no {field}")]
     Missing { field: &'static str },
-    #[error("the certificate's role {0:?} is none of full, master, agent")]
+    #[error("the certificate has unknown role {0:?}; expected full, master or agent")]
     UnknownRole(String),
-    #[error("the certificate is for node {named}, its key belongs to node {keyed}")]
+    #[error("the certificate is for node {named}, but its key belongs to node {keyed}")]
     NameIsNotKey { named: String, keyed: NodeId },
 }
 
@@ -31,7 +31,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Whether this node may vote, lead and answer agents.
+    /// Returns whether this node may vote, become leader and serve agents.
     pub fn is_master(&self) -> bool {
         matches!(self.role, NodeRole::Full | NodeRole::Master)
     }
@@ -42,7 +42,7 @@ impl Peer {
     }
 }
 
-/// The text of a role inside certificates.
+/// Returns the name of a role in certificates.
 pub(super) fn role_text(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Full => "full",
@@ -51,12 +51,12 @@ pub(super) fn role_text(role: NodeRole) -> &'static str {
     }
 }
 
-/// The role for its text.
+/// Parses a role name.
 pub(super) fn role_from_text(text: &str) -> Option<NodeRole> {
     [NodeRole::Full, NodeRole::Master, NodeRole::Agent].into_iter().find(|r| role_text(*r) == text)
 }
 
-/// Read node id and role of a node's certificate (DER).
+/// Reads the node ID and role from a node certificate (DER).
 ///
 /// # Errors
 /// When this is not a certificate, or its name is not the hash of its key.
@@ -82,10 +82,10 @@ pub fn peer_of(certificate: &[u8]) -> Result<Peer, CertificateError> {
     Ok(Peer { node_id: keyed, role })
 }
 
-/// Read the cluster id of a cluster's CA certificate (DER).
+/// Reads the cluster ID from a CA certificate (DER).
 ///
 /// # Errors
-/// When this is not a certificate or it contains no cluster id.
+/// When this is not a certificate or it contains no cluster ID.
 pub fn cluster_id_of(ca: &[u8]) -> Result<String, CertificateError> {
     let parsed = parse(ca)?;
     parsed

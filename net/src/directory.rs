@@ -1,7 +1,7 @@
-//! The known nodes: their ids and the addresses at which they were seen.
+//! Address book of the known nodes.
 //!
-//! Temporary data that any handshake may correct: an address is trusted only after the node there
-//! has proven its key. Must never be written into the replicated log.
+//! This is soft state that any handshake may correct: an address is trusted only after the node
+//! there has proven its key. It must never be written to the replicated log.
 
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_protocol::message::Sighting;
@@ -10,11 +10,11 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Addresses kept per node; the one not seen for the longest time is removed first.
+/// Maximum number of addresses per node. The least recently seen is evicted first.
 const ADDRESSES_MAX: usize = 8;
-/// Addresses of unknown nodes (given by the user, or from an earlier process).
+/// Maximum number of seeds: addresses whose node is unknown, from the user or an earlier process.
 const SEEDS_MAX: usize = 16;
-/// Nodes kept. A cluster is far smaller; this only limits what unknown machines can add.
+/// Maximum number of nodes. Clusters are far smaller; this only limits what unknown hosts can add.
 const NODES_MAX: usize = 4096;
 
 /// The addresses of nodes that this node knows.
@@ -30,7 +30,7 @@ pub struct Directory {
 struct Book {
     nodes: BTreeMap<NodeId, Entry>,
     seeds: VecDeque<SocketAddr>,
-    /// Nodes that were removed from the cluster: their addresses are not kept.
+    /// Nodes that were removed from the cluster. Their addresses are not stored.
     refused: BTreeSet<NodeId>,
 }
 
@@ -58,16 +58,17 @@ impl Default for Directory {
 }
 
 impl Directory {
-    /// Record the result of an election.
+    /// Records the result of an election.
     pub fn note_leader(&self, leader: &NodeId) {
         self.leader
             .send_if_modified(|known| known.replace(leader.clone()).as_ref() != Some(leader));
     }
 
-    /// Wait until a master other than `known` is elected. Never returns on a node without a master.
+    /// Waits until a master other than `known` is elected. Never returns on a node without a
+    /// master.
     pub async fn next_leader(&self, known: Option<&NodeId>) -> NodeId {
         let mut leader = self.leader.subscribe();
-        // This fails only without the sender, which `self` has.
+        // This fails only if the sender is dropped, and `self` owns the sender.
         while leader.changed().await.is_ok() {
             let elected = leader.borrow().clone();
             if let Some(elected) = elected.filter(|elected| Some(elected) != known) {
@@ -77,7 +78,7 @@ impl Directory {
         std::future::pending().await
     }
 
-    /// Record that a node was seen at an address, which will then be tried first.
+    /// Records that a node was seen at an address, which is then tried first.
     pub fn note(&self, node_id: &NodeId, role: NodeRole, address: SocketAddr) {
         let mut book = self.book();
         if !book.takes(node_id) {
@@ -94,7 +95,7 @@ impl Directory {
         }
     }
 
-    /// Record addresses that another node reported: they are tried after those seen by this node.
+    /// Records addresses that another node reported. They are tried after those seen by this node.
     pub fn hear(&self, sighting: &Sighting) {
         let mut book = self.book();
         if !book.takes(&sighting.node_id) {
@@ -119,22 +120,22 @@ impl Directory {
         }
     }
 
-    /// Record an address without knowing which node is there.
+    /// Records an address whose node is unknown.
     pub fn seed(&self, address: SocketAddr) {
         if put_first(&mut self.book().seeds, address, SEEDS_MAX) {
             self.changed.send_modify(|n| *n += 1);
         }
     }
 
-    /// Remove a node that has left the cluster.
+    /// Removes a node that has left the cluster.
     pub fn forget(&self, node_id: &NodeId) {
         if self.book().nodes.remove(node_id).is_some() {
             self.changed.send_modify(|n| *n += 1);
         }
     }
 
-    /// Remove these nodes, which were removed from the cluster, and record nothing about them. The
-    /// list is complete: a node that is missing in it is accepted again.
+    /// Sets the nodes that were removed from the cluster, drops their addresses and ignores new
+    /// ones. The list is complete: a node that is not in it is accepted again.
     pub fn refuse(&self, removed: BTreeSet<NodeId>) {
         let mut book = self.book();
         let before = book.nodes.len();
@@ -147,12 +148,12 @@ impl Directory {
         }
     }
 
-    /// Whether a node was removed from the cluster, as far as this node knows.
+    /// Returns whether a node was removed from the cluster, as far as this node knows.
     pub fn refuses(&self, node_id: &NodeId) -> bool {
         self.book().refused.contains(node_id)
     }
 
-    /// Addresses to try for a node: first its own, then those whose node is unknown.
+    /// Returns the addresses to try for a node: first its own, then the seeds.
     pub fn addresses(&self, node_id: &NodeId) -> Vec<SocketAddr> {
         let book = self.book();
         let seen = book.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses);
@@ -163,14 +164,14 @@ impl Directory {
         all
     }
 
-    /// The addresses at which a node was seen or reported, without those whose node is unknown.
+    /// Returns the addresses at which a node was seen or reported, without the seeds.
     pub fn addresses_seen(&self, node_id: &NodeId) -> Vec<SocketAddr> {
         let book = self.book();
         book.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses).copied().collect()
     }
 
-    /// Addresses to try for masters: first each node's latest one, then the others, then those
-    /// whose node is unknown.
+    /// Returns the addresses to try for masters: first each node's latest address, then the older
+    /// ones, then the seeds.
     pub fn masters(&self) -> Vec<(Option<NodeId>, SocketAddr)> {
         let book = self.book();
         let mut all: Vec<(Option<NodeId>, SocketAddr)> = Vec::new();
@@ -185,7 +186,7 @@ impl Directory {
         all
     }
 
-    /// Every node that was seen, in the order of their ids.
+    /// Returns all known nodes, ordered by ID.
     pub fn sightings(&self) -> Vec<Sighting> {
         let book = self.book();
         let sighting = |(node_id, entry): (&NodeId, &Entry)| Sighting {
@@ -196,8 +197,8 @@ impl Directory {
         book.nodes.iter().map(sighting).collect()
     }
 
-    /// The addresses to report to other nodes: all except those that are valid only on this
-    /// machine. For a node that is on this machine, too, they are all there may be.
+    /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted
+    /// unless that node is on the same host, where they may be the only ones.
     pub fn gossip(&self, to: &NodeId) -> Vec<Sighting> {
         let near =
             self.addresses_seen(to).first().is_some_and(|address| address.ip().is_loopback());
@@ -209,14 +210,14 @@ impl Directory {
         all
     }
 
-    /// The masters among [`Directory::gossip`].
+    /// Returns the masters from [`Directory::gossip`].
     pub fn gossip_of_masters(&self, to: &NodeId) -> Vec<Sighting> {
         let mut all = self.gossip(to);
         all.retain(|sighting| sighting.role != NodeRole::Agent);
         all
     }
 
-    /// Changes whenever an address or a node is added or removed.
+    /// Returns a receiver that is notified whenever an address or a node is added or removed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -227,12 +228,12 @@ impl Directory {
 }
 
 fn is_of_this_machine(address: &SocketAddr) -> bool {
-    // The scope of a link-local address is the number of an interface on this machine.
+    // The scope of a link-local address is an interface index on this host.
     let link_local = matches!(address, SocketAddr::V6(v6) if v6.ip().is_unicast_link_local());
     address.ip().is_loopback() || link_local
 }
 
-/// Move `address` to the front; gives whether the list changed.
+/// Moves `address` to the front and returns whether the list changed.
 fn put_first(list: &mut VecDeque<SocketAddr>, address: SocketAddr, most: usize) -> bool {
     if list.front() == Some(&address) {
         return false;

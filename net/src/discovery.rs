@@ -1,7 +1,7 @@
-//! Finds nodes on the local network by multicast DNS (`_bramble._udp.local.`).
+//! Finds nodes on the local network with multicast DNS (`_bramble._udp.local.`).
 //!
-//! The results are only addresses to try; the handshake then proves which node is there. Problems
-//! here never stop a node: if multicast is impossible, it logs one warning and finds no nodes.
+//! The results are only addresses to try; the handshake then proves which node is there. Discovery
+//! failures never stop a node: if multicast is unavailable, it logs one warning and finds no nodes.
 
 mod founding_candidates;
 
@@ -23,37 +23,38 @@ use tokio::sync::watch;
 /// The service type of bramble nodes.
 pub const SERVICE_TYPE: &str = "_bramble._udp.local.";
 
-/// The service type of web pages, so that browsers and phones list the node.
+/// The service type of the web UI, so that browsers and phones list the node.
 const PAGE_TYPE: &str = "_http._tcp.local.";
 
-/// The daemon's queue is sometimes full: number of tries, and the pause between two.
+/// Number of attempts while the daemon's queue is full, and the delay between them.
 const TRIES_MAX: u32 = 50;
 const TRY_AGAIN: Duration = Duration::from_millis(20);
 /// Digits of the node id in the announced name: enough to be unique, few enough to read.
 const NAME_ID_DIGITS: usize = 12;
-/// Bytes of the node's own name in the announced name; a DNS label holds 63.
+/// Maximum bytes of the node name in the announced name. A DNS label holds 63.
 const NAME_BYTES_MAX: usize = 48;
 const NO_TEXT: [(&str, &str); 0] = [];
-/// Seconds between two checks of this machine's addresses by the daemon: after a change, and
-/// otherwise, when the kernel reports changes.
+/// Seconds between the daemon's checks of the host's addresses: right after a change, and otherwise
+/// (the kernel reports changes).
 const LOOK_SOON_S: u32 = 1;
 const LOOK_S: u32 = 60;
-/// Time after a change in which the daemon checks often: IPv6 addresses need a moment to be ready.
+/// How long the daemon polls quickly after a change, because IPv6 addresses take a moment to be
+/// ready.
 const CHANGING: Duration = Duration::from_millis(3_500);
-/// Longest wait until the removal of the announcements is sent.
+/// Timeout for withdrawing the announcements at shutdown.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
 pub enum DiscoveryError {
-    #[error("starting multicast DNS")]
+    #[error("failed to start multicast DNS")]
     Start(#[source] Error),
-    #[error("announcing {name}")]
+    #[error("failed to announce {name}")]
     Announce {
         name: String,
         #[source]
         source: Error,
     },
-    #[error("looking for nodes")]
+    #[error("failed to browse for nodes")]
     Browse(#[source] Error),
 }
 
@@ -66,11 +67,11 @@ pub struct Announcement {
     pub role: NodeRole,
     /// UDP port of QUIC.
     pub port: u16,
-    /// The node's name, for users.
+    /// The node's display name.
     pub name: String,
 }
 
-/// A node that was announced.
+/// A node found through its announcement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub cluster: String,
@@ -80,21 +81,21 @@ pub struct Found {
     pub addresses: Vec<SocketAddr>,
 }
 
-/// The node's multicast DNS: one thread, which sleeps between packets.
+/// The node's multicast DNS daemon: one thread that sleeps between packets.
 pub struct Discovery {
     daemon: ServiceDaemon,
-    /// Since when this node's candidacy has been announced on a network.
+    /// When this node's bootstrap candidacy was first announced on a network.
     said: watch::Receiver<Option<Instant>>,
     ipv4_only: bool,
 }
 
-/// Keeps an announcement valid; dropping this withdraws it.
+/// Keeps an announcement active. Dropping the guard withdraws it.
 pub struct Announced {
     daemon: ServiceDaemon,
     full_name: String,
 }
 
-/// Gives nodes as they are found.
+/// Yields nodes as they are discovered.
 pub struct Browse {
     daemon: ServiceDaemon,
     events: Receiver<ServiceEvent>,
@@ -102,14 +103,16 @@ pub struct Browse {
 }
 
 impl Discovery {
-    /// Start on every interface except loopback and those whose name `skip` picks (bridges and
-    /// veths of containers: their addresses are the same on every node). `own` is the address on
-    /// which this node's QUIC socket listens: if it is IPv4, only IPv4 addresses are announced and
-    /// found, because the node cannot use others. Must be called inside a tokio runtime.
+    /// Starts discovery on every interface except loopback and those that `skip` matches (container
+    /// bridges and veths, whose addresses are the same on every node). Must be called inside a
+    /// tokio runtime.
+    ///
+    /// `own` is the address of this node's QUIC socket. If it is IPv4, only IPv4 addresses are
+    /// announced and discovered, because the node cannot use others.
     ///
     /// # Errors
-    /// When the daemon's thread cannot be started. If multicast does not work, one warning says so
-    /// later.
+    /// When the daemon's thread cannot be started. If multicast does not work, a warning is logged
+    /// once later.
     pub async fn start(
         own: SocketAddr,
         skip: impl Fn(&str) -> bool + Send + Sync + 'static,
@@ -119,7 +122,7 @@ impl Discovery {
         let watched = skip.clone();
         match OwnAddresses::watch(move |name: &str| watched(name)) {
             Ok(own) => drop(tokio::spawn(follow_moves(own, daemon.clone()))),
-            Err(error) => tracing::debug!(%error, "the kernel does not tell of new addresses"),
+            Err(error) => tracing::debug!(%error, "failed to watch for address changes"),
         }
         let (saying, said) = watch::channel(None);
         let discovery = Discovery { daemon, said, ipv4_only: own.is_ipv4() };
@@ -139,11 +142,10 @@ impl Discovery {
         Ok(discovery)
     }
 
-    /// Announce this node with all its addresses, also when they change, until the guard is
-    /// dropped.
+    /// Announces this node with all its current and future addresses until the guard is dropped.
     ///
     /// # Errors
-    /// When the text does not fit a DNS record or the daemon has stopped.
+    /// When the text does not fit in a DNS record or the daemon has stopped.
     pub async fn announce(&self, own: Announcement) -> Result<Announced, DiscoveryError> {
         let name = instance_name(&own);
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
@@ -158,8 +160,8 @@ impl Discovery {
         self.register(service).await.map_err(failed)
     }
 
-    /// Answer for `NAME.local`, where the API listens at `port`. Do not use this on a machine where
-    /// another program (avahi) already answers for that name.
+    /// Announces the web UI at `NAME.local`, with the API on `port`. Do not use this on a host
+    /// where another responder (avahi) already serves that name.
     ///
     /// # Errors
     /// As [`Discovery::announce`].
@@ -178,7 +180,7 @@ impl Discovery {
         Ok(Announced { daemon: self.daemon.clone(), full_name })
     }
 
-    /// Look for nodes; first come those that the daemon knows already.
+    /// Browses for nodes, starting with those in the daemon's cache.
     ///
     /// # Errors
     /// When the daemon has stopped.
@@ -188,17 +190,17 @@ impl Discovery {
         Ok(Browse { daemon: self.daemon.clone(), events, ipv4_only: self.ipv4_only })
     }
 
-    /// Ask for nodes at once. A long-running search asks less and less often, and would find a node
-    /// that was cut off before only by chance.
+    /// Sends a query immediately. A long-running browse backs off, and would only find a previously
+    /// partitioned node by chance.
     ///
     /// # Errors
     /// When the daemon has stopped.
     pub async fn look_again(&self) -> Result<(), DiscoveryError> {
-        // This search replaces the earlier reader, which then starts again by itself.
+        // This browse replaces the earlier reader, which then restarts by itself.
         self.browse().await.map(drop)
     }
 
-    /// Withdraw everything announced and stop, waiting at most a second.
+    /// Withdraws all announcements and stops, waiting at most a second.
     pub async fn shutdown(self) {
         if let Ok(status) = again(|| self.daemon.shutdown()).await {
             // The withdrawal is not essential: without it, the records time out.
@@ -209,7 +211,7 @@ impl Discovery {
 
 impl Drop for Discovery {
     fn drop(&mut self) {
-        // Fails after `shutdown` and when the queue is full; the process is then ending anyway.
+        // Fails after `shutdown` or when the queue is full; the process is exiting anyway.
         let _ = self.daemon.shutdown();
     }
 }
@@ -222,8 +224,8 @@ impl Drop for Announced {
 }
 
 impl Browse {
-    /// The next node found; the same node again when its addresses change. `None` once discovery
-    /// has stopped.
+    /// Returns the next discovered node. A node is returned again when its addresses change.
+    /// Returns `None` once discovery has stopped.
     pub async fn next(&mut self) -> Option<Found> {
         loop {
             match self.events.recv_async().await {
@@ -233,8 +235,7 @@ impl Browse {
                     }
                 }
                 Ok(_) => {}
-                // The daemon drops a reader that was too slow: start again, and get the results
-                // from its cache.
+                // The daemon drops slow readers. Browse again to get the results from its cache.
                 Err(_) => {
                     let daemon = &self.daemon;
                     self.events = again(|| daemon.browse(SERVICE_TYPE)).await.ok()?;
@@ -244,7 +245,7 @@ impl Browse {
     }
 }
 
-/// Make the daemon check this machine's addresses when they change, and otherwise rarely.
+/// Makes the daemon check the host's addresses when they change, and rarely otherwise.
 async fn follow_moves(mut own: OwnAddresses<impl Fn(&str) -> bool>, daemon: ServiceDaemon) {
     let mut calm = true;
     loop {
@@ -263,13 +264,13 @@ async fn follow_moves(mut own: OwnAddresses<impl Fn(&str) -> bool>, daemon: Serv
             },
         };
         if changed.is_none() {
-            tracing::debug!("the kernel does not tell of new addresses any more");
-            // The daemon's default, as without this function.
+            tracing::debug!("stopped receiving address changes from the kernel");
+            // Fall back to the daemon's default interval.
             let _ = again(|| daemon.set_ip_check_interval(IP_CHECK_INTERVAL_IN_SECS_DEFAULT)).await;
             return;
         }
         calm = false;
-        // Without interfaces to enable, this call only adds new addresses at once. The next check
+        // With an empty list, this call only picks up new addresses immediately. The next check
         // removes old ones.
         if again(|| daemon.enable_interface(Vec::<IfKind>::new())).await.is_err() {
             return;
@@ -277,7 +278,7 @@ async fn follow_moves(mut own: OwnAddresses<impl Fn(&str) -> bool>, daemon: Serv
     }
 }
 
-/// Repeat while the daemon's queue is full.
+/// Retries a call while the daemon's queue is full.
 async fn again<T>(mut call: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     for _ in 1..TRIES_MAX {
         match call() {
@@ -288,20 +289,20 @@ async fn again<T>(mut call: impl FnMut() -> Result<T, Error>) -> Result<T, Error
     call()
 }
 
-/// Record the daemon's events, and log a warning at its first error.
+/// Handles the daemon's events. Only the first error is logged as a warning.
 async fn follow(events: Receiver<DaemonEvent>, saying: watch::Sender<Option<Instant>>) {
     let mut warned = false;
     while let Ok(event) = events.recv_async().await {
         match event {
             DaemonEvent::Error(error) if !warned => {
                 warned = true;
-                let hint = "other nodes are not found by multicast; use --join HOST:PORT";
-                tracing::warn!(%error, hint, "multicast DNS has trouble");
+                let hint = "other nodes cannot be discovered with multicast; use --join HOST:PORT";
+                tracing::warn!(%error, hint, "multicast DNS failed");
             }
-            DaemonEvent::Error(error) => tracing::debug!(%error, "multicast DNS has trouble"),
+            DaemonEvent::Error(error) => tracing::debug!(%error, "multicast DNS failed"),
             DaemonEvent::NameChange(change) => {
                 let (from, to) = (&change.original, &change.new_name);
-                tracing::info!(from, to, "another node has the announced name, changed it");
+                tracing::info!(from, to, "changed the announced name because another node uses it");
             }
             DaemonEvent::Announce(name, _) if founding_candidates::is_candidacy(&name) => {
                 saying.send_if_modified(|since| {
@@ -327,7 +328,7 @@ fn instance_name(own: &Announcement) -> String {
     format!("{}-{}", &own.name[..end], id_digits(&own.node_id))
 }
 
-/// Ignore incomplete announcements.
+/// Parses an announcement. Returns `None` if it is incomplete.
 fn read_service(service: &ResolvedService, ipv4_only: bool) -> Option<Found> {
     let cluster = service.get_property_val_str("cluster")?.to_string();
     let node_id = NodeId::new(service.get_property_val_str("id")?);

@@ -1,8 +1,8 @@
-//! Why a node closes another's link for good: the other node should not simply connect again.
+//! Reasons for closing another node's link permanently, so that the node does not simply reconnect.
 
 use quinn::{Connection, ConnectionError, VarInt};
 
-/// A reason that the other side can read when the link closes.
+/// A close reason that the peer can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dismissal {
     /// The node is not a member of the cluster any more.
@@ -14,8 +14,9 @@ pub enum Dismissal {
 /// QUIC application error codes. They are part of the protocol.
 const CODE_REMOVED: u32 = 71;
 const CODE_CLONED: u32 = 72;
-/// Many ends of a link have this code. Nodes of the first format know this one by its reason, byte for
-/// byte: both stay as they are, whatever users read.
+/// Many link closures use this code. Nodes of the first format recognize this closure by its
+/// reason, byte for byte, so neither the code nor the reason may change, even if the user-facing
+/// text does.
 const CODE_TURNED_AWAY: u32 = 1;
 const REASON_TURNED_AWAY: &[u8] = b"this node was removed from the cluster";
 
@@ -27,7 +28,7 @@ impl Dismissal {
         }
     }
 
-    /// The text that is sent with the code.
+    /// Returns the text that is sent with the code.
     pub fn reason(self) -> &'static str {
         match self {
             Dismissal::Removed => "this node was removed from the cluster",
@@ -35,36 +36,36 @@ impl Dismissal {
         }
     }
 
-    /// The text, with what a person at the node can do.
+    /// Returns the reason followed by advice for the node's operator.
     pub fn told(self) -> String {
         let advice = match self {
             Dismissal::Removed => {
-                "to let it in again, run `bramble reset-identity` here and join with the present \
-                 token"
+                "to rejoin, run `bramble reset-identity` on this node and join with the \
+                 current token"
             }
-            Dismissal::Cloned => "give it an identity of its own with `bramble reset-identity`",
+            Dismissal::Cloned => "run `bramble reset-identity` to give it a new identity",
         };
         format!("{}; {advice}", self.reason())
     }
 
-    /// Close a link for this reason.
+    /// Closes a link with this reason.
     pub fn close(self, connection: &Connection) {
         connection.close(VarInt::from_u32(self.code()), self.reason().as_bytes());
     }
 
-    /// Close a link with a node that was removed as far as this node knows; only the leader
-    /// decides.
+    /// Closes the link to a node that this node believes was removed. This is not authoritative:
+    /// only the leader decides.
     pub fn turn_away(connection: &Connection) {
         connection.close(VarInt::from_u32(CODE_TURNED_AWAY), REASON_TURNED_AWAY);
     }
 
-    /// Whether a link ended with [`Dismissal::turn_away`].
+    /// Returns whether a link was closed with [`Dismissal::turn_away`].
     pub fn is_hearsay(error: &ConnectionError) -> bool {
         let ConnectionError::ApplicationClosed(close) = error else { return false };
         close.error_code == VarInt::from_u32(CODE_TURNED_AWAY) && close.reason == REASON_TURNED_AWAY
     }
 
-    /// The reason why a link was closed, if it is one of these.
+    /// Returns the dismissal that closed a link, if any.
     pub fn of(error: &ConnectionError) -> Option<Dismissal> {
         let ConnectionError::ApplicationClosed(close) = error else { return None };
         [Dismissal::Removed, Dismissal::Cloned]

@@ -1,7 +1,7 @@
-//! Writes small private files that survive a power cut: to a temporary file, which is synced and
-//! renamed; then the directory is synced.
+//! Writes small private files so that they survive a power loss: write a temporary file, sync it,
+//! rename it, then sync the directory.
 //!
-//! Must never be used for anything large or frequent: each call costs two syncs.
+//! Never use this for large or frequent writes: each call costs two syncs.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,26 +9,26 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Readable and writable by the owner alone.
+/// Readable and writable only by the owner.
 const PRIVATE_MODE: u32 = 0o600;
 
 #[derive(Debug, Error)]
 pub enum DurableError {
     #[error("{} has no parent directory", path.display())]
     NoParent { path: PathBuf },
-    #[error("creating the directory {}", path.display())]
+    #[error("failed to create directory {}", path.display())]
     CreateDirectory {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("writing {}", path.display())]
+    #[error("failed to write {}", path.display())]
     Write {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("moving {} into place", path.display())]
+    #[error("failed to move {} into place", path.display())]
     Rename {
         path: PathBuf,
         #[source]
@@ -36,10 +36,10 @@ pub enum DurableError {
     },
 }
 
-/// Replace `path` by a file of mode 0600 with these bytes, completely or not at all.
+/// Atomically replaces `path` with a file of mode 0600 that contains these bytes.
 ///
 /// # Errors
-/// When a step fails; an earlier file then still exists.
+/// When a step fails. A file still exists at `path` if one did before.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(DurableError::NoParent { path: path.to_path_buf() });

@@ -1,7 +1,7 @@
-//! Checks whether a machine answers at all, independent of its programs.
+//! Checks whether a host is up, regardless of which processes run on it.
 //!
-//! A kernel rejects packets to a closed port by ICMP, but only a few times a second for all senders
-//! together. It answers pings and rejects TCP connections without such a limit. A firewall may
+//! A kernel rejects packets to a closed port with ICMP, but only a few times per second across all
+//! senders. It responds to pings and refuses TCP connections without such a limit. A firewall may
 //! block any of these.
 
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
@@ -9,17 +9,18 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// Types of echo messages, by RFC 792 and RFC 4443.
+/// Echo request and reply types from RFC 792 and RFC 4443.
 const ECHO_V4: (u8, u8) = (8, 0);
 const ECHO_V6: (u8, u8) = (128, 129);
 /// Bytes of an IPv4 header without options, which raw sockets return before the message.
 const IPV4_HEAD_BYTES: usize = 20;
 /// Bytes of an echo message without data.
 const ECHO_BYTES: usize = 8;
-/// Longest message that is read.
+/// Size of the receive buffer.
 const HEARD_BYTES_MAX: usize = 128;
 
-/// Resolves when the machine rejects or accepts a TCP connection at this port, otherwise never.
+/// Resolves when the host accepts or refuses a TCP connection on this port. Otherwise it never
+/// resolves.
 pub(super) async fn tcp(address: SocketAddr) {
     match TcpStream::connect(address).await {
         Ok(_) => {}
@@ -28,11 +29,11 @@ pub(super) async fn tcp(address: SocketAddr) {
     }
 }
 
-/// Resolves when the machine answers a ping; otherwise never, also if this process may not send
-/// one.
+/// Resolves when the host replies to a ping. Otherwise it never resolves, including when this
+/// process may not send pings.
 pub(super) async fn ping(address: IpAddr) {
     if let Err(error) = echo(address).await {
-        tracing::debug!(%address, %error, "no ping was sent");
+        tracing::debug!(%address, %error, "failed to send ping");
         std::future::pending::<()>().await;
     }
 }
@@ -43,10 +44,10 @@ async fn echo(address: IpAddr) -> io::Result<()> {
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, ECHO_V6, 0),
     };
     let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?;
-    // A raw socket receives every answer that comes to this machine: limit it to those of
+    // A raw socket receives every reply that reaches this host, so limit it to those from
     // `address`.
     socket.connect(&SockAddr::from(SocketAddr::new(address, 0)))?;
-    // For sending and receiving, the type for UDP works with any datagram socket.
+    // The UDP socket type can send and receive on any datagram socket.
     let socket = UdpSocket::from_std(socket.into())?;
     let id: u16 = rand::random();
     socket.send(&message(ask, id)).await?;
@@ -63,7 +64,7 @@ async fn echo(address: IpAddr) -> io::Result<()> {
     }
 }
 
-/// An echo request without data. For ICMPv6 the kernel replaces this checksum by its own.
+/// Builds an echo request without data. For ICMPv6, the kernel replaces the checksum.
 fn message(kind: u8, id: u16) -> [u8; ECHO_BYTES] {
     let [high, low] = id.to_be_bytes();
     let sum = u32::from(kind) * 0x100 + u32::from(id);

@@ -1,7 +1,7 @@
-//! The node's only QUIC socket: opens and answers links that both sides authenticate by TLS.
+//! The node's only QUIC socket, which dials and accepts links with mutual TLS.
 //!
-//! It checks the certificate chain and the role. Callers check in the Raft state whether the peer
-//! is still a member. A slow or hostile handshake never delays another one.
+//! The endpoint checks the certificate chain and the role. Callers check in the Raft state whether
+//! the peer is still a member. A slow or hostile handshake never delays another one.
 
 mod belief;
 
@@ -23,20 +23,20 @@ use thiserror::Error;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
-/// Handshakes answered at the same time; more are refused.
+/// Maximum number of concurrent incoming handshakes. Further ones are refused.
 const HANDSHAKES_MAX: usize = 256;
-/// With this many running, the other side must first prove that it owns its address.
+/// Above this many concurrent handshakes, a peer must first validate its address with a QUIC retry.
 const HANDSHAKES_CALM: usize = 32;
-/// Most links of joining machines, which are unknown until admitted, at the same time.
+/// Maximum number of concurrent links from joining nodes, which are unauthenticated until admitted.
 const JOINS_MAX: usize = 32;
-/// Links that are ready and wait for [`Endpoint::accept`].
+/// Maximum number of established links waiting for [`Endpoint::accept`].
 const READY_LINKS_MAX: usize = 64;
-/// Longest time of one handshake, on both sides.
+/// Handshake timeout, for both incoming and outgoing links.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// Longest wait until peers know that this endpoint closes.
+/// Timeout for notifying peers that this endpoint is closing.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// Reasons for which this side closes a link at once, as QUIC application error codes.
+/// QUIC application error codes with which this side closes a link.
 const CLOSE_DONE: u32 = 0;
 const CLOSE_NO_CERTIFICATE: u32 = 1;
 const CLOSE_ROLE: u32 = 2;
@@ -45,27 +45,27 @@ const CLOSE_BUSY: u32 = 4;
 
 #[derive(Debug, Error)]
 pub enum EndpointError {
-    #[error("binding UDP {addr}")]
+    #[error("failed to bind UDP {addr}")]
     Bind {
         addr: SocketAddr,
         #[source]
         source: io::Error,
     },
-    #[error("speaking QUIC on the socket")]
+    #[error("failed to start QUIC on the socket")]
     Socket(#[source] io::Error),
-    #[error("setting up TLS")]
+    #[error("failed to set up TLS")]
     Tls(#[source] TlsError),
-    #[error("renewing this node's certificate")]
+    #[error("failed to renew this node's certificate")]
     Renewal(#[source] IdentityError),
     #[error("this node has no identity yet and can only join")]
     NoIdentity,
-    #[error("dialling {addr}")]
+    #[error("failed to connect to {addr}")]
     Dial {
         addr: SocketAddr,
         #[source]
         source: ConnectError,
     },
-    #[error("shaking hands with {addr}")]
+    #[error("handshake with {addr} failed")]
     Handshake {
         addr: SocketAddr,
         #[source]
@@ -73,9 +73,9 @@ pub enum EndpointError {
     },
     #[error("{addr} did not complete the handshake within {} s", HANDSHAKE_MAX.as_secs())]
     TimedOut { addr: SocketAddr },
-    #[error("{addr} showed no certificate")]
+    #[error("{addr} presented no certificate")]
     NoCertificate { addr: SocketAddr },
-    #[error("the certificate of {addr} is unusable")]
+    #[error("the certificate of {addr} is invalid")]
     Certificate {
         addr: SocketAddr,
         #[source]
@@ -83,28 +83,28 @@ pub enum EndpointError {
     },
     #[error("{addr} is node {found}, not {expected}")]
     OtherNode { addr: SocketAddr, found: NodeId, expected: NodeId },
-    #[error("{addr} is of role {:?}, which may not speak {}", peer.role, alpn.as_str())]
+    #[error("{addr} has role {:?}, which may not use {}", peer.role, alpn.as_str())]
     Role { addr: SocketAddr, peer: Peer, alpn: Alpn },
-    #[error("{addr} agreed on no protocol of ours")]
+    #[error("{addr} did not negotiate a supported protocol")]
     NoProtocol { addr: SocketAddr },
-    #[error("too many joiners at once, {addr} was sent away")]
+    #[error("rejected {addr}: too many nodes are joining at once")]
     TooManyJoiners { addr: SocketAddr },
 }
 
-/// What a link is for.
+/// The protocol of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Alpn {
     /// An agent's session with the leader, opened by the agent.
     Agent,
     /// Raft between masters.
     Raft,
-    /// Admission; the side that connects has no certificate yet.
+    /// Joining the cluster. The connecting side has no certificate yet.
     Join,
-    /// Requests of clients, passed on to a master: one HTTP/1 connection per stream. Any node
-    /// connects, masters answer.
+    /// API requests forwarded to a master, with one HTTP/1 connection per stream. Any node may
+    /// connect; only masters serve it.
     Api,
-    /// Between any two nodes: images, probes. A master without an agent answers only other masters,
-    /// and only about its machine.
+    /// Images and probes between any two nodes. A master without an agent serves only other
+    /// masters, and only requests about its host.
     Peer,
 }
 
@@ -142,16 +142,17 @@ impl Alpn {
 pub struct Link {
     pub connection: quinn::Connection,
     pub alpn: Alpn,
-    /// `None` only on the answering side of [`Alpn::Join`].
+    /// `None` only on the accepting side of [`Alpn::Join`].
     pub peer: Option<Peer>,
-    /// Held while the link of an unknown machine is open.
+    /// Held while the link from an unauthenticated node is open.
     _join_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Options of an endpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct EndpointOptions {
-    /// Let the kernel split large sends (GSO). Some network cards do it wrong (quinn #2399).
+    /// Enables generic segmentation offload (GSO). Some network cards implement it incorrectly
+    /// (quinn #2399).
     pub segmentation_offload: bool,
     /// Lets the node close links of its earlier process; see [`NodeKey::link_seed`].
     pub link_seed: Option<[u8; 32]>,
@@ -163,7 +164,8 @@ impl Default for EndpointOptions {
     }
 }
 
-/// A bound QUIC socket. Closes when dropped; [`Endpoint::close`] also tells the peers.
+/// A bound QUIC socket. It closes when dropped; [`Endpoint::close`] also waits for the peers to be
+/// notified.
 #[derive(Debug)]
 pub struct Endpoint {
     quic: quinn::Endpoint,
@@ -173,16 +175,16 @@ pub struct Endpoint {
     acceptor: JoinHandle<()>,
     life: u64,
     verdict: watch::Sender<Option<Dismissal>>,
-    /// What this endpoint trusts besides the CA of its identity.
+    /// The CAs and keys that this endpoint trusts in addition to its own CA.
     believed: RwLock<Believed>,
-    /// Held while `believed` or the identity is changed and stored: both the master and the agent
-    /// of a node can cause that.
+    /// Held while the trust store or the identity is updated and saved, because both the node's
+    /// master and its agent can update them.
     believing: std::sync::Mutex<()>,
     /// Directory in which a renewed identity is stored.
     directory: OnceLock<PathBuf>,
 }
 
-/// An identity, with the client settings that were made from it.
+/// An identity and the client configurations derived from it.
 #[derive(Debug)]
 struct Dialler {
     identity: Identity,
@@ -193,11 +195,11 @@ struct Dialler {
 }
 
 impl Endpoint {
-    /// Bind `addr`. Without an identity this endpoint can only join a cluster; it answers no links
-    /// until [`Endpoint::set_identity`]. Must be called inside a tokio runtime.
+    /// Binds `addr`. Without an identity, the endpoint can only join a cluster and accepts no links
+    /// until [`Endpoint::set_identity`] is called. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// When the port is taken or the identity is unusable.
+    /// When the port is in use or the identity is invalid.
     pub fn bind(addr: SocketAddr, identity: Option<Identity>) -> Result<Endpoint, EndpointError> {
         Endpoint::bind_with(addr, identity, EndpointOptions::default())
     }
@@ -214,10 +216,10 @@ impl Endpoint {
         Endpoint::at(Port::take(addr)?, identity, options)
     }
 
-    /// Like [`Endpoint::bind_with`], with a port that was bound before.
+    /// Like [`Endpoint::bind_with`], with a port that is already bound.
     ///
     /// # Errors
-    /// When the socket or the identity is unusable.
+    /// When the socket is unusable or the identity is invalid.
     pub fn at(
         port: Port,
         identity: Option<Identity>,
@@ -246,43 +248,44 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    /// This process's own number, never 0: another process with the same key has a different one.
+    /// Returns this process's random, nonzero incarnation number, which distinguishes it from other
+    /// processes with the same key.
     pub fn life(&self) -> u64 {
         self.life
     }
 
-    /// Why the cluster has dismissed this node, if it has.
+    /// Returns a receiver for the reason why the cluster dismissed this node, if it did.
     pub fn verdict(&self) -> watch::Receiver<Option<Dismissal>> {
         self.verdict.subscribe()
     }
 
-    /// Record whether the cluster has dismissed this node; `None`: it is accepted. A new dismissal
-    /// is logged once, whichever part of the node learned of it first.
+    /// Records whether the cluster has dismissed this node; `None` means that it is accepted. A new
+    /// dismissal is logged once, regardless of which component learns of it first.
     pub fn judged(&self, verdict: Option<Dismissal>) {
         let news =
             self.verdict.send_if_modified(|known| std::mem::replace(known, verdict) != verdict);
         if news && let Some(dismissal) = verdict {
             tracing::error!(
-                "the cluster does not want this node, its tasks stop: {}",
+                "the cluster rejected this node, stopping its tasks: {}",
                 dismissal.told()
             );
         }
     }
 
-    /// The address this endpoint is bound to.
+    /// Returns the address that this endpoint is bound to.
     ///
     /// # Errors
-    /// When the system cannot say.
+    /// When the socket address cannot be read.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.quic.local_addr()
     }
 
-    /// Connect to `addr`; with `expect`, only to that node. The other side may still close the link
-    /// at once if it does not accept this node.
+    /// Connects to `addr`. With `expect`, the peer must be that node. The peer may still close the
+    /// link immediately if it does not accept this node.
     ///
     /// # Errors
-    /// When the peer cannot be reached, is of another cluster, is not the expected node, or has a
-    /// role that does not answer `alpn`.
+    /// When the peer is unreachable, belongs to another cluster, is not the expected node, or has a
+    /// role that does not serve `alpn`.
     pub async fn connect(
         &self,
         addr: SocketAddr,
@@ -301,7 +304,7 @@ impl Endpoint {
         self.dial(addr, alpn, config, expect).await
     }
 
-    /// Connect to be admitted, trusting the CA whose certificate has this SHA-256.
+    /// Connects in order to join, trusting the CA whose certificate has this SHA-256 digest.
     pub(super) async fn connect_to_join(
         &self,
         addr: SocketAddr,
@@ -311,15 +314,15 @@ impl Endpoint {
         self.dial(addr, Alpn::Join, config, None).await
     }
 
-    /// The next link that another node opened; `None` once the endpoint is closed.
+    /// Returns the next incoming link, or `None` once the endpoint is closed.
     pub async fn accept(&self) -> Option<Link> {
         self.ready.lock().await.recv().await
     }
 
-    /// Close every link and notify the peers, waiting at most a second for them.
+    /// Closes every link and notifies the peers, waiting at most a second for them.
     pub async fn close(&self) {
         self.quic.close(VarInt::from_u32(CLOSE_DONE), b"closing");
-        // A peer that does not answer notices it by its idle timeout.
+        // A peer that misses the close notices it through its idle timeout.
         let _ = tokio::time::timeout(CLOSE_MAX, self.quic.wait_idle()).await;
     }
 
@@ -375,13 +378,13 @@ fn own_ca(identity: &Identity) -> Trust {
     Trust::Nodes(Arc::new(Believed { cas: vec![identity.ca.clone()], ..Believed::default() }))
 }
 
-/// Whether the other end of a link has a certificate that this CA (DER) issued.
+/// Returns whether the peer's certificate was issued by this CA (DER).
 pub fn issued_by(connection: &quinn::Connection, ca: &[u8]) -> bool {
     let shown = certificates_behind(connection);
     shown.first().is_some_and(|own| tls::verify_issued(own, ca).is_ok())
 }
 
-/// Accept every connection, and do each handshake in its own task.
+/// Accepts connections and runs each handshake in its own task.
 async fn answer_all(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let joins = Arc::new(Semaphore::new(JOINS_MAX));
@@ -404,7 +407,7 @@ async fn answer_all(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
                 Ok(link) => drop(ready.send(link).await),
                 Err(error) => {
                     let error: &dyn std::error::Error = &error;
-                    tracing::debug!(%addr, error, "refused a link");
+                    tracing::debug!(%addr, error, "rejected incoming link");
                 }
             }
             drop(permit);
@@ -455,7 +458,7 @@ fn agreed_protocol(connection: &quinn::Connection) -> Option<Alpn> {
     Alpn::of(&data.protocol?)
 }
 
-/// Certificates that the other side sent and TLS verified, its own first.
+/// Returns the peer's verified certificate chain, leaf first.
 pub(super) fn certificates_behind(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
     connection
         .peer_identity()

@@ -1,6 +1,5 @@
-//! Removes the kernel's records of connections to a container that has ended. Otherwise a client
-//! that continues from the same port would reach an address that no container has, or that another
-//! container has by now.
+//! Deletes conntrack entries for a container that has exited. Otherwise a client that keeps its
+//! source port would be sent to an address that is unused or now belongs to another container.
 
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
@@ -33,16 +32,17 @@ const HEADER_BYTES: usize = 16;
 const FAMILY_BYTES: usize = 4;
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// Remove every flow that is answered from this address. Gives how many there were.
+/// Deletes every flow whose replies come from this address. Returns the number of flows.
 ///
 /// # Errors
-/// The kernel records no flows, or does not list them.
+/// When the kernel has no conntrack support or the dump fails.
 pub fn forget_flows(address: Ipv4Addr) -> io::Result<usize> {
     forget(|end| end.ip == address)
 }
 
-/// Remove the flows of datagrams of which this is true, by the port that the client asked and who answers: otherwise,
-/// later datagrams from the same port of a client would go there as well.
+/// Deletes the UDP flows that match the predicate, which receives the original destination port and
+/// the reply address. Otherwise later datagrams from the same client port would follow the stale
+/// entry.
 ///
 /// # Errors
 /// As [`forget_flows`].
@@ -50,13 +50,13 @@ pub fn forget_datagrams(gone: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<
     forget(|end| end.udp && gone(end.asked, SocketAddrV4::new(end.ip, end.port)))
 }
 
-/// Who answers a flow.
+/// The replying end of a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct End {
     ip: Ipv4Addr,
     udp: bool,
     port: u16,
-    /// The port that the client asked.
+    /// The original destination port.
     asked: u16,
 }
 
@@ -75,13 +75,13 @@ fn forget(wanted: impl Fn(&End) -> bool) -> io::Result<usize> {
         for (kind, body) in messages(&buffer[..count]) {
             match kind {
                 DONE => break 'reading,
-                ERROR => return Err(io::Error::other("the kernel does not list its flows")),
+                ERROR => return Err(io::Error::other("failed to list conntrack entries")),
                 _ => found.extend(flow(body).filter(|(end, _)| wanted(end)).map(|(_, flow)| flow)),
             }
         }
     }
     for original in &found {
-        // The answer is not read: a flow that has ended meanwhile is removed already.
+        // The response is not read: a flow that has ended in the meantime is already gone.
         send(&netlink, DELETE, REQUEST, original)?;
     }
     Ok(found.len())
@@ -103,7 +103,7 @@ fn send(netlink: &OwnedFd, kind: u16, flags: u16, attributes: &[u8]) -> io::Resu
     Ok(())
 }
 
-/// Type and body of each message.
+/// Iterates over the type and body of each netlink message.
 fn messages(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     let mut left = bytes;
     std::iter::from_fn(move || {
@@ -115,7 +115,7 @@ fn messages(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// Number, content and complete bytes of each attribute.
+/// Iterates over the type, payload and raw bytes of each attribute.
 fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     let mut left = bytes;
     std::iter::from_fn(move || {
@@ -131,7 +131,7 @@ fn aligned(length: usize) -> usize {
     length.next_multiple_of(4)
 }
 
-/// Who answers a flow, and the flow's original direction in the kernel's bytes.
+/// Returns the replying end of a flow, and the raw bytes of its original tuple.
 fn flow(message: &[u8]) -> Option<(End, Vec<u8>)> {
     let all = message.get(FAMILY_BYTES..)?;
     let find = |bytes, wanted| attributes(bytes).find(move |(kind, ..)| *kind == wanted);

@@ -1,4 +1,4 @@
-//! The kernel's switch for packets that pass through this machine, which containers and service ports need.
+//! Controls the kernel's IP forwarding, which containers and service ports need.
 
 use futures_util::TryStreamExt;
 use rtnetlink::new_connection;
@@ -8,12 +8,12 @@ use std::io;
 use std::path::Path;
 
 const SWITCH: &str = "/proc/sys/net/ipv4/ip_forward";
-/// In the run directory: bramble has turned it on. After a reboot both are gone.
+/// File in the run directory that records that bramble enabled forwarding. A reboot resets both.
 const MARK: &str = "forwarding";
-/// Let packets pass through this machine.
+/// Enables IP forwarding.
 ///
 /// # Errors
-/// When the kernel refuses.
+/// When the sysctl or the marker file cannot be accessed.
 pub fn turn_on_forwarding(run_dir: &Path) -> io::Result<()> {
     // In a container the file may be read-only.
     if fs::read_to_string(SWITCH)?.trim() == "1" {
@@ -24,10 +24,11 @@ pub fn turn_on_forwarding(run_dir: &Path) -> io::Result<()> {
     fs::write(run_dir.join(MARK), "")
 }
 
-/// Turn it off again if bramble turned it on, unless another program may need it by now. Says whether it did.
+/// Disables IP forwarding if bramble enabled it, unless other software may need it by now. Returns
+/// whether it was disabled.
 ///
 /// # Errors
-/// When the kernel refuses.
+/// When the links cannot be listed or the sysctl cannot be written.
 pub async fn restore_forwarding(run_dir: &Path) -> io::Result<bool> {
     if !run_dir.join(MARK).exists() || others_forward().await? {
         return Ok(false);
@@ -35,7 +36,8 @@ pub async fn restore_forwarding(run_dir: &Path) -> io::Result<bool> {
     fs::write(SWITCH, "0").map(|()| true)
 }
 
-/// Whether there are bridges or tunnels: those of other programs, once bramble's own is gone.
+/// Returns whether any bridge or tunnel exists. Once bramble's bridge is gone, these belong to
+/// other software.
 async fn others_forward() -> io::Result<bool> {
     let (connection, handle, _) = new_connection()?;
     let serving = tokio::spawn(connection);

@@ -1,7 +1,9 @@
-//! The founding file: a cluster's authority and join token, created before any node exists.
+//! The bootstrap file (`--founding`): a cluster's CA and join token, created before any node
+//! exists.
 //!
-//! The file is text, so that people who find it on a card see what it is. Exactly one node may have
-//! it; two nodes with it would both found the cluster. A damaged file is refused completely.
+//! The file is plain text, so that someone who finds it on an SD card can see what it is. Exactly
+//! one node may have it, because two nodes with it would both bootstrap the cluster. A corrupt file
+//! is rejected entirely.
 
 use super::authority::{AuthorityError, ClusterCa};
 use super::identity::IdentityError;
@@ -15,51 +17,51 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// The first line of every founding file, before the version of its format.
+/// The first line of every bootstrap file, followed by the format version.
 const HEAD: &str = "bramble founding file, version ";
 const VERSION: &str = "1";
-/// Most bytes of a file that are read: a founding file has about 1.5 KB.
+/// Maximum number of bytes read. A bootstrap file has about 1.5 KB.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
-/// Longest name of a cluster, in bytes.
+/// Maximum length of a cluster name, in bytes.
 const NAME_BYTES_MAX: usize = 63;
 /// The fields, in the order in which they are written and included in the checksum.
 const FIELDS: [&str; 5] = ["name", "cluster", "token", "certificate", "key"];
 const CHECKSUM: &str = "checksum";
-/// What to do about an unusable file.
-const FIX: &str = "copy it again from where `bramble cluster new` made it";
+/// Advice for an unusable file.
+const FIX: &str = "copy it again from the host where `bramble cluster new` created it";
 
 #[derive(Debug, Error)]
 pub enum FoundingFileError {
-    #[error("the founding file {} cannot be read", path.display())]
+    #[error("failed to read bootstrap file {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("{} is no founding file: it does not begin with \"{HEAD}{VERSION}\"; {FIX}",
+    #[error("{} is not a bootstrap file: it does not start with \"{HEAD}{VERSION}\"; {FIX}",
         path.display())]
     Foreign { path: PathBuf },
-    #[error("the founding file {} is of version {version}; this bramble understands version \
-        {VERSION}: upgrade it", path.display())]
+    #[error("bootstrap file {} has version {version}, but this bramble supports only version \
+         {VERSION}. Upgrade bramble", path.display())]
     Version { path: PathBuf, version: String },
-    #[error("the founding file {} is damaged: {what}; {FIX}", path.display())]
+    #[error("bootstrap file {} is corrupt: {what}; {FIX}", path.display())]
     Damaged { path: PathBuf, what: String },
     #[error(
-        "a cluster's name has 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.', and \
-        begins with a letter or digit; not {0:?}"
+        "invalid cluster name {0:?}: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' \
+         and '.', starting with a letter or digit"
     )]
     Name(String),
-    #[error("making the cluster's authority")]
+    #[error("failed to create the cluster CA")]
     Authority(#[source] AuthorityError),
-    #[error("making the cluster's id")]
+    #[error("failed to generate the cluster ID")]
     Id(#[source] IdentityError),
-    #[error("making the join token")]
+    #[error("failed to generate the join token")]
     Token(#[source] TokenError),
 }
 
-/// What defines a cluster before any of its nodes exists.
+/// The definition of a cluster before any of its nodes exists.
 pub struct FoundingFile {
-    /// The cluster's name for users.
+    /// The cluster's display name.
     pub name: String,
     pub cluster_id: String,
     pub ca: ClusterCa,
@@ -67,7 +69,7 @@ pub struct FoundingFile {
 }
 
 impl FoundingFile {
-    /// Create the authority and the join token of a new cluster.
+    /// Creates the CA and the join token of a new cluster.
     ///
     /// # Errors
     /// When the name is not valid for a file and a cluster, or the system provides no randomness.
@@ -81,7 +83,7 @@ impl FoundingFile {
         Ok(FoundingFile { name: name.into(), cluster_id, ca, token })
     }
 
-    /// The text of the file.
+    /// Returns the text of the file.
     pub fn render(&self) -> Secret {
         let name = &self.name;
         let mut text = format!(
@@ -110,10 +112,10 @@ impl FoundingFile {
         ]
     }
 
-    /// Read a founding file.
+    /// Reads a bootstrap file.
     ///
     /// # Errors
-    /// When the file cannot be read, has another version, or is damaged.
+    /// When the file cannot be read, has another version, or is corrupt.
     pub fn read(path: &Path) -> Result<FoundingFile, FoundingFileError> {
         let failed = |source| FoundingFileError::Read { path: path.into(), source };
         let mut bytes = Vec::new();
@@ -131,7 +133,7 @@ impl FoundingFile {
         if head != HEAD.as_bytes() {
             return Err(foreign());
         }
-        let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is no text"))?;
+        let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is not valid UTF-8"))?;
         let mut lines = text.lines();
         let version = lines.next().and_then(|line| line.strip_prefix(HEAD)).unwrap_or_default();
         if version.trim() != VERSION {
@@ -151,18 +153,18 @@ impl FoundingFile {
         if checksum(&values) != field(CHECKSUM)? {
             return Err(damaged("its checksum does not match"));
         }
-        // From here on, errors mean that the file was created wrongly, not that it was damaged.
+        // The checksum matches, so any later error means that the file was generated incorrectly.
         let [name, cluster_id, token, certificate, key] = values;
         let unhexed = |text: &str, what: &str| hex::decode(text).map_err(|_| damaged(what));
-        let certificate = unhexed(&certificate, "its certificate is unreadable")?;
-        let key = Secret::new(unhexed(&key, "its key is unreadable")?);
+        let certificate = unhexed(&certificate, "its certificate is not valid hex")?;
+        let key = Secret::new(unhexed(&key, "its key is not valid hex")?);
         let ca = ClusterCa::from_parts(&key, certificate)
-            .map_err(|error| damaged(&format!("its authority is unusable ({error})")))?;
-        let token: JoinToken = token.parse().map_err(|e| damaged(&format!("its token: {e}")))?;
+            .map_err(|error| damaged(&format!("its CA is invalid ({error})")))?;
+        let token: JoinToken = token.parse().map_err(|e| damaged(&format!("its token is invalid: {e}")))?;
         let named = ca.cluster_id().ok().as_deref() == Some(cluster_id.as_str());
         let hashed = <[u8; 32]>::from(Sha256::digest(ca.certificate()));
         if !named || token.ca_sha256 != hashed || !is_name(&name) {
-            return Err(damaged("its parts do not belong together"));
+            return Err(damaged("its fields are inconsistent"));
         }
         Ok(FoundingFile { name, cluster_id, ca, token })
     }
@@ -174,8 +176,8 @@ fn is_name(name: &str) -> bool {
     first && name.len() <= NAME_BYTES_MAX && name.chars().all(good)
 }
 
-/// The values are summed, not the text: a file to which an editor gave other line ends is still
-/// valid.
+/// Hashes the values rather than the text, so that a file stays valid if an editor changes its line
+/// endings.
 fn checksum(values: &[String; 5]) -> String {
     let mut digest = Sha256::new();
     for (field, value) in FIELDS.iter().zip(values) {
@@ -184,7 +186,7 @@ fn checksum(values: &[String; 5]) -> String {
     hex::encode(digest.finalize())
 }
 
-/// A random UUID (RFC 9562, version 4).
+/// Generates a random UUID (RFC 9562, version 4).
 fn new_id() -> Result<String, IdentityError> {
     let mut bytes = [0; 16];
     OsRng.try_fill_bytes(&mut bytes).map_err(|_| IdentityError::Generate)?;

@@ -1,4 +1,4 @@
-//! Reads and writes complete frames on a byte stream, by the codec's rules.
+//! Reads and writes length-prefixed frames on a byte stream, in the codec's format.
 
 use bramble_protocol::codec::{
     CodecError, FRAME_BYTES_MAX, FRAME_CONTINUED, FRAME_HEAD_BYTES, FRAME_VERSION, body_length,
@@ -10,39 +10,40 @@ use std::io;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Bytes reserved before a body arrives. More memory is used only for bytes that were received, so
-/// a header that announces megabytes costs nothing.
+/// Bytes allocated before a body arrives. Further memory is allocated only for received bytes, so a
+/// header that claims megabytes costs nothing.
 const RESERVE_BYTES_MAX: usize = 16 * 1024;
 /// Size of the chunks of a message that does not fit into one frame.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug, Error)]
 pub enum FrameError {
-    #[error("reading a frame")]
+    #[error("failed to read a frame")]
     Read(#[source] io::Error),
-    #[error("writing a frame")]
+    #[error("failed to write a frame")]
     Write(#[source] io::Error),
-    #[error("the stream ended inside a frame: {got} of {want} bytes came")]
+    #[error("the stream ended mid-frame after {got} of {want} bytes")]
     Truncated { got: usize, want: usize },
-    #[error("a frame of {bytes} bytes is over this stream's limit of {limit}")]
+    #[error("a frame of {bytes} bytes exceeds this stream's limit of {limit}")]
     OverLimit { bytes: usize, limit: usize },
-    #[error("the frame is not understood")]
+    #[error("invalid frame")]
     Codec(#[source] CodecError),
 }
 
-/// Read the next frame; `None` when the stream ended between frames.
+/// Reads the next frame. Returns `None` if the stream ended between frames.
 ///
-/// Not cancel-safe: a dropped call may have read a part of a frame.
+/// Not cancel safe: a dropped call may have read part of a frame.
 ///
 /// # Errors
-/// When the stream fails or ends inside a frame, or the frame cannot be decoded.
+/// When the stream fails or ends mid-frame, or the frame cannot be decoded.
 pub async fn read_frame<T: DeserializeOwned>(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
 ) -> Result<Option<T>, FrameError> {
     read_frame_within(reader, FRAME_BYTES_MAX).await
 }
 
-/// Like [`read_frame`], refusing bodies over `limit` bytes (for peers that are not trusted yet).
+/// Like [`read_frame`], but rejects bodies over `limit` bytes. Use this for peers that are not
+/// trusted yet.
 ///
 /// # Errors
 /// As [`read_frame`].
@@ -56,7 +57,7 @@ pub async fn read_frame_within<T: DeserializeOwned>(
     from_bytes(&body).map(Some).map_err(FrameError::Codec)
 }
 
-/// Read a message of any size that [`write_chunked`] wrote. The peer must be trusted.
+/// Reads a message of any size written by [`write_chunked`]. The peer must be trusted.
 ///
 /// # Errors
 /// As [`read_frame`].
@@ -93,7 +94,7 @@ async fn read_head(
     Ok(Some(head))
 }
 
-/// Append the body of the frame with this header to `body`.
+/// Appends the body of the frame with this header to `body`.
 async fn read_body(
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
     head: &[u8; FRAME_HEAD_BYTES],
@@ -112,10 +113,11 @@ async fn read_body(
     Ok(())
 }
 
-/// Write a value of any size. A value that fits is one ordinary frame, which older nodes can read.
+/// Writes a value of any size. A value that fits is sent as one ordinary frame, which older nodes
+/// can read.
 ///
 /// # Errors
-/// The stream fails.
+/// When the stream fails.
 pub async fn write_chunked<T: Serialize>(
     writer: &mut (impl AsyncWrite + Unpin + ?Sized),
     value: &T,
@@ -134,7 +136,7 @@ pub async fn write_chunked<T: Serialize>(
     Ok(())
 }
 
-/// Write one value as one frame.
+/// Writes one value as one frame.
 ///
 /// # Errors
 /// When the value is too large or the stream fails.

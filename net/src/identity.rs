@@ -1,7 +1,7 @@
-//! A node's key, and the identity it gets when a cluster admits it.
+//! A node's key, and the identity that it receives when it joins a cluster.
 //!
-//! The key is created once, never leaves its file (0600) and is never replaced by this module: an
-//! unreadable file is an error, because a new key would mean a new node.
+//! The key is created once, never leaves its file (mode 0600) and is never replaced by this module.
+//! An unreadable file is an error, because a new key would mean a new node.
 
 use super::certificate::{CertificateError, peer_of};
 use super::durable::{DurableError, write_private};
@@ -24,9 +24,9 @@ use thiserror::Error;
 const KEY_FILE: &str = "node.key";
 const CERTIFICATE_FILE: &str = "node.crt";
 const CA_FILE: &str = "ca.crt";
-/// Certificate and CA that are about to replace the two files.
+/// Journal file with the certificate and CA that are about to replace the two files.
 const RENEWED_FILE: &str = "renewed";
-/// DER head of every Ed25519 SubjectPublicKeyInfo (RFC 8410); 32 key bytes follow.
+/// DER prefix of every Ed25519 SubjectPublicKeyInfo (RFC 8410); 32 key bytes follow.
 const SPKI_HEAD: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 /// Bytes of a raw Ed25519 public key.
@@ -34,40 +34,40 @@ const KEY_BYTES: usize = 32;
 
 #[derive(Debug, Error)]
 pub enum IdentityError {
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("saving a part of the node's identity")]
+    #[error("failed to save the node's identity")]
     Save(#[source] DurableError),
-    #[error("setting mode 0600 on {}", path.display())]
+    #[error("failed to set mode 0600 on {}", path.display())]
     Protect {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("making a key: the system gave no randomness")]
+    #[error("failed to generate a key: the system's random number generator is unavailable")]
     Generate,
-    #[error("{} holds no Ed25519 key (PKCS#8): {reason}", path.display())]
+    #[error("{} does not contain an Ed25519 key (PKCS#8): {reason}", path.display())]
     NotAKey { path: PathBuf, reason: ring::error::KeyRejected },
-    #[error("the node's certificate is unusable")]
+    #[error("the node's certificate is invalid")]
     Certificate(#[source] CertificateError),
-    #[error("the certificate is for node {certified}, the key is that of node {own}")]
+    #[error("the certificate is for node {certified}, but the key belongs to node {own}")]
     OtherKey { certified: NodeId, own: NodeId },
     #[error("the certificate was not issued by the cluster's CA")]
     NotIssued(#[source] TlsError),
-    #[error("encoding a renewed certificate")]
+    #[error("failed to encode the renewed certificate")]
     Encode(#[source] CodecError),
 }
 
-/// The node id of a public key: lower-case hex SHA-256 of its SPKI DER.
+/// Returns the node ID for a public key: the lowercase hex SHA-256 of its SPKI DER.
 pub fn node_id_of(public_key_spki: &[u8]) -> NodeId {
     NodeId(hex::encode(Sha256::digest(public_key_spki)))
 }
 
-/// Check an Ed25519 signature with a public key given as SPKI DER.
+/// Verifies an Ed25519 signature with a public key in SPKI DER.
 pub(super) fn verify_signature(public_key_spki: &[u8], message: &[u8], signature: &[u8]) -> bool {
     match public_key_spki.strip_prefix(&SPKI_HEAD) {
         Some(raw) if raw.len() == KEY_BYTES => {
@@ -87,7 +87,7 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// Lets this node, and no other, close links of its earlier processes; see
+    /// Returns a secret that lets only this node reset the links of its earlier processes; see
     /// [`super::EndpointOptions::link_seed`].
     pub fn link_seed(&self) -> [u8; 32] {
         Sha256::new()
@@ -97,7 +97,7 @@ impl NodeKey {
             .into()
     }
 
-    /// Read the key at `path`; if there is none, create one and store it there.
+    /// Reads the key at `path`, or generates and saves one if the file does not exist.
     ///
     /// # Errors
     /// When the file is unreadable, contains no key, or cannot be written. An existing file is
@@ -118,7 +118,7 @@ impl NodeKey {
         }
     }
 
-    /// Create a key that is not stored yet.
+    /// Generates a key without saving it.
     ///
     /// # Errors
     /// When the system provides no randomness.
@@ -136,22 +136,22 @@ impl NodeKey {
         Ok(NodeKey { pkcs8: pkcs8.into(), pair: Arc::new(pair), spki, node_id })
     }
 
-    /// The node id for this key.
+    /// Returns the node ID for this key.
     pub fn node_id(&self) -> NodeId {
         self.node_id.clone()
     }
 
-    /// The public key, SPKI DER.
+    /// Returns the public key (SPKI DER).
     pub fn public_key(&self) -> &[u8] {
         &self.spki
     }
 
-    /// Sign a message (Ed25519, 64 bytes).
+    /// Signs a message (Ed25519, 64 bytes).
     pub fn sign(&self, message: &[u8]) -> Vec<u8> {
         self.pair.sign(message).as_ref().to_vec()
     }
 
-    /// The private key, only for the TLS configuration, the CA file and encryption.
+    /// Returns the private key. Only for the TLS configuration, the CA file and encryption.
     pub(super) fn pkcs8(&self) -> &[u8] {
         &self.pkcs8
     }
@@ -163,27 +163,27 @@ impl NodeKey {
 }
 
 impl fmt::Debug for NodeKey {
-    /// Shows only the public half, so that no log can contain the key.
+    /// Shows only the node ID, so that the private key never reaches a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeKey").field("node_id", &self.node_id).finish_non_exhaustive()
     }
 }
 
-/// If others may read the key file, this corrects its mode instead of refusing: it may have been
-/// restored that way from a backup.
+/// Resets the key file's mode to 0600 if other users have access. This is not an error, because the
+/// file may have been restored that way from a backup.
 fn protect(path: &Path) -> Result<(), IdentityError> {
     let mode = fs::metadata(path)
         .map_err(|source| IdentityError::Read { path: path.to_path_buf(), source })?
         .mode();
     if mode & 0o077 != 0 {
-        tracing::warn!(path = %path.display(), mode, "key file was open to others, closing it");
+        tracing::warn!(path = %path.display(), mode, "key file was accessible to other users, restricting its permissions");
         fs::set_permissions(path, Permissions::from_mode(0o600))
             .map_err(|source| IdentityError::Protect { path: path.to_path_buf(), source })?;
     }
     Ok(())
 }
 
-/// The key and certificates by which an admitted node proves its identity.
+/// The key and certificates with which a cluster member authenticates.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub key: NodeKey,
@@ -194,15 +194,16 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The path of the node's key in an identity's directory, for [`NodeKey::load_or_create`].
+    /// Returns the path of the node's key in an identity directory, for
+    /// [`NodeKey::load_or_create`].
     pub fn key_path(directory: &Path) -> PathBuf {
         directory.join(KEY_FILE)
     }
 
-    /// Combine the parts, after checking that they belong together.
+    /// Builds an identity after checking that its parts match.
     ///
     /// # Errors
-    /// When the certificate is for another key or not issued by this CA.
+    /// When the certificate is for another key or was not issued by this CA.
     pub fn new(key: NodeKey, certificate: Vec<u8>, ca: Vec<u8>) -> Result<Identity, IdentityError> {
         let certified = peer_of(&certificate).map_err(IdentityError::Certificate)?.node_id;
         if certified != key.node_id() {
@@ -212,8 +213,8 @@ impl Identity {
         Ok(Identity { key, certificate, ca })
     }
 
-    /// Write all parts into `directory`. The certificate comes last: if it exists, the identity is
-    /// complete.
+    /// Writes all parts to `directory`. The certificate is written last, so the identity is
+    /// complete if it exists.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -229,8 +230,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Replace the identity that was saved in `directory`. After a crash, either the old or the new
-    /// one is read.
+    /// Atomically replaces the identity in `directory`: after a crash, either the old or the new
+    /// one is loaded.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -243,10 +244,10 @@ impl Identity {
         fs::remove_file(&path).map_err(|source| IdentityError::Read { path, source })
     }
 
-    /// Read the identity in `directory`; `None` until a cluster has admitted the node.
+    /// Reads the identity in `directory`. Returns `None` until the node has joined a cluster.
     ///
     /// # Errors
-    /// When a part is unreadable or the parts do not belong together.
+    /// When a part is unreadable or the parts do not match.
     pub fn load(directory: &Path) -> Result<Option<Identity>, IdentityError> {
         let Some(certificate) = read_part(&directory.join(CERTIFICATE_FILE))? else {
             return Ok(None);
@@ -263,7 +264,7 @@ impl Identity {
         let key = NodeKey::from_stored(pkcs8, &key_path)?;
         let renewed = read_part(&directory.join(RENEWED_FILE))?;
         match renewed.and_then(|bytes| from_bytes::<Renewed>(&bytes).ok()) {
-            // A crash interrupted the writing of the two files.
+            // A crash interrupted the replacement, so complete it.
             Some(Renewed { certificate, ca }) => {
                 let identity = Identity::new(key, certificate, ca)?;
                 identity.replace(directory)?;
@@ -274,7 +275,7 @@ impl Identity {
     }
 }
 
-/// A certificate with the CA that issued it, in one file, because two cannot be replaced at once.
+/// A certificate and its issuing CA in one file, because two files cannot be replaced atomically.
 #[derive(Serialize, Deserialize)]
 struct Renewed {
     certificate: Vec<u8>,

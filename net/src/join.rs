@@ -1,8 +1,8 @@
-//! Admission: how a machine with a token becomes a node.
+//! The join protocol, by which a host with a token becomes a node.
 //!
-//! Before the joiner sends anything secret, it checks the server by the CA hash in its token. It
-//! then sends the secret, its public key, and a signature over this TLS session, so that nobody can
-//! reuse the request. The authority never gets a private key.
+//! Before the joining node sends anything secret, it verifies the server against the CA hash in its
+//! token. It then sends the secret, its public key, and a signature bound to this TLS session, so
+//! that the request cannot be replayed. The CA never sees a private key.
 
 use super::certificate::{CertificateError, cluster_id_of, peer_of};
 use super::endpoint::{Alpn, Endpoint, EndpointError, Link, certificates_behind};
@@ -22,51 +22,51 @@ use std::pin::Pin;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Largest frame of this exchange, in bytes: small, because unknown machines can send it.
+/// Maximum frame size in bytes. It is small because unauthenticated hosts can send frames.
 const JOIN_FRAME_BYTES_MAX: usize = 16 * 1024;
-/// Longest name of a node, in bytes (a DNS label).
+/// Maximum length of a node name in bytes (one DNS label).
 const NAME_BYTES_MAX: usize = 63;
-/// Longest time of the whole exchange, which includes a Raft commit.
+/// Timeout for the whole exchange, which includes a Raft commit.
 const JOIN_MAX: Duration = Duration::from_secs(15);
-/// Longest wait until the joiner has read its answer.
+/// How long to wait for the joining node to read the response.
 const LINGER_MAX: Duration = Duration::from_secs(2);
-/// Limits the proof to this protocol and this TLS session (RFC 5705).
+/// Binds the proof to this protocol and this TLS session (RFC 5705).
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-bramble-join/1";
 const EXPORTED_BYTES: usize = 32;
 
 #[derive(Debug, Error)]
 pub enum JoinError {
-    #[error("reaching the cluster")]
+    #[error("failed to connect to the cluster")]
     Connect(#[source] EndpointError),
-    #[error("the connection ended during the admission")]
+    #[error("the connection closed while joining")]
     Connection(#[source] ConnectionError),
-    #[error("the admission's messages")]
+    #[error("failed to exchange join messages")]
     Frame(#[source] FrameError),
-    #[error("the admission took longer than {} s", JOIN_MAX.as_secs())]
+    #[error("the join timed out after {} s", JOIN_MAX.as_secs())]
     TimedOut,
-    #[error("the other side ended the admission without an answer")]
+    #[error("the peer closed the join stream without sending a message")]
     NoAnswer,
-    #[error("the cluster refuses this node: {reason}")]
+    #[error("the cluster rejected this node: {reason}")]
     Refused { reason: String },
-    #[error("the cluster cannot admit a node now: {reason}")]
+    #[error("the cluster cannot admit a node right now: {reason}")]
     NotNow { reason: String },
-    #[error("the cluster's CA is not among the certificates it showed")]
+    #[error("the cluster's CA is missing from the certificate chain that it presented")]
     NoAuthority,
-    #[error("the cluster's certificates are unusable")]
+    #[error("the cluster's certificates are invalid")]
     Certificate(#[source] CertificateError),
     #[error("the cluster issued a certificate for another key")]
     OtherKey,
     #[error("the certificate was not issued by the cluster's CA")]
     NotIssued(#[source] TlsError),
-    #[error("this TLS session gives no key to sign")]
+    #[error("failed to export keying material from the TLS session")]
     Export,
-    #[error("the link speaks {0:?}, not Join")]
+    #[error("the link uses protocol {0:?}, not Join")]
     NotAJoin(Alpn),
 }
 
 impl JoinError {
-    /// Whether the node that answered has another CA than the token: it is of another cluster, or
-    /// its cluster has replaced the CA since the token was made.
+    /// Returns whether the responding node has a different CA than the token: it belongs to another
+    /// cluster, or its cluster has replaced the CA since the token was created.
     pub fn is_of_another_ca(&self) -> bool {
         let Self::Connect(EndpointError::Handshake { source, .. }) = self else { return false };
         let unknown_ca = TransportErrorCode::crypto(AlertDescription::UnknownCA.into());
@@ -74,17 +74,17 @@ impl JoinError {
     }
 }
 
-/// The machine that wants to join.
+/// The node that wants to join.
 #[derive(Clone, Copy, Debug)]
 pub struct Applicant<'a> {
     pub key: &'a NodeKey,
     pub name: &'a str,
-    /// The name was not chosen by a user: the cluster may change it if another node has it.
+    /// Whether the name is a default. The cluster may change a default name if another node has it.
     pub default_name: bool,
     pub role: NodeRole,
 }
 
-/// What the joiner gets; together with its key, this is an [`super::Identity`].
+/// The result of a successful join. Together with the node's key, it forms an [`super::Identity`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// This node's certificate, DER.
@@ -94,7 +94,7 @@ pub struct Joined {
     pub cluster_id: String,
     /// The name under which the node was admitted.
     pub name: String,
-    /// A message about this admission for the user.
+    /// A message about this join for the user.
     pub note: Option<String>,
 }
 
@@ -103,7 +103,7 @@ struct JoinRequest {
     name: String,
     role: NodeRole,
     public_key: Vec<u8>,
-    /// Signature over bytes derived from the session's key.
+    /// Signature over keying material exported from the TLS session.
     proof: Vec<u8>,
     secret: Vec<u8>,
     #[serde(default)]
@@ -129,27 +129,27 @@ enum JoinReply {
     },
 }
 
-/// A machine that has proven its key and asks to be admitted.
+/// A node that has proven its key and requests admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
     /// `admitted_at` is 0: the leader's clock sets it.
     pub node: Node,
-    /// Lower-case hex SHA-256 of the secret that the machine sent.
+    /// Lowercase hex SHA-256 of the secret that the node sent.
     pub secret_sha256: String,
-    /// The name was not chosen by a user.
+    /// Whether the name is a default rather than chosen by a user.
     #[serde(default)]
     pub default_name: bool,
-    /// The features that the machine supports: see `core::level`.
+    /// The features that the node supports: see `core::level`.
     #[serde(default)]
     pub level: u32,
 }
 
-/// What is sent to an admitted machine.
+/// The response to an admitted node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admitted {
-    /// DER.
+    /// The node's certificate (DER).
     pub certificate: Vec<u8>,
-    /// The machine's name from now on.
+    /// The name assigned to the node.
     pub name: String,
     /// A message for the user.
     #[serde(default)]
@@ -159,26 +159,26 @@ pub struct Admitted {
 /// Why a node is not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Another try would not help.
+    /// Retrying would not help.
     Never(String),
-    /// The cluster cannot decide at this moment: try again.
+    /// The cluster cannot decide right now, so the node should retry.
     NotNow(String),
 }
 
 /// The future of [`Admit::admit`].
 pub type AdmitFuture<'a> = Pin<Box<dyn Future<Output = Result<Admitted, Refusal>> + Send + 'a>>;
 
-/// Decides which machines become nodes.
+/// Decides which nodes may join.
 pub trait Admit: Send + Sync {
-    /// Admit a machine if it knows the cluster's secret, and issue its certificate.
+    /// Admits a node that knows the join secret, and issues its certificate.
     fn admit(&self, candidate: Candidate) -> AdmitFuture<'_>;
 }
 
-/// Join the cluster of `token` through the master at `addr`.
+/// Joins the cluster of `token` through the master at `addr`.
 ///
 /// # Errors
-/// When no master answers at this address, when it is of another cluster (then the secret was not
-/// sent), or when it refuses.
+/// When no master responds at this address, when it belongs to another cluster (the secret is then
+/// not sent), or when it rejects the node.
 pub async fn join(
     addr: SocketAddr,
     token: &JoinToken,
@@ -238,18 +238,18 @@ async fn ask(
     Ok(Joined { certificate, ca: ca.to_vec(), cluster_id, name, note })
 }
 
-/// Answer a joiner. The link has no other use and ends with this call.
+/// Handles a join request, then closes the link.
 ///
 /// # Errors
-/// When the joiner disconnects or sends something invalid. A refusal is not an error.
+/// When the joining node disconnects or sends something invalid. A rejection is not an error.
 pub async fn answer_join(link: Link, admit: &dyn Admit) -> Result<(), JoinError> {
     if link.alpn != Alpn::Join {
         return Err(JoinError::NotAJoin(link.alpn));
     }
     let answered = tokio::time::timeout(JOIN_MAX, answer(&link, admit)).await;
     if let Ok(Ok(())) = answered {
-        // The joiner closes the link when it has its answer; closing it here first could prevent
-        // that.
+        // The joining node closes the link once it has the response. Closing it here first could
+        // discard the response.
         let _ = tokio::time::timeout(LINGER_MAX, link.connection.closed()).await;
     }
     link.connection.close(VarInt::from_u32(0), b"done");
@@ -268,16 +268,16 @@ async fn answer(link: &Link, admit: &dyn Admit) -> Result<(), JoinError> {
             JoinReply::Admitted { certificate, name: Some(name), note }
         }
         Err(Refusal::Never(reason)) => {
-            tracing::warn!(addr = %connection.remote_address(), reason, "refused a joiner");
+            tracing::warn!(addr = %connection.remote_address(), reason, "rejected join request");
             JoinReply::Refused { reason }
         }
         Err(Refusal::NotNow(reason)) => {
-            tracing::info!(addr = %connection.remote_address(), reason, "put off a joiner");
+            tracing::info!(addr = %connection.remote_address(), reason, "deferred join request");
             JoinReply::NotNow { reason }
         }
     };
     write_frame(&mut send, &reply).await.map_err(JoinError::Frame)?;
-    // Fails only if the joiner has closed the stream and so does not want an answer.
+    // Fails only if the joining node has closed the stream and no longer wants a response.
     let _ = send.finish();
     Ok(())
 }
@@ -289,7 +289,7 @@ async fn decide(
 ) -> Result<Result<Admitted, Refusal>, JoinError> {
     let signed = exported(connection, &request.public_key)?;
     if !verify_signature(&request.public_key, &signed, &request.proof) {
-        return Ok(Err(Refusal::Never("the proof of the node's key does not hold".to_string())));
+        return Ok(Err(Refusal::Never("the signature of the node's key is invalid".to_string())));
     }
     if let Some(reason) = bad_name(&request.name) {
         return Ok(Err(Refusal::Never(reason)));
@@ -308,13 +308,13 @@ async fn decide(
 
 fn bad_name(name: &str) -> Option<String> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Some(format!("a node's name has 1 to {NAME_BYTES_MAX} bytes, not {}", name.len()));
+        return Some(format!("a node name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", name.len()));
     }
     let odd = name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.'));
-    odd.map(|c| format!("a node's name has letters, digits, '-', '_' and '.', not {c:?}"))
+    odd.map(|c| format!("a node name may contain only letters, digits, '-', '_' and '.', not {c:?}"))
 }
 
-/// Bytes that only the two ends of this TLS session know, for one public key.
+/// Exports keying material for a public key. Only the two ends of this TLS session can compute it.
 fn exported(
     connection: &quinn::Connection,
     public_key: &[u8],

@@ -1,4 +1,4 @@
-//! Network communication of nodes: QUIC with mutual TLS, identity, the join token, mDNS.
+//! Networking between nodes: QUIC with mutual TLS, node identity, join tokens and mDNS.
 //!
 //! This crate authenticates only keys and roles. Callers check in the Raft state whether a node is
 //! still a member.

@@ -1,7 +1,7 @@
-//! Open links to other nodes, by node id: connected when first needed, and kept open.
+//! Pool of links to other nodes, keyed by node ID. Links are dialed on first use and stay open.
 //!
-//! Callers are short-lived (a vote, a forwarded request) and may be dropped at any time, so a task
-//! of its own connects, and all waiting callers share the result.
+//! Callers are short-lived (a vote, a forwarded request) and may be cancelled at any time, so a
+//! separate task dials and all waiting callers share the result.
 
 use super::directory::Directory;
 use super::dismissal::Dismissal;
@@ -21,37 +21,37 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Time by which each address is tried before the next one.
+/// Delay between starting the connection attempts to successive addresses.
 const STAGGER: Duration = Duration::from_millis(100);
-/// Silence at an earlier address of a node after which its link is closed: a working link is never
-/// silent for so long.
+/// How long a link to a node's previous address may be silent before it is closed. A working link
+/// is never silent this long.
 const MOVED_AFTER: Duration = Duration::from_millis(1_300);
-/// Pause between two checks of links whose node may have moved.
+/// Interval for checking links whose node may have moved.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// Pause after every address of a node has failed, unless new ones become known.
+/// Delay after every address of a node has failed, unless the directory changes.
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Error)]
 pub enum LinkError {
-    #[error("no address of node {0} is known")]
+    #[error("no known address for node {0}")]
     NoAddress(NodeId),
-    #[error("node {node} cannot be reached: {reason}")]
+    #[error("node {node} is unreachable: {reason}")]
     Unreachable { node: NodeId, reason: String },
-    #[error("the link to node {node}")]
+    #[error("failed to open a stream to node {node}")]
     Stream {
         node: NodeId,
         #[source]
         source: ConnectionError,
     },
-    #[error("a frame on the link to node {node}: {reason}")]
+    #[error("failed to exchange a frame with node {node}: {reason}")]
     Frame { node: NodeId, reason: String },
-    #[error("node {0} ended the stream without an answer")]
+    #[error("node {0} closed the stream without a response")]
     NoAnswer(NodeId),
-    #[error("node {node} says: {}", dismissal.reason())]
+    #[error("node {node} closed the link: {}", dismissal.reason())]
     Dismissal { node: NodeId, dismissal: Dismissal },
 }
 
-/// Links of one endpoint, by node and purpose.
+/// The outgoing links of one endpoint, by node and protocol.
 pub struct Links {
     endpoint: Arc<Endpoint>,
     directory: Arc<Directory>,
@@ -59,7 +59,7 @@ pub struct Links {
     slots: Mutex<BTreeMap<(NodeId, &'static str), Shared>>,
 }
 
-/// The state of one link, whose changes can be watched.
+/// The watchable state of one link.
 type Shared = Arc<watch::Sender<Slot>>;
 
 #[derive(Clone, Debug)]
@@ -72,11 +72,11 @@ enum Slot {
 
 /// A link whose node was seen at another address.
 struct Watched {
-    /// Packets received on the link, and since when this number has not changed.
+    /// Packets received on the link, and when this count last changed.
     heard: u64,
     since: Instant,
     begun: Instant,
-    /// Packets still arrived long after the node was seen at the other address.
+    /// Whether packets still arrived long after the node was seen at the other address.
     is_there: bool,
 }
 
@@ -85,20 +85,20 @@ impl Links {
         Self { endpoint, directory, slots: Mutex::default() }
     }
 
-    /// Has the addresses of nodes.
+    /// Returns the directory of node addresses.
     pub fn directory(&self) -> &Arc<Directory> {
         &self.directory
     }
 
-    /// The endpoint that opens links.
+    /// Returns the endpoint that opens the links.
     pub fn endpoint(&self) -> &Arc<Endpoint> {
         &self.endpoint
     }
 
-    /// An open link to `node`; connects if there is none.
+    /// Returns an open link to `node`, connecting if there is none.
     ///
     /// # Errors
-    /// When that node answers at none of its addresses.
+    /// When the node responds at none of its addresses.
     pub async fn to(&self, node: &NodeId, alpn: Alpn) -> Result<Connection, LinkError> {
         let slot = self.slot(node, alpn);
         let mut seen = slot.subscribe();
@@ -122,7 +122,7 @@ impl Links {
                 }
                 Slot::Idle => self.dial(node, alpn, &slot),
             }
-            // Fails only without a sender, but `slot` is one.
+            // This fails only if all senders are dropped, and `slot` is a sender.
             let _ = seen.changed().await;
             if let Slot::Down { error, .. } = &*seen.borrow() {
                 return Err(error.clone());
@@ -130,7 +130,7 @@ impl Links {
         }
     }
 
-    /// If the link was closed with a dismissal, return that once: the next call connects again.
+    /// Returns an error once if the link was closed with a dismissal. The next call reconnects.
     fn parted(
         &self,
         node: &NodeId,
@@ -149,16 +149,17 @@ impl Links {
         Err(LinkError::Dismissal { node: node.clone(), dismissal })
     }
 
-    /// Open a stream to `node`.
+    /// Opens a stream to `node`.
     ///
     /// # Errors
-    /// As [`Links::to`], and when the link breaks twice.
+    /// As [`Links::to`], and when the link fails twice.
     pub async fn open(
         &self,
         node: &NodeId,
         alpn: Alpn,
     ) -> Result<(SendStream, RecvStream), LinkError> {
-        // The link may be dead without this being known yet: the second one is new.
+        // The cached link may be dead without our knowing it yet. The second attempt uses a new
+        // link.
         if let Ok(streams) = self.to(node, alpn).await?.open_bi().await {
             return Ok(streams);
         }
@@ -166,10 +167,10 @@ impl Links {
         fresh.open_bi().await.map_err(|source| LinkError::Stream { node: node.clone(), source })
     }
 
-    /// Send `node` one request on a stream of its own, and read one answer.
+    /// Sends one request to `node` on a new stream and reads one response.
     ///
     /// # Errors
-    /// As [`Links::open`], and when no valid answer comes.
+    /// As [`Links::open`], and when no valid response arrives.
     pub async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         node: &NodeId,
@@ -179,8 +180,7 @@ impl Links {
         let link = self.to(node, alpn).await?;
         let streams = match link.open_bi().await {
             Ok(streams) => Ok(streams),
-            // The link may be dead without this being known yet, unless it was closed with a
-            // reason.
+            // The cached link may have been dead, so retry unless it was closed with a dismissal.
             Err(error) if Dismissal::of(&error).is_none() => self.open(node, alpn).await,
             Err(source) => Err(LinkError::Stream { node: node.clone(), source }),
         };
@@ -194,18 +194,18 @@ impl Links {
             spoken(LinkError::Frame { node: node.clone(), reason: error.to_string() })
         };
         write_frame(&mut send, question).await.map_err(failed)?;
-        // If this fails, reading the answer gives the better error.
+        // If this fails, reading the response gives the better error.
         let _ = send.finish();
         let answer = read_frame(&mut receive).await.map_err(failed)?;
         consume_end(&mut receive);
         answer.ok_or_else(|| spoken(LinkError::NoAnswer(node.clone())))
     }
 
-    /// Close links to addresses that their node has left, for as long as this runs: such links are
-    /// silent, and otherwise would count as lost only after seconds.
+    /// Continuously closes links to addresses that their node has left. Such links are silent, and
+    /// would otherwise take seconds to time out.
     pub async fn follow_moves(&self) {
         let mut changes = self.directory.changes();
-        // By link, and the address at which its node was seen.
+        // Keyed by link ID and the address at which its node was last seen.
         let mut watched: BTreeMap<(usize, SocketAddr), Watched> = BTreeMap::new();
         loop {
             let (left, standing) = self.left_behind();
@@ -224,7 +224,7 @@ impl Links {
                     // The node has both addresses.
                     known.is_there = known.begun.elapsed() >= MOVED_AFTER;
                 } else if known.since.elapsed() >= MOVED_AFTER {
-                    tracing::debug!(address = %link.remote_address(), "a node is here no more");
+                    tracing::debug!(address = %link.remote_address(), "closing link to a node's previous address");
                     link.close(
                         1u32.into(),
                         b"nothing is heard here, and the node was seen elsewhere",
@@ -245,8 +245,8 @@ impl Links {
         }
     }
 
-    /// Links to other addresses than the one at which their node was seen last, each with that
-    /// address; and the ids of all open links.
+    /// Returns the links whose node was last seen at another address, each with that address, and
+    /// the IDs of all open links.
     fn left_behind(&self) -> (Vec<(Connection, SocketAddr)>, BTreeSet<usize>) {
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let standing = slots.iter().filter_map(|((node, _), slot)| match &*slot.borrow() {
@@ -256,7 +256,7 @@ impl Links {
         let all: Vec<(NodeId, Connection)> = standing.collect();
         drop(slots);
         let ids = all.iter().map(|(_, link)| link.stable_id()).collect();
-        // The same address in one form: IPv6 sockets give IPv4 addresses in another one.
+        // Canonicalize, because IPv6 sockets report IPv4 addresses in mapped form.
         let one =
             |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
         let elsewhere = |(node, link): (NodeId, Connection)| {
@@ -266,7 +266,7 @@ impl Links {
         (all.into_iter().filter_map(elsewhere).collect(), ids)
     }
 
-    /// The number of packets received on the open link to `node`.
+    /// Returns the number of packets received on the open link to `node`.
     pub fn packets(&self, node: &NodeId, alpn: Alpn) -> Option<u64> {
         match &*self.slot(node, alpn).borrow() {
             Slot::Up(link) => Some(link.stats().udp_rx.datagrams),
@@ -274,7 +274,7 @@ impl Links {
         }
     }
 
-    /// Close every link to `node`, for example after its removal.
+    /// Closes every link to `node`, for example after its removal.
     pub fn drop_links(&self, node: &NodeId, reason: &str) {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         slots.retain(|(known, _), slot| {
@@ -294,7 +294,7 @@ impl Links {
         slot.or_insert_with(|| Arc::new(watch::Sender::new(Slot::Idle))).clone()
     }
 
-    /// Start to connect, unless that is happening already.
+    /// Starts connecting, unless an attempt is already in progress.
     fn dial(&self, node: &NodeId, alpn: Alpn, slot: &Shared) {
         let begun = slot.send_if_modified(|now| {
             let idle = match now {
@@ -326,14 +326,14 @@ impl Links {
     }
 }
 
-/// Read the end of a stream if it has arrived. Dropping the stream without that would send a
+/// Reads the end of a stream if it has arrived. Dropping the stream without this would send a
 /// STOP_SENDING frame, which costs a packet for every heartbeat.
 pub fn consume_end(receive: &mut RecvStream) {
     let _ = receive.read(&mut [0]).now_or_never();
 }
 
-/// Connect to all addresses, each a little after the one before; the first where the node answers
-/// is used.
+/// Connects to all addresses with staggered starts, and uses the first one at which the node
+/// responds.
 async fn race(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],
@@ -353,7 +353,7 @@ async fn race(
     while let Some(outcome) = dials.next().await {
         match outcome {
             Ok(link) => {
-                // A link that this side opened always has a peer: without one the handshake fails.
+                // An outgoing link always has a peer, because the handshake fails without one.
                 let Some(peer) = link.peer else { continue };
                 return Ok((link.connection, peer.role));
             }

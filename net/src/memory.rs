@@ -1,6 +1,6 @@
-//! Memory that a process has freed, but still holds.
+//! Releases freed heap memory that the allocator still holds.
 
-/// Give it back to the kernel.
+/// Returns freed memory to the kernel.
 pub fn trim_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: malloc_trim only releases free memory of this process.

@@ -1,4 +1,4 @@
-//! The program nft, which changes the kernel's rules for packets.
+//! Runs `nft` and queries nftables over netlink.
 
 use bramble_core::model::{HostAlert, HostAlertKind};
 use nix::libc;
@@ -14,7 +14,7 @@ use tokio::process::Command;
 
 /// Programs are looked up in PATH first, then in the directories that a PATH without sbin lacks.
 const DIRECTORIES: [&str; 3] = ["", "/usr/sbin/", "/sbin/"];
-/// Most characters of nft's error that an alert carries.
+/// Maximum number of characters of nft's error in an alert.
 const ALERT_CHARS_MAX: usize = 300;
 /// Messages of `linux/netfilter/nf_tables.h`.
 const GET_TABLE: u16 = (10 << 8) | 1;
@@ -22,14 +22,14 @@ const GET_GENERATION: u16 = (10 << 8) | 16;
 
 #[derive(Debug, Error)]
 pub enum NftError {
-    #[error("running nft")]
+    #[error("failed to run nft")]
     Run(#[source] io::Error),
-    #[error("nft refused: {0}")]
+    #[error("nft rejected the rules: {0}")]
     Refused(String),
 }
 
 impl NftError {
-    /// The alert for a ruleset that failed with this error.
+    /// Returns the alert for a ruleset that failed with this error.
     pub fn alert(&self) -> HostAlert {
         let (kind, message, command) = match self {
             NftError::Run(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -47,10 +47,10 @@ impl NftError {
     }
 }
 
-/// Run these commands; all of them take effect, or none.
+/// Applies an nft script atomically.
 ///
 /// # Errors
-/// Without the program, or when it refuses a command.
+/// When nft is missing or rejects a command.
 pub async fn nft(script: &str) -> Result<(), NftError> {
     let mut child = spawn("nft", &["-f", "-"]).map_err(NftError::Run)?;
     let mut stdin = child.stdin.take().expect("stdin is piped below");
@@ -64,17 +64,17 @@ pub async fn nft(script: &str) -> Result<(), NftError> {
     written.map_err(NftError::Run)
 }
 
-/// Remove a table, if there is one.
+/// Removes a table if it exists.
 pub async fn remove_table(table: &str) {
-    // Without the program, or the right to use it, there was none.
+    // If nft is missing or not permitted, the table was never created.
     let _ = nft(&format!("table {table} {{}}\ndelete table {table}\n")).await;
 }
 
-/// Whether a table such as `inet NAME` exists. Asks the kernel itself: that takes microseconds, where the program takes
-/// milliseconds.
+/// Returns whether a table such as `inet NAME` exists. Uses netlink, which takes microseconds,
+/// rather than nft, which takes milliseconds.
 ///
 /// # Errors
-/// When the kernel does not answer.
+/// When the netlink request fails.
 pub fn has_table(table: &str) -> io::Result<bool> {
     const NAME: u16 = 1;
     let (family, name) = table.split_once(' ').ok_or(io::ErrorKind::InvalidInput)?;
@@ -93,7 +93,7 @@ pub fn has_table(table: &str) -> io::Result<bool> {
     }
 }
 
-/// A counter that the kernel increments with every change to any table.
+/// Returns a counter that the kernel increments with every change to any table.
 pub(crate) fn generation() -> io::Result<u32> {
     // The counter is the first attribute of the response.
     let response = request(GET_GENERATION, libc::NFPROTO_UNSPEC, &[])?;
@@ -129,7 +129,7 @@ fn request(kind: u16, family: i32, attribute: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The standard output of a firewall tool; `None` if it is missing or fails.
+/// Returns the standard output of a firewall tool, or `None` if it is missing or fails.
 pub(crate) async fn output_of(program: &str, arguments: &[&str]) -> Option<Vec<u8>> {
     let output = spawn(program, arguments).ok()?.wait_with_output().await.ok()?;
     output.status.success().then_some(output.stdout)

@@ -1,6 +1,5 @@
-//! Reports changes of this machine's own addresses, as the kernel announces them. Checking at
-//! intervals would notice a change seconds later, and would wake the processor of machines whose
-//! addresses never change.
+//! Watches the host's addresses through netlink notifications. Polling would notice a change
+//! seconds later, and would wake the CPU on hosts whose addresses never change.
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -11,7 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Addresses of some interfaces, and a stream of their changes.
+/// The addresses of the watched interfaces, and a stream of change notifications.
 pub(super) struct OwnAddresses<S> {
     news: BoxStream<'static, ()>,
     skip: S,
@@ -20,11 +19,11 @@ pub(super) struct OwnAddresses<S> {
 }
 
 impl<S: Fn(&str) -> bool> OwnAddresses<S> {
-    /// Watch all interfaces except those whose name `skip` picks. Must be called inside a tokio
+    /// Watches all interfaces except those that `skip` matches. Must be called inside a tokio
     /// runtime.
     ///
     /// # Errors
-    /// The kernel refuses the socket.
+    /// When the netlink socket cannot be opened.
     pub(super) fn watch(skip: S) -> io::Result<Self> {
         let groups = [MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr, MulticastGroup::Link];
         let (socket, _, messages) = new_multicast_connection(&groups)?;
@@ -49,7 +48,7 @@ impl<S: Fn(&str) -> bool> OwnAddresses<S> {
 
 fn addresses(skip: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let all = getifaddrs().into_iter().flatten().filter(|own| !skip(&own.interface_name));
-    // An interface without a cable keeps its address, but cannot be used.
+    // An interface without a carrier keeps its address but is unusable.
     let runs = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_RUNNING);
     let all = all.filter(|own| runs(own.flags));
     all.filter_map(|own| Some(format!("{} {}", own.interface_name, own.address?))).collect()

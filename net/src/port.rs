@@ -1,4 +1,4 @@
-//! Binds the cluster port before it is used, so that a port in use is noticed first.
+//! Binds the cluster port early, so that a port conflict is detected before anything else starts.
 
 use super::endpoint::EndpointError;
 use super::transport;
@@ -9,7 +9,7 @@ use std::net::{SocketAddr, UdpSocket};
 pub struct Port(pub(super) UdpSocket);
 
 impl Port {
-    /// Bind a UDP port; requests are not answered yet.
+    /// Binds a UDP port without serving requests yet.
     ///
     /// # Errors
     /// When the port is in use.

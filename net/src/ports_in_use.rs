@@ -1,7 +1,7 @@
-//! Ports of this host that a program has: it listens there (TCP), or is bound there (UDP).
+//! Lists the host's ports that have a listening TCP socket or a bound UDP socket.
 //!
-//! The kernel lists sockets by state over netlink. Its tables in `/proc` have all of them, and reading them
-//! costs the more, the more memory the machine has: 2 ms with 24 GB, even without any connection.
+//! Netlink can list sockets by state. The tables in `/proc` contain all sockets, and the cost of
+//! reading them grows with the host's memory: 2 ms with 24 GB, even without any connections.
 
 use netlink_packet_core::{
     NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
@@ -13,14 +13,14 @@ use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_SOCK_DIAG};
 use std::fs;
 use std::io;
 
-/// One kind of sockets, in both places where the kernel tells of them.
+/// One kind of socket, as identified over netlink and in `/proc`.
 struct Table {
     protocol: u8,
     family: u8,
     state: StateFlags,
     /// `thread-self`, because a thread may be in another network namespace.
     path: &'static str,
-    /// The state as that file writes it (include/net/tcp_states.h).
+    /// The state as it appears in that file (include/net/tcp_states.h).
     written: &'static str,
 }
 
@@ -58,10 +58,10 @@ const UDP: [Table; 2] = [
     },
 ];
 
-/// Ports in use, ascending.
+/// Returns the ports in use, in ascending order.
 ///
 /// # Errors
-/// The kernel's tables of sockets cannot be read. A host without IPv6 is no error.
+/// When the kernel's socket tables cannot be read. A host without IPv6 is not an error.
 pub fn ports_in_use() -> io::Result<Vec<u16>> {
     let mut ports = of_tables(&TCP)?;
     ports.extend(of_tables(&UDP)?);
@@ -70,7 +70,7 @@ pub fn ports_in_use() -> io::Result<Vec<u16>> {
     Ok(ports)
 }
 
-/// Like [`ports_in_use`], for one transport and in no order.
+/// Like [`ports_in_use`], for one transport and unsorted.
 pub fn ports_in_use_of(tcp: bool) -> io::Result<Vec<u16>> {
     of_tables(if tcp { &TCP } else { &UDP })
 }
@@ -130,7 +130,7 @@ fn by_netlink(table: &Table) -> io::Result<Vec<u16>> {
                 NetlinkPayload::Error(error) => return Err(error.to_io()),
                 _ => {}
             }
-            // Messages are aligned to 4 bytes; the last one may end without.
+            // Messages are aligned to 4 bytes, but the last one may lack the padding.
             let length = (message.header.length as usize).next_multiple_of(4);
             rest = rest.get(length..).unwrap_or_default();
         }
@@ -145,7 +145,7 @@ fn by_file(table: &Table) -> io::Result<Vec<u16>> {
     }
 }
 
-/// The local port of one line, if its socket is in this state (proc(5), `/proc/net/tcp`).
+/// Returns the local port from one line if its socket is in this state (proc(5), `/proc/net/tcp`).
 fn port_of_line(line: &str, state: &str) -> Option<u16> {
     let mut words = line.split_whitespace();
     let local = words.nth(1)?;
@@ -194,7 +194,7 @@ mod tests {
         assert!(ports_in_use().expect("reads").is_sorted());
     }
 
-    /// More sockets than one answer of the kernel has room for.
+    /// Uses more sockets than fit in one netlink response.
     #[test]
     fn many_sockets_are_all_seen() {
         let all: Vec<_> =

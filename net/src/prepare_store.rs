@@ -12,23 +12,24 @@ use std::time::{Duration, Instant};
 const HALF_WRITTEN: &str = ".generating";
 /// The file that sled locks while a store is open.
 const LOCKED: &str = "db";
-/// Longest wait for an earlier user of the store.
+/// How long to wait for the previous user of the store to close it.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
-/// Pause between two checks.
+/// Interval between attempts to take the lock.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Prepare a sled store for opening, also if it was closed just now or not closed properly.
+/// Prepares a sled store for opening, even if it was closed a moment ago or not closed cleanly.
 ///
 /// # Errors
-/// When another process has the store open for longer than a moment
-/// ([`io::ErrorKind::WouldBlock`]), or files cannot be read or changed. A missing store is fine.
+/// When another process keeps the store open ([`io::ErrorKind::WouldBlock`]), or files cannot be
+/// read or changed. A missing store is not an error.
 pub fn prepare_store(store: &Path) -> io::Result<()> {
     wait_until_closed(&store.join(LOCKED))?;
     crate::store_panic::check(store)?;
     remove_half_written(store)
 }
 
-/// Whether an error of reading means damaged data, rather than a full disk or a missing permission.
+/// Returns whether a read error indicates corrupt data, rather than a full disk or a missing
+/// permission.
 pub fn is_read_failure(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData)
         || matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
@@ -66,8 +67,8 @@ pub fn set_aside(damaged: &Path, aside: &Path) -> io::Result<()> {
     damaged.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
-/// sled's threads may still work after it has closed a store, and a child process holds copies of
-/// all locks until it calls execve. sled does not wait for either.
+/// Waits for the store's lock, which sled does not do. sled's threads may still be running after a
+/// store is closed, and a child process holds copies of all locks until it calls execve.
 fn wait_until_closed(path: &Path) -> io::Result<()> {
     let mut file = match File::open(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -91,8 +92,8 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Remove incomplete snapshots of a killed process: sled would use the newest as if it were
-/// complete and report the store as damaged. Their content is still in sled's log.
+/// Removes the incomplete snapshots of a killed process. sled would treat the newest as complete
+/// and report the store as corrupt. Their content is still in sled's log.
 fn remove_half_written(store: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(store) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -125,7 +126,7 @@ mod tests {
             drop(held);
         });
         prepare_store(store.path()).unwrap();
-        assert!(lock().is_ok(), "somebody has it still");
+        assert!(lock().is_ok(), "the lock is still held");
         closing.join().unwrap();
     }
 }

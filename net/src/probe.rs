@@ -1,8 +1,8 @@
-//! Checks whether a node is reachable from this machine, when another has lost contact with it.
+//! Checks whether a node is reachable from this node after another node has lost contact with it.
 //!
-//! The handshake is the best check: it proves the node's key and that its process answers. Without
-//! a handshake, any answer of the kernel shows that only bramble has stopped; silence means that
-//! the machine is gone. Tasks continue without bramble, but not without their machine.
+//! A handshake is the best check: it proves the node's key and that its process responds. Without a
+//! handshake, any response from the kernel shows that only bramble has stopped, and silence means
+//! that the host is down. Tasks keep running without bramble, but not without their host.
 
 use super::echo;
 use super::endpoint::{Alpn, Endpoint};
@@ -16,26 +16,27 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::UdpSocket;
 
-/// Longest wait for an answer, and the interval of datagrams within it, because some may be lost.
+/// Probe timeout, and the interval at which datagrams are resent within it because some may be
+/// lost.
 const ANSWER_MAX: Duration = Duration::from_millis(900);
 const ASK_EVERY: Duration = Duration::from_millis(300);
-/// An open port does not answer such a packet; only a closed one is reported by ICMP.
+/// An open port ignores this packet; a closed port triggers an ICMP error.
 const NOTHING: [u8; 1] = [0];
 
 /// Result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probed {
-    /// The node answers.
+    /// The node responds.
     Here,
-    /// The machine answers, but bramble does not run on it.
+    /// The host responds, but bramble is not running on it.
     MachineOnly,
-    /// Nothing answers.
+    /// Nothing responds.
     Silent,
     /// None of the node's addresses is known.
     Unknown,
 }
 
-/// Try to reach `node` at all its addresses.
+/// Tries to reach `node` at all its addresses.
 pub async fn probe(endpoint: &Endpoint, node: &NodeId, addresses: &[SocketAddr]) -> Probed {
     if addresses.is_empty() {
         return Probed::Unknown;
@@ -56,7 +57,7 @@ pub async fn probe(endpoint: &Endpoint, node: &NodeId, addresses: &[SocketAddr])
     let answers = join_all(addresses.iter().map(|address| answers(*address)));
     tokio::select! {
         () = here => Probed::Here,
-        // `answers` always takes its full time, so the handshakes have had as long.
+        // The host check always takes its full timeout, so the handshakes have had just as long.
         answers = answers => match answers.into_iter().any(|answers| answers) {
             true => Probed::MachineOnly,
             false => Probed::Silent,
@@ -64,7 +65,7 @@ pub async fn probe(endpoint: &Endpoint, node: &NodeId, addresses: &[SocketAddr])
     }
 }
 
-/// Whether a machine answers at all. Takes [`ANSWER_MAX`].
+/// Returns whether the host responds at all. Always takes [`ANSWER_MAX`].
 async fn answers(address: SocketAddr) -> bool {
     let started = tokio::time::Instant::now();
     let any = async {
@@ -79,7 +80,7 @@ async fn answers(address: SocketAddr) -> bool {
     answered
 }
 
-/// Whether a machine reports that this port is closed. If it does not, nothing is known.
+/// Resolves if the host reports that this UDP port is closed. Silence proves nothing.
 async fn refuses(address: SocketAddr) -> bool {
     let ask = async {
         let own: SocketAddr = match address {

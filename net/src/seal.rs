@@ -1,7 +1,8 @@
-//! Encrypts values for the disk or the log, so that only the holder of a key can read them.
+//! Encrypts values that are stored on disk or in the log.
 //!
-//! ChaCha20-Poly1305, because a Raspberry Pi before the fifth has no AES instructions. An encrypted
-//! value belongs to a context (its kind and owner): it cannot be decrypted for another one.
+//! Uses ChaCha20-Poly1305, because Raspberry Pis before the Pi 5 have no AES instructions. Each
+//! ciphertext is bound to a context (its kind and owner) and cannot be decrypted in another
+//! context.
 
 use super::identity::NodeKey;
 use bramble_core::model::Sealed;
@@ -14,26 +15,27 @@ use std::fmt;
 use std::num::NonZeroU32;
 use thiserror::Error;
 
-/// First byte of an encrypted value: the format of the rest (nonce, ciphertext, tag).
+/// First byte of an encrypted value, which identifies the format of the rest (nonce, ciphertext,
+/// tag).
 const FORM: u8 = 1;
-/// Bytes of a key.
+/// Key length in bytes.
 const KEY_BYTES: usize = 32;
 /// Separates keys derived from a node's key from all other uses of that key.
 const NODE_KEY_SALT: &[u8] = b"bramble sealing by node key, 1";
 
 #[derive(Debug, Error)]
 pub enum SealError {
-    #[error("sealing: the system gave no randomness")]
+    #[error("failed to encrypt: the system's random number generator is unavailable")]
     Randomness,
-    #[error("sealing {bytes} bytes failed")]
+    #[error("failed to encrypt {bytes} bytes")]
     Seal { bytes: usize },
-    #[error("a key of {bytes} bytes is none")]
+    #[error("invalid key length: {bytes} bytes")]
     Key { bytes: usize },
-    #[error("{bytes} sealed bytes do not open: another key, or damaged")]
+    #[error("failed to decrypt {bytes} bytes: wrong key or corrupt data")]
     Open { bytes: usize },
 }
 
-/// A key that encrypts and decrypts.
+/// A symmetric encryption key.
 pub struct SealingKey(LessSafeKey);
 
 impl fmt::Debug for SealingKey {
@@ -43,7 +45,7 @@ impl fmt::Debug for SealingKey {
 }
 
 impl SealingKey {
-    /// Create the bytes of a new random key.
+    /// Generates the bytes of a new random key.
     ///
     /// # Errors
     /// When the system provides no randomness.
@@ -53,10 +55,10 @@ impl SealingKey {
         Ok(Secret::new(bytes))
     }
 
-    /// Create a usable key from its bytes.
+    /// Creates a key from its bytes.
     ///
     /// # Errors
-    /// When the number of bytes is wrong.
+    /// When the length is wrong.
     pub fn new(key: &Secret) -> Result<SealingKey, SealError> {
         let bytes = key.expose().len();
         UnboundKey::new(&CHACHA20_POLY1305, key.expose())
@@ -64,16 +66,16 @@ impl SealingKey {
             .map_err(|_| SealError::Key { bytes })
     }
 
-    /// Derive a key from a passphrase (PBKDF2-HMAC-SHA256). Slow on purpose: an attacker needs the
-    /// same rounds for every guess.
+    /// Derives a key from a passphrase (PBKDF2-HMAC-SHA256). This is slow on purpose: an attacker
+    /// needs the same number of rounds for every guess.
     pub fn of_passphrase(passphrase: &Secret, salt: &[u8], rounds: NonZeroU32) -> SealingKey {
         let mut bytes = vec![0; KEY_BYTES];
         pbkdf2::derive(PBKDF2_HMAC_SHA256, rounds, salt, passphrase.expose(), &mut bytes);
         SealingKey::new(&Secret::new(bytes)).expect("a key has as many bytes as were derived")
     }
 
-    /// Encrypt `plain` for `context`, with a random nonce: it has 96 bits, so billions of values
-    /// can be encrypted before two have the same one.
+    /// Encrypts `plain` for `context` with a random 96-bit nonce, which allows billions of values
+    /// before a nonce repeats.
     ///
     /// # Errors
     /// When the system provides no randomness.
@@ -95,10 +97,10 @@ impl SealingKey {
         Ok(Sealed(sealed))
     }
 
-    /// Decrypt a value that was encrypted for the same context.
+    /// Decrypts a value that was encrypted for the same context.
     ///
     /// # Errors
-    /// When it was encrypted with another key or for another context, or is damaged.
+    /// When the value was encrypted with another key or for another context, or is corrupt.
     pub fn open(&self, context: &[&str], sealed: &Sealed) -> Result<Secret, SealError> {
         let failed = || SealError::Open { bytes: sealed.0.len() };
         let Some((&FORM, rest)) = sealed.0.split_first() else { return Err(failed()) };
@@ -115,8 +117,8 @@ impl SealingKey {
     }
 }
 
-/// The parts of a context, each with its length, so that different contexts never give the same
-/// bytes.
+/// Encodes a context with a length prefix for each part, so that different contexts never produce
+/// the same bytes.
 fn bound(context: &[&str]) -> Vec<u8> {
     let mut all = Vec::new();
     for part in context {
@@ -127,7 +129,7 @@ fn bound(context: &[&str]) -> Vec<u8> {
 }
 
 impl NodeKey {
-    /// Derive this node's key for one purpose (HKDF, RFC 5869). It depends only on the private key,
+    /// Derives this node's key for one purpose (HKDF, RFC 5869). It depends only on the private key
     /// and is not stored.
     pub fn sealing_key(&self, purpose: &'static str) -> SealingKey {
         let derived = Salt::new(HKDF_SHA256, NODE_KEY_SALT).extract(self.pkcs8());

@@ -1,7 +1,7 @@
-//! Turns a panic of sled on a damaged file into an ordinary report of damage.
+//! Turns a sled panic on a corrupt file into an ordinary corruption error.
 //!
-//! A release aborts on panic, so the panic cannot be caught, and the node would crash at every
-//! start. Instead, the panic hook marks the store and executes the program again.
+//! Release builds abort on panic, so the panic cannot be caught and the node would crash at every
+//! start. Instead, the panic hook marks the store and re-executes the binary.
 
 use std::cell::RefCell;
 use std::os::unix::process::CommandExt;
@@ -16,7 +16,7 @@ thread_local! {
     static OPENING: RefCell<Option<PathBuf>> = const { RefCell::new(None) };
 }
 
-/// While this exists, a panic of sled on this thread means that the store is damaged.
+/// While this guard exists, a sled panic on this thread means that the store is corrupt.
 pub struct OpeningStore(());
 
 impl OpeningStore {
@@ -32,7 +32,8 @@ impl Drop for OpeningStore {
     }
 }
 
-/// Install the panic hook. Other panics, and those whose store cannot be marked, take their course.
+/// Installs the panic hook. Other panics, and those whose store cannot be marked, go to the
+/// previous hook.
 pub fn restart_on_unreadable_store() {
     let default = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

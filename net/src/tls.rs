@@ -26,18 +26,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
-/// The date for which every certificate is verified: 2000-01-01, when all are valid.
+/// The time at which every certificate is verified: 2000-01-01, when all of them are valid.
 const VERIFY_AT_UNIX_S: u64 = 946_684_800;
 /// The name that every client requests; it is in no certificate and is never checked.
 pub(super) const SERVER_NAME: &str = "node.bramble.internal";
 
 #[derive(Debug, Error)]
 pub enum TlsError {
-    #[error("setting up TLS 1.3")]
+    #[error("failed to set up TLS 1.3")]
     Configure(#[source] Error),
-    #[error("the cluster's CA certificate is unusable")]
+    #[error("the cluster's CA certificate is invalid")]
     Authority(#[source] Error),
-    #[error("the TLS settings do not fit QUIC")]
+    #[error("the TLS configuration is not compatible with QUIC")]
     Quic(#[source] quinn::crypto::rustls::NoInitialCipherSuite),
     #[error("the certificate does not chain to the cluster's CA")]
     NotIssued(#[source] Error),
@@ -48,8 +48,8 @@ pub enum TlsError {
 pub(super) struct Believed {
     /// CA certificates (DER).
     pub cas: Vec<Vec<u8>>,
-    /// Masters known by their keys. A master that proves such a key is trusted whichever CA
-    /// certified it: the CA may have been replaced while this node was off.
+    /// Masters pinned by key. A master that proves such a key is trusted regardless of which CA
+    /// certified it, because the CA may have been replaced while this node was off.
     pub pinned: BTreeSet<NodeId>,
 }
 
@@ -80,8 +80,8 @@ fn verify_chain(end_entity: &CertificateDer<'_>, roots: &RootCertStore) -> Resul
 #[derive(Clone, Debug)]
 pub(super) enum Trust {
     Nodes(Arc<Believed>),
-    /// By the certificate with this SHA-256, which the server must send too: a joiner knows nothing
-    /// else.
+    /// Trust the CA certificate with this SHA-256, which the server must send. A joining node knows
+    /// nothing else.
     Digest([u8; 32]),
 }
 
@@ -99,8 +99,8 @@ fn verify_at() -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(VERIFY_AT_UNIX_S))
 }
 
-/// ring, set here so that no process-wide default is needed. ChaCha20 comes first on machines
-/// without AES instructions (every Pi before the 5), where it is several times faster.
+/// Returns the ring provider, so that no process-wide default is needed. ChaCha20 is preferred on
+/// CPUs without AES instructions (every Pi before the Pi 5), where it is several times faster.
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     if !has_aes() {
@@ -132,10 +132,10 @@ fn roots_of(ca: &[u8]) -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-/// Check that `certificate` (DER) was issued by `ca` (DER) for a node.
+/// Checks that the node certificate `certificate` (DER) was issued by `ca` (DER).
 ///
 /// # Errors
-/// When it was not issued by that CA, or cannot be read.
+/// When it was not issued by that CA, or cannot be parsed.
 pub(super) fn verify_issued(certificate: &[u8], ca: &[u8]) -> Result<(), TlsError> {
     let roots = roots_of(ca).map_err(TlsError::Authority)?;
     verify_chain(&CertificateDer::from(certificate), &roots).map_err(TlsError::NotIssued)
@@ -175,7 +175,7 @@ impl ServerCertVerifier for ServerVerifier {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken between nodes".into()))
+        Err(Error::General("TLS 1.2 is not supported between nodes".into()))
     }
 
     fn verify_tls13_signature(
@@ -224,7 +224,7 @@ impl ClientCertVerifier for ClientVerifier {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken between nodes".into()))
+        Err(Error::General("TLS 1.2 is not supported between nodes".into()))
     }
 
     fn verify_tls13_signature(
@@ -242,8 +242,8 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// The certificates that a node sends: its own and its CA's, so that a joiner can find the CA whose
-/// hash is in its token.
+/// Returns the chain that a node sends. It includes the CA certificate, so that a joining node can
+/// find the CA whose hash is in its token.
 fn chain(identity: &Identity) -> Vec<CertificateDer<'static>> {
     [&identity.certificate, &identity.ca].map(|der| CertificateDer::from(der.clone())).to_vec()
 }
@@ -252,10 +252,10 @@ fn private_key(identity: &Identity) -> PrivatePkcs8KeyDer<'static> {
     PrivatePkcs8KeyDer::from(identity.key.pkcs8().to_vec())
 }
 
-/// Settings of the side that connects: it offers `alpn` and, if it has one, presents its identity.
+/// Returns the client configuration, which offers `alpn` and presents the identity if there is one.
 ///
 /// # Errors
-/// When the identity's parts are unusable.
+/// When the identity is invalid.
 pub(super) fn client_config(
     trust: Trust,
     identity: Option<&Identity>,
@@ -274,17 +274,17 @@ pub(super) fn client_config(
             .map_err(TlsError::Configure)?,
         None => builder.with_no_client_auth(),
     };
-    // Resumption brought nothing in measurements, and a resumed session would skip the verifier.
+    // Resumption showed no benefit in measurements, and a resumed session would skip the verifier.
     config.resumption = Resumption::disabled();
     config.alpn_protocols = vec![alpn.to_vec()];
     quinn::crypto::rustls::QuicClientConfig::try_from(config).map(Arc::new).map_err(TlsError::Quic)
 }
 
-/// Settings of the side that listens. A client may have no certificate; the endpoint then only lets
-/// it join.
+/// Returns the server configuration. Client certificates are optional; the endpoint only lets a
+/// client without one join.
 ///
 /// # Errors
-/// When the identity's parts are unusable.
+/// When the identity is invalid.
 pub(super) fn server_config(
     identity: &Identity,
     believed: Arc<Believed>,

@@ -1,8 +1,8 @@
-//! The join token: with it a new node finds the right cluster and is admitted.
+//! The join token, with which a new node identifies the right cluster and is admitted.
 //!
-//! `BRAMBLE-1-<ca hash>-<secret>`: 64 hex digits of the CA certificate's SHA-256, then 32 hex
-//! digits of secret and 8 of checksum. People type tokens, so each kind of mistake has its own
-//! message.
+//! The format is `BRAMBLE-1-<ca hash>-<secret>`: 64 hex digits of the CA certificate's SHA-256,
+//! then 32 hex digits of secret and 8 of checksum. Users type tokens, so each kind of mistake has
+//! its own message.
 
 use rand::TryRngCore;
 use rand::rngs::OsRng;
@@ -22,15 +22,16 @@ const SECRET_HEX: usize = (SECRET_BYTES + CHECKSUM_BYTES) * 2;
 pub enum TokenError {
     #[error("a join token starts with {PREFIX}")]
     Prefix,
-    #[error("this token is of version {0:?}; this bramble understands version 1: upgrade it")]
+    #[error("the token has version {0:?}, but this bramble supports only version 1. Upgrade \
+         bramble")]
     Version(String),
-    #[error("the token is cut short or too long: its {part} has {got} characters, not {want}")]
+    #[error("the token is truncated or too long: its {part} has {got} characters, not {want}")]
     Length { part: &'static str, got: usize, want: usize },
-    #[error("the token's {part} may hold only 0-9 and a-f, not {found:?}")]
+    #[error("the token's {part} may contain only 0-9 and a-f, not {found:?}")]
     Character { part: &'static str, found: char },
     #[error("the token is mistyped: its checksum does not match; copy it again")]
     Checksum,
-    #[error("making a token: the system gave no randomness")]
+    #[error("failed to generate a token: the system's random number generator is unavailable")]
     Randomness,
 }
 
@@ -39,12 +40,12 @@ pub enum TokenError {
 pub struct JoinToken {
     /// SHA-256 of the cluster's CA certificate (DER).
     pub ca_sha256: [u8; 32],
-    /// Machines that know this may join.
+    /// Any host that knows this secret may join.
     pub secret: [u8; SECRET_BYTES],
 }
 
 impl JoinToken {
-    /// Create a token with a new secret for the cluster with this CA certificate (DER).
+    /// Creates a token with a new secret for the cluster with this CA certificate (DER).
     ///
     /// # Errors
     /// When the system provides no randomness.
@@ -54,23 +55,23 @@ impl JoinToken {
         Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret })
     }
 
-    /// Whether the token is for the CA of this certificate (DER). After the CA was replaced,
-    /// earlier tokens of the same cluster are not.
+    /// Returns whether the token is for this CA certificate (DER). After a CA replacement, earlier
+    /// tokens of the same cluster no longer match.
     pub fn names_ca(&self, ca_der: &[u8]) -> bool {
         self.ca_sha256 == <[u8; 32]>::from(Sha256::digest(ca_der))
     }
 
-    /// The start of the CA's hash, in the form of [`short_ca`].
+    /// Returns the prefix of the CA hash, in the same form as [`short_ca`].
     pub fn ca_short(&self) -> String {
         short(&self.ca_sha256)
     }
 
-    /// Lower-case hex SHA-256 of the secret: the form that the cluster stores.
+    /// Returns the lowercase hex SHA-256 of the secret, which is what the cluster stores.
     pub fn secret_sha256(&self) -> String {
         secret_digest(&self.secret)
     }
 
-    /// Whether a stored digest belongs to this token's secret; takes constant time.
+    /// Returns whether a stored digest matches this token's secret, in constant time.
     pub fn matches(&self, secret_sha256: &str) -> bool {
         same(self.secret_sha256().as_bytes(), secret_sha256.as_bytes())
     }
@@ -84,7 +85,8 @@ impl JoinToken {
     }
 }
 
-/// The start of a CA certificate's hash (DER): enough to distinguish two, and not secret.
+/// Returns a prefix of the hash of a CA certificate (DER). It is long enough to tell CAs apart, and
+/// is not secret.
 pub fn short_ca(ca_der: &[u8]) -> String {
     short(&Sha256::digest(ca_der))
 }
@@ -93,12 +95,12 @@ fn short(digest: &[u8]) -> String {
     hex::encode(&digest[..CA_SHORT_BYTES])
 }
 
-/// The digest of a secret, for storing and comparing.
+/// Returns the digest of a secret, for storage and comparison.
 pub(super) fn secret_digest(secret: &[u8]) -> String {
     hex::encode(Sha256::digest(secret))
 }
 
-/// Compare in a time that does not depend on where the difference is.
+/// Compares in constant time.
 fn same(a: &[u8], b: &[u8]) -> bool {
     let difference = a.iter().zip(b).fold(0, |seen, (x, y)| std::hint::black_box(seen | (x ^ y)));
     a.len() == b.len() && difference == 0
@@ -120,7 +122,7 @@ impl fmt::Display for JoinToken {
 }
 
 impl fmt::Debug for JoinToken {
-    /// Leaves the secret out, so that no log can contain it.
+    /// Omits the secret, so that it never reaches a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "JoinToken({PREFIX}{}-...)", hex::encode(self.ca_sha256))
     }
@@ -151,7 +153,7 @@ impl FromStr for JoinToken {
     }
 }
 
-/// Decode exactly `want` hex digits.
+/// Decodes exactly `want` hex digits.
 fn digits(part: &'static str, text: &str, want: usize) -> Result<Vec<u8>, TokenError> {
     if let Some(found) = text.chars().find(|c| !c.is_ascii_hexdigit()) {
         return Err(TokenError::Character { part, found });

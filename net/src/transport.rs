@@ -1,7 +1,8 @@
-//! QUIC settings, with little memory per link, so that one master can serve thousands.
+//! QUIC transport settings, tuned for low memory per link so that one master can serve thousands of
+//! agents.
 //!
-//! Measured: 10,000 agents use 28 KB each with these settings; a link gets larger windows only
-//! after its peer was authenticated.
+//! Measured: 10,000 agents use 28 KB each with these settings. A link gets larger windows only
+//! after its peer is authenticated.
 
 use super::endpoint::{Alpn, EndpointOptions};
 use quinn::{
@@ -15,60 +16,60 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Interval at which the connecting side sends a keep-alive. The answer shows it that the link
-/// works, so one timer per link is enough.
+/// Keep-alive interval of the connecting side. The acknowledgement shows that the link works, so
+/// one timer per link is enough.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Silence after which a link counts as lost, in milliseconds: several keep-alives, because packets
-/// get lost and small machines pause.
+/// Idle timeout in milliseconds. It spans several keep-alives, because packets get lost and small
+/// hosts stall.
 const IDLE_MAX_MS: u32 = 5_000;
-/// Most unread bytes of one stream.
+/// Receive window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Most unread bytes of a link: at first, of an agent (image loads), of a master (snapshots).
+/// Receive window of a link: initially, for an agent (image loads), and for a master (snapshots).
 const LINK_WINDOW_BYTES: u32 = 64 * 1024;
 const LINK_WINDOW_AGENT_BYTES: u32 = 512 * 1024;
 const LINK_WINDOW_RAFT_BYTES: u32 = 1024 * 1024;
-/// Most unread bytes of a link that carries images.
+/// Receive window of a link that carries images.
 const LINK_WINDOW_PEER_BYTES: u32 = 2 * 1024 * 1024;
-/// Most unread bytes of a link with requests of many clients: as much as all its streams may hold,
-/// so that clients that do not read do not delay others.
+/// Receive window of a link that carries API requests. It covers the windows of all its streams, so
+/// that clients that do not read cannot block others.
 const LINK_WINDOW_API_BYTES: u32 = STREAMS_API_MAX * STREAM_WINDOW_BYTES;
-/// Bytes sent but not acknowledged, per link.
+/// Maximum unacknowledged bytes per link.
 const SEND_WINDOW_BYTES: u64 = 1024 * 1024;
-/// Most streams that the peer may open: before it is authenticated, between agent and master, in
-/// Raft.
+/// Maximum concurrent streams that the peer may open: before authentication, between agent and
+/// master, for Raft, and for the API.
 const STREAMS_MAX: u32 = 4;
 const STREAMS_AGENT_MAX: u32 = 64;
 const STREAMS_RAFT_MAX: u32 = 256;
 const STREAMS_API_MAX: u32 = 256;
-/// Most bytes of waiting datagrams.
+/// Size of the datagram buffers.
 const DATAGRAM_BYTES: usize = 4 * 1024;
-/// Wanted size of socket buffers in bytes. The kernel may give less (net.core.rmem_max).
+/// Requested socket buffer size in bytes. The kernel may grant less (net.core.rmem_max).
 const SOCKET_BUFFER_BYTES: usize = 8 * 1024 * 1024;
-/// Bytes of a link's id.
+/// Length of a QUIC connection ID.
 const LINK_ID_BYTES: usize = 8;
-/// Most handshakes whose first packet has not been read yet.
+/// Maximum number of incoming handshakes whose first packet has not been read yet.
 const INCOMING_MAX: usize = 1024;
 
-/// Bind a UDP socket; one bound to an IPv6 wildcard also serves IPv4.
+/// Binds a UDP socket. A socket on the IPv6 wildcard address also serves IPv4.
 pub(super) fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Small buffers lose packets when many arrive at once; QUIC sends them again, so this is no
-    // error.
+    // Small buffers drop packets in bursts. QUIC retransmits them, so this is not an error.
     if socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES).is_err()
         || socket.set_send_buffer_size(SOCKET_BUFFER_BYTES).is_err()
     {
-        tracing::debug!(%addr, "socket buffers keep their default size");
+        tracing::debug!(%addr, "failed to resize socket buffers, using the default size");
     }
     socket.bind(&SockAddr::from(addr))?;
     socket.set_nonblocking(true)?;
     Ok(socket.into())
 }
 
-/// With the same seed, a restarted node answers packets of its earlier links so that the other side
-/// closes these at once (RFC 9000, 10.3); without it, the other side waits for its timeout.
+/// Returns the endpoint configuration. With the same seed, a restarted node sends stateless resets
+/// for its earlier links (RFC 9000, 10.3), so peers close them immediately instead of waiting for
+/// their timeout.
 pub(super) fn endpoint_config(seed: Option<&[u8; 32]>) -> EndpointConfig {
     let Some(seed) = seed else { return EndpointConfig::default() };
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, seed)));
@@ -76,7 +77,8 @@ pub(super) fn endpoint_config(seed: Option<&[u8; 32]>) -> EndpointConfig {
     config
 }
 
-/// Ids of links. With quinn's own generator, packets of an earlier process would get no answer.
+/// Generates random connection IDs. With quinn's default generator, packets for an earlier process
+/// would get no stateless reset.
 struct AnyId;
 
 impl ConnectionIdGenerator for AnyId {
@@ -131,7 +133,7 @@ pub(super) fn server_config(
     config
 }
 
-/// Raise the limits of a link whose peer was authenticated.
+/// Raises the limits of a link once its peer is authenticated.
 pub(super) fn open_up(connection: &quinn::Connection, alpn: Alpn, dialled: bool) {
     let (streams, window) = match alpn {
         Alpn::Agent if dialled => (STREAMS_AGENT_MAX, LINK_WINDOW_AGENT_BYTES),
@@ -145,8 +147,8 @@ pub(super) fn open_up(connection: &quinn::Connection, alpn: Alpn, dialled: bool)
     connection.set_receive_window(VarInt::from_u32(window));
 }
 
-/// Sets the date of address tokens by the monotonic clock: if the wall clock jumped at boot, they
-/// would seem expired.
+/// Timestamps address validation tokens with the monotonic clock. They would seem expired if the
+/// wall clock jumped at boot.
 struct SinceStart(Instant);
 
 impl TimeSource for SinceStart {

@@ -1,7 +1,8 @@
-//! The authority for HTTPS: it signs the certificates that browsers see for apps without one of their own.
+//! The HTTPS CA, which signs the certificates that browsers see for apps without their own.
 //!
-//! Browsers do not know the keys of the cluster's own authority (Ed25519), so this one has another kind. Users
-//! let their machines trust its certificate, or replace it by an authority that these trust already.
+//! Browsers do not support the cluster CA's key type (Ed25519), so this CA uses ECDSA P-256. Users
+//! either trust its certificate on their computers or replace it with a CA that those already
+//! trust.
 
 use bramble_protocol::secret::Secret;
 use rcgen::{
@@ -14,41 +15,41 @@ use time::{Duration, OffsetDateTime};
 use x509_parser::asn1_rs::Tag;
 use x509_parser::pem::Pem;
 
-/// Common name of the authority, as browsers list it.
+/// Common name of the CA, as shown by browsers.
 const NAME: &str = "bramble HTTPS authority";
-/// Days for which a certificate is valid; Apple's systems accept no more than 825.
+/// Certificate lifetime in days. Apple's systems accept no more than 825.
 const VALID_DAYS: i64 = 800;
-/// Days before the present in which it is valid already: clocks differ.
+/// Days by which a certificate is backdated, to allow for clock skew.
 const EARLIER_DAYS: i64 = 2;
-/// Before this year, the clock of the cluster is certainly wrong.
+/// A cluster clock before this year is certainly wrong.
 const YEAR_FIRST: i32 = 2025;
 const YEAR_LAST: i32 = 2099;
-/// Earlier authorities whose word for the present one is kept.
+/// Maximum number of retained cross-certificates from earlier CAs.
 const VOUCHERS_MAX: usize = 5;
 
 #[derive(Debug, Error)]
 pub enum WebAuthorityError {
-    #[error("making a key or certificate for HTTPS")]
+    #[error("failed to generate a key or certificate for HTTPS")]
     Make(#[source] rcgen::Error),
-    #[error("the secret is not a certificate and its private key in PEM")]
+    #[error("the secret must contain a certificate and its private key in PEM format")]
     NoPem,
-    #[error("the certificate is that of a server, not of an authority: it needs CA:TRUE")]
+    #[error("the certificate is a server certificate, not a CA certificate: it needs CA:TRUE")]
     NoAuthority,
-    #[error("the authority for HTTPS is not usable: its certificate or key cannot sign")]
+    #[error("the HTTPS CA is invalid: its certificate or key cannot sign")]
     Unusable(#[source] rcgen::Error),
 }
 
-/// See the module.
+/// The HTTPS CA, including its private key.
 pub struct WebAuthority {
-    /// PEM.
+    /// The CA certificate (PEM).
     certificate: String,
-    /// Further certificates, PEM: by which earlier authorities vouch for this one.
+    /// Cross-certificates (PEM) that chain this CA to earlier ones.
     vouchers: Vec<String>,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl WebAuthority {
-    /// Make a new authority: its certificate and its private key, in PEM.
+    /// Generates a new CA and returns its certificate and private key in PEM.
     ///
     /// # Errors
     /// When the system provides no randomness.
@@ -66,10 +67,10 @@ impl WebAuthority {
         Ok(Secret::new((certificate.pem() + &key.serialize_pem()).into_bytes()))
     }
 
-    /// The authority with this certificate and key, in PEM.
+    /// Loads a CA from its certificate and key in PEM.
     ///
     /// # Errors
-    /// When they are none.
+    /// When the PEM does not contain a CA certificate and a usable key.
     pub fn open(pem: &Secret) -> Result<WebAuthority, WebAuthorityError> {
         let text = std::str::from_utf8(pem.expose()).map_err(|_| WebAuthorityError::NoPem)?;
         let mut vouchers: Vec<String> = blocks(text, "CERTIFICATE").collect();
@@ -85,10 +86,11 @@ impl WebAuthority {
         Ok(WebAuthority { certificate, vouchers, issuer })
     }
 
-    /// The authority that follows this one, with the word of this one for it: who knows this one believes the next.
+    /// Cross-signs the next CA, so that clients that trust this CA also trust the next. Returns the
+    /// next CA with the cross-certificates appended.
     ///
     /// # Errors
-    /// When the next one is no authority, or has a name that cannot be repeated.
+    /// When the next CA is invalid, or its subject name cannot be reproduced exactly.
     pub fn vouch(&self, next: &Secret) -> Result<Secret, WebAuthorityError> {
         let mut text = String::from_utf8_lossy(next.expose()).into_owned();
         let certificate = certificate_of(&text).ok_or(WebAuthorityError::NoPem)?;
@@ -97,7 +99,7 @@ impl WebAuthority {
         }
         let mut params = CertificateParams::default();
         params.distinguished_name = name_of(&certificate).ok_or(WebAuthorityError::NoPem)?;
-        // Below it may be the word of this one for an authority after the next.
+        // No path length limit, because the next CA may cross-sign its own successor.
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = date_time_ymd(2000, 1, 1);
@@ -110,27 +112,29 @@ impl WebAuthority {
         Ok(Secret::new(text.into_bytes()))
     }
 
-    /// Make a certificate for these names and addresses, of which the first one is shown, valid from the present second since 1970: itself, that of the authority, and
-    /// its private key, in PEM.
+    /// Issues a certificate for these names and addresses; the first is the common name. `now` is
+    /// the Unix time in seconds. Returns the certificate, the CA certificate and the private key in
+    /// PEM.
     ///
     /// # Errors
-    /// When the name is none for a certificate.
+    /// When a name is not valid in a certificate.
     pub fn issue(&self, names: &[String], now: i64) -> Result<Secret, WebAuthorityError> {
         let (issued, key) = self.sign(names, now)?;
         Ok(Secret::new((issued + &self.certificate + &key).into_bytes()))
     }
 
-    /// As [`WebAuthority::issue`], for clients that may know an earlier authority only.
+    /// Like [`WebAuthority::issue`], but includes the cross-certificates for clients that only
+    /// trust an earlier CA.
     ///
     /// # Errors
-    /// The same.
+    /// As [`WebAuthority::issue`].
     pub fn issue_for_api(&self, names: &[String], now: i64) -> Result<Secret, WebAuthorityError> {
         let (issued, key) = self.sign(names, now)?;
         let vouchers = self.vouchers.concat();
         Ok(Secret::new((issued + &vouchers + &self.certificate + &key).into_bytes()))
     }
 
-    /// A certificate and its private key, in PEM.
+    /// Returns a new certificate and its private key in PEM.
     fn sign(&self, names: &[String], now: i64) -> Result<(String, String), WebAuthorityError> {
         let key =
             KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(WebAuthorityError::Make)?;
@@ -151,12 +155,12 @@ impl WebAuthority {
     }
 }
 
-/// The first certificate of a text in PEM.
+/// Returns the first certificate in a PEM text.
 pub fn certificate_of(text: &str) -> Option<String> {
     block(text, "CERTIFICATE")
 }
 
-/// A certificate (DER) in PEM.
+/// Encodes a DER certificate as PEM.
 pub fn certificate_pem(der: &[u8]) -> String {
     pem::encode_config(
         &pem::Pem::new("CERTIFICATE", der),
@@ -164,19 +168,20 @@ pub fn certificate_pem(der: &[u8]) -> String {
     )
 }
 
-/// From when until when the first certificate of a text in PEM is valid, in seconds since 1970.
+/// Returns the start and end of the validity period of the first certificate in a PEM text, in Unix
+/// seconds.
 pub fn validity(pem: &[u8]) -> Option<(i64, i64)> {
     let first = Pem::iter_from_buffer(pem).next()?.ok()?;
     let validity = first.parse_x509().ok()?.validity().clone();
     Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
 }
 
-/// The first part of a text in PEM whose kind ends like this.
+/// Returns the first PEM block whose label ends with `kind`.
 fn block(text: &str, kind: &str) -> Option<String> {
     blocks(text, kind).next()
 }
 
-/// The parts of a text in PEM whose kind ends like this.
+/// Returns all PEM blocks whose label ends with `kind`.
 fn blocks<'a>(text: &'a str, kind: &str) -> impl Iterator<Item = String> + use<'a> {
     let head = format!("{kind}-----");
     let mut lines = text.lines();
@@ -200,13 +205,13 @@ fn key_of(text: &str) -> Result<KeyPair, WebAuthorityError> {
     KeyPair::from_pem(&key).map_err(WebAuthorityError::Unusable)
 }
 
-/// Whether clients accept certificates that this one (PEM) has signed.
+/// Returns whether this certificate (PEM) is a CA certificate.
 fn may_sign(certificate: &str) -> bool {
     let pem = Pem::iter_from_buffer(certificate.as_bytes()).next().and_then(Result::ok);
     pem.is_some_and(|pem| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca()))
 }
 
-/// The name of a certificate (PEM), to be written again. `None`: it would not be the same, byte by byte.
+/// Returns the subject of a certificate (PEM), or `None` if it cannot be re-encoded byte for byte.
 fn name_of(certificate: &str) -> Option<DistinguishedName> {
     let pem = Pem::iter_from_buffer(certificate.as_bytes()).next()?.ok()?;
     let parsed = pem.parse_x509().ok()?;
@@ -220,7 +225,7 @@ fn name_of(certificate: &str) -> Option<DistinguishedName> {
             Tag::Ia5String => DnValue::Ia5String(text.try_into().ok()?),
             _ => return None,
         };
-        // It holds each kind once.
+        // `DistinguishedName` holds each attribute type only once.
         if name.get(&kind).is_some() {
             return None;
         }

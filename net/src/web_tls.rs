@@ -1,4 +1,4 @@
-//! TLS as browsers speak it: of a server that they ask, and of clients that do without their checks.
+//! TLS for HTTPS: server configurations, and a verifier for clients that skip certificate checks.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -13,7 +13,7 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum WebTlsError {
-    #[error("no PEM: {0}")]
+    #[error("invalid PEM: {0}")]
     Pem(#[from] rustls::pki_types::pem::Error),
     #[error("no certificate")]
     Empty,
@@ -21,10 +21,10 @@ pub enum WebTlsError {
     Key(#[from] rustls::Error),
 }
 
-/// The certificate chain and the private key of a text in PEM.
+/// Parses the certificate chain and private key from a PEM text.
 ///
 /// # Errors
-/// One of them is missing or not usable, or they do not belong together.
+/// When either is missing or invalid, or they do not match.
 pub fn certified_key(pem: &[u8]) -> Result<CertifiedKey, WebTlsError> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>()?;
     if chain.is_empty() {
@@ -36,10 +36,10 @@ pub fn certified_key(pem: &[u8]) -> Result<CertifiedKey, WebTlsError> {
     Ok(certified)
 }
 
-/// The settings of a server that speaks these protocols, the most preferred one first.
+/// Returns a server configuration with these ALPN protocols, most preferred first.
 ///
 /// # Errors
-/// The cryptography that is built in does not work.
+/// When the built-in crypto provider does not support the default TLS versions.
 pub fn web_server(
     keys: Arc<dyn ResolvesServerCert>,
     protocols: &[&[u8]],
@@ -52,7 +52,7 @@ pub fn web_server(
     Ok(config)
 }
 
-/// The settings of a server for HTTP/1 with the certificate and key of a text in PEM.
+/// Returns an HTTP/1 server configuration with the certificate and key from a PEM text.
 ///
 /// # Errors
 /// See [`certified_key`].
@@ -61,8 +61,8 @@ pub fn web_server_with(pem: &[u8]) -> Result<Arc<ServerConfig>, WebTlsError> {
     Ok(Arc::new(web_server(Arc::new(keys), &[b"http/1.1"])?))
 }
 
-/// Accepts every certificate of a server, for those who do not rely on who answers, or look at the certificate
-/// themselves.
+/// Accepts any server certificate. For clients that do not rely on the server's identity, or that
+/// inspect the certificate themselves.
 #[derive(Debug)]
 pub struct AnyCertificate(pub Arc<CryptoProvider>);
 

@@ -1,5 +1,5 @@
-//! Passes questions to other name servers, byte for byte, so that every kind of record works; names that end
-//! with `.local` to the machines of the network, by multicast DNS.
+//! Forwards queries to upstream DNS servers byte for byte, so that every record type works. Names
+//! under `.local` are resolved with multicast DNS.
 
 use super::upstream::Upstream;
 use hickory_proto::op::{Message, Query, ResponseCode};
@@ -16,20 +16,20 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout};
 
-/// Longest wait for one server.
+/// Timeout for each upstream server.
 const SERVER_MAX: Duration = Duration::from_secs(2);
-/// Pause before a question is sent once more: datagrams get lost.
+/// Delay before a query is retransmitted, because datagrams can be lost.
 const SEND_AGAIN: Duration = Duration::from_millis(600);
-/// A server that answered none of so many questions is left out for a while, so that programs of a machine
-/// without the internet get their errors at once.
+/// A server is skipped for a while after this many consecutive timeouts, so that clients on an
+/// offline host fail fast.
 const MISSES_MAX: u32 = 3;
 const SILENT_FOR: Duration = Duration::from_secs(10);
 /// Multicast DNS (RFC 6762).
 const LOCAL: &str = "local";
 const MULTICAST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251)), 5353);
-/// Machines answer within a fraction of it.
+/// Hosts normally respond in a fraction of this time.
 const MULTICAST_MAX: Duration = Duration::from_millis(700);
-/// Bytes of an answer.
+/// Maximum size of a response.
 const ANSWER_BYTES_MAX: usize = 65_535;
 
 #[derive(Default)]
@@ -39,19 +39,19 @@ pub(super) struct Forwarder {
     misses: Mutex<BTreeMap<SocketAddr, Misses>>,
 }
 
-/// Questions in a row without an answer.
+/// Consecutive queries that timed out.
 struct Misses {
     count: u32,
     last: Instant,
 }
 
 impl Forwarder {
-    /// Never ask at these addresses.
+    /// Excludes these addresses from the upstream servers.
     pub fn skip(&self, own: Vec<IpAddr>) {
         *self.own.lock().unwrap_or_else(PoisonError::into_inner) = own;
     }
 
-    /// The answer of the first server that has one.
+    /// Returns the response of the first server that can answer the query.
     pub async fn ask(&self, query: &Query, question: &[u8], stream: bool) -> Option<Vec<u8>> {
         let name = query.name().to_ascii().to_ascii_lowercase();
         if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
@@ -70,10 +70,10 @@ impl Forwarder {
             let answered = timeout(SERVER_MAX, asked).await;
             self.note(server, answered.is_ok());
             match answered {
-                // Another server may know more.
+                // Another server may be able to answer.
                 Ok(Ok(answer)) if is_poor(&answer) => poor = poor.or(Some(answer)),
                 Ok(Ok(answer)) => return Some(answer),
-                // No way to it, or no server there: known at once.
+                // The server is unreachable, refused the connection or timed out.
                 Ok(Err(_)) | Err(_) => {}
             }
         }
@@ -100,14 +100,14 @@ impl Forwarder {
     }
 }
 
-/// Whether a server says that it does not want to answer, or cannot.
+/// Returns whether the response is SERVFAIL or REFUSED.
 fn is_poor(answer: &[u8]) -> bool {
     const SERVFAIL: u8 = 2;
     const REFUSED: u8 = 5;
     answer.get(3).is_some_and(|flags| [SERVFAIL, REFUSED].contains(&(flags & 0xf)))
 }
 
-/// An address of this machine from which any port can be used.
+/// Returns the wildcard address with an ephemeral port, in the server's address family.
 fn any(server: IpAddr) -> SocketAddr {
     match server {
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -117,7 +117,7 @@ fn any(server: IpAddr) -> SocketAddr {
 
 async fn over_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(any(server.ip())).await?;
-    // From then on, only answers of this server are received, and its errors.
+    // A connected socket receives only this server's responses, and its ICMP errors.
     socket.connect(server).await?;
     let (asked, id) = renumbered(question);
     socket.send(&asked).await?;
@@ -143,19 +143,19 @@ async fn over_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// The question with a number that others cannot guess, and that number.
+/// Returns the query with a random ID to prevent spoofing, and that ID.
 fn renumbered(question: &[u8]) -> (Vec<u8>, [u8; 2]) {
     let id: [u8; 2] = rand::random();
     ([&id, question.get(2..).unwrap_or_default()].concat(), id)
 }
 
-/// The answer with the number of the client's question.
+/// Returns the response with the ID of the client's query.
 fn answered(question: &[u8], answer: &[u8]) -> Vec<u8> {
     [question.get(..2).unwrap_or_default(), answer.get(2..).unwrap_or_default()].concat()
 }
 
-/// Ask all machines of this one's networks; the first answer counts. Without any, there is no such name; but
-/// for an IPv6 address, as many machines have none and do not say so.
+/// Sends the query to all local networks and returns the first response. No response means
+/// NXDOMAIN, except for AAAA queries: many hosts have no IPv6 address and stay silent.
 async fn multicast(query: &Query, question: &[u8]) -> Option<Vec<u8>> {
     let (asked, id) = renumbered(question);
     let mut sockets = Vec::new();
@@ -196,7 +196,7 @@ async fn received(socket: &UdpSocket, id: [u8; 2]) -> Vec<u8> {
     }
 }
 
-/// The result of the future that is ready first.
+/// Returns the output of the first future that completes.
 async fn first_of<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
     std::future::poll_fn(|context| {
         for future in &mut futures {
@@ -209,7 +209,7 @@ async fn first_of<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
     .await
 }
 
-/// An IPv4 address of this machine in each of its networks, without those of containers.
+/// Returns one IPv4 address per multicast interface of this host, excluding container interfaces.
 fn networks() -> Vec<Ipv4Addr> {
     let mut seen = BTreeSet::new();
     let all = getifaddrs().into_iter().flatten();
@@ -241,7 +241,7 @@ mod tests {
             let mut bytes = [0; 100];
             let (count, client) = server.recv_from(&mut bytes).await.expect("a question");
             assert_eq!(&bytes[2..count], b"question");
-            // What somebody guessed comes first, and is not believed.
+            // A response with the wrong ID arrives first and is ignored.
             let guess = [bytes[0] ^ 1, bytes[1]];
             for id in [&guess[..], &bytes[..2]] {
                 server.send_to(&[id, b"answer"].concat(), client).await.expect("sent");

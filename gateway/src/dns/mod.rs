@@ -1,4 +1,5 @@
-//! DNS: answers the names of the cluster itself, and passes all others to the machine's own name servers.
+//! DNS server: authoritative for the cluster's names, and forwards all other queries to the host's
+//! DNS servers.
 
 mod forward;
 mod upstream;
@@ -18,22 +19,22 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// Questions that are answered at the same time. More are dropped; clients ask again.
+/// Maximum number of concurrent queries. Further queries are dropped, and clients retry.
 const QUESTIONS_MAX: usize = 256;
-/// Of these, questions that other name servers have to answer: they must not keep the others waiting.
+/// How many of those queries may be forwarded upstream, so that they cannot starve local queries.
 const FORWARDED_MAX: usize = 192;
-/// TCP connections at the same time.
+/// Maximum number of concurrent TCP connections.
 const CONNECTIONS_MAX: usize = 256;
-/// How long a TCP client may take for a question.
+/// How long a TCP client may take to send a query or read a response.
 const CLIENT_MAX: Duration = Duration::from_secs(3);
-/// Bytes of a question over UDP; more is no question.
+/// Maximum size of a UDP query.
 const QUESTION_BYTES_MAX: usize = 4096;
-/// Bytes of an answer over UDP to a client that does not say what it takes.
+/// Maximum size of a UDP response to a client without EDNS.
 const PLAIN_BYTES_MAX: usize = 512;
-/// Pause after an error of a listening socket, which may last.
+/// Delay after an error on a listening socket, since the error may persist.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the answers are made from.
+/// Shared state of the DNS server.
 pub(crate) struct Dns {
     names: RwLock<Arc<Names>>,
     forwarder: Forwarder,
@@ -42,14 +43,14 @@ pub(crate) struct Dns {
     connections: Arc<Semaphore>,
 }
 
-/// How a question came.
+/// How a query arrived.
 #[derive(Clone, Copy)]
 struct Way {
-    /// Also names of others are answered.
+    /// Whether names outside the cluster are resolved too.
     all: bool,
-    /// Over TCP.
+    /// Whether the query arrived over TCP.
     stream: bool,
-    /// The gateway's address that was asked.
+    /// The gateway address that received the query.
     at: IpAddr,
 }
 
@@ -66,7 +67,7 @@ impl Default for Dns {
 }
 
 impl Dns {
-    /// Answer names from this table.
+    /// Serves names from this table.
     pub fn learn(&self, table: ServiceTable) {
         *self.names.write().unwrap_or_else(PoisonError::into_inner) = Names::of(table).into();
     }
@@ -75,17 +76,17 @@ impl Dns {
         self.names.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// These addresses are the gateway's own: it must not ask itself.
+    /// Records the gateway's own addresses, so that it never forwards queries to itself.
     pub fn listens_at(&self, addresses: Vec<IpAddr>) {
         self.forwarder.skip(addresses);
     }
 
-    /// Wait until the questions that were received are answered, at most for this time.
+    /// Waits for in-flight queries to complete, up to the given timeout.
     pub async fn finish(&self, most: Duration) {
         let _ = timeout(most, self.questions.acquire_many(QUESTIONS_MAX as u32)).await;
     }
 
-    /// The answer to a message; `None` if it deserves none.
+    /// Returns the response to a message, or `None` if the message should be ignored.
     async fn answer(&self, bytes: &[u8], way: Way) -> Option<Vec<u8>> {
         let question = match Message::from_vec(bytes) {
             Ok(question) => question,
@@ -121,7 +122,8 @@ impl Dns {
     }
 }
 
-/// An answer that fits into what the client takes; else without records, so that it asks again over TCP.
+/// Encodes a response. If it exceeds the client's UDP size limit, it is truncated so that the
+/// client retries over TCP.
 fn fitting(answer: &Message, question: &Message, stream: bool) -> Option<Vec<u8>> {
     let bytes = answer.to_vec().ok()?;
     let most = question.edns.as_ref().map_or(PLAIN_BYTES_MAX, |edns| edns.max_payload().into());
@@ -131,7 +133,7 @@ fn fitting(answer: &Message, question: &Message, stream: bool) -> Option<Vec<u8>
     }
 }
 
-/// What cannot be read gets an error if it has at least the head of a question.
+/// Returns FORMERR for an unparsable message that has at least a query header.
 fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
     let [high, low, flags, ..] = bytes else { return None };
     let (is_question, id) = (flags & 0x80 == 0, u16::from_be_bytes([*high, *low]));
@@ -139,8 +141,8 @@ fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
     (is_question && bytes.len() >= 12).then(|| error.to_vec().ok())?
 }
 
-/// Whether a client at this address gets answers for all names, or only for those of the cluster; `None`: it
-/// gets none.
+/// Returns whether this client may resolve all names or only the cluster's, or `None` if it is not
+/// served at all.
 fn all_names(at: NamesAt, client: IpAddr) -> Option<bool> {
     let Clients::Near(bits) = at.clients else { return Some(false) };
     let (IpAddr::V4(own), IpAddr::V4(client)) = (at.ip, client) else { return None };
@@ -149,14 +151,14 @@ fn all_names(at: NamesAt, client: IpAddr) -> Option<bool> {
     (network(own) == network(client)).then_some(true)
 }
 
-/// Answer datagrams.
+/// Serves DNS over UDP.
 pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: NamesAt) {
     let socket = Arc::new(socket);
     let mut bytes = vec![0; QUESTION_BYTES_MAX];
     loop {
         let (count, client) = match socket.recv_from(&mut bytes).await {
             Ok(received) => received,
-            // For example, a client that did not wait for its answer.
+            // For example, an ICMP error from a client that did not wait for its response.
             Err(_) => {
                 tokio::time::sleep(ERROR_PAUSE).await;
                 continue;
@@ -168,7 +170,7 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: NamesAt) {
         tokio::spawn(async move {
             if let Some(answer) = dns.answer(&question, Way { all, stream: false, at: at.ip }).await
             {
-                // A client that has gone needs no answer.
+                // A client that is gone needs no response.
                 let _ = socket.send_to(&answer, client).await;
             }
             drop(turn);
@@ -176,7 +178,7 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: NamesAt) {
     }
 }
 
-/// Answer connections.
+/// Serves DNS over TCP.
 pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: NamesAt) {
     loop {
         let Ok(turn) = dns.connections.clone().acquire_owned().await else { return };
@@ -192,7 +194,7 @@ pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: NamesAt) {
     }
 }
 
-/// Answer the questions of one connection, one after the other.
+/// Serves the queries of one connection sequentially.
 async fn converse(
     dns: Arc<Dns>,
     mut stream: TcpStream,
@@ -214,7 +216,7 @@ async fn converse(
     }
 }
 
-/// Answer any bytes as a question, for fuzzing.
+/// Handles arbitrary bytes as a query, for fuzzing.
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

@@ -1,4 +1,4 @@
-//! The machine's own name servers, from its resolver configuration.
+//! The host's upstream DNS servers, read from its resolver configuration.
 
 use bramble_protocol::gateway::DNS_PORT;
 use nix::net::if_::if_nametoindex;
@@ -9,14 +9,14 @@ use std::time::SystemTime;
 
 /// The resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Asked on a machine that names no server but this gateway. Two operators, so that DNS still works if one of
-/// them fails.
+/// Used if the host lists no server other than this gateway. Two operators, so that DNS still works
+/// if one of them fails.
 const FALLBACK: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(9, 9, 9, 9)), DNS_PORT),
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(1, 1, 1, 1)), DNS_PORT),
 ];
 
-/// The servers, read again when the file has changed.
+/// The upstream servers, reloaded when the file changes.
 pub(super) struct Upstream {
     file: PathBuf,
     changed: Option<SystemTime>,
@@ -30,7 +30,7 @@ impl Default for Upstream {
 }
 
 impl Upstream {
-    /// The servers to ask, in order, without `own` addresses.
+    /// Returns the servers to query, in order, excluding the `own` addresses.
     pub fn servers(&mut self, own: &[IpAddr]) -> Vec<SocketAddr> {
         let changed = fs::metadata(&self.file).and_then(|file| file.modified()).ok();
         if changed.is_none() || changed != self.changed {
@@ -49,7 +49,7 @@ fn parse(text: &str) -> Vec<SocketAddr> {
         let server = (words.next() == Some("nameserver")).then(|| words.next()).flatten()?;
         match server.split_once('%') {
             None => Some(SocketAddr::new(server.parse().ok()?, DNS_PORT)),
-            // An address that holds in one network only.
+            // A link-local address with a zone.
             Some((ip, link)) => {
                 let link = link.parse().ok().or_else(|| if_nametoindex(link).ok())?;
                 Some(SocketAddrV6::new(ip.parse().ok()?, DNS_PORT, 0, link).into())

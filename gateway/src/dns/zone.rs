@@ -1,4 +1,4 @@
-//! Answers for the names of the cluster.
+//! Authoritative responses for the cluster's DNS names.
 
 use bramble_core::services::{Names, SrvTarget, ZONE};
 use hickory_proto::op::{Edns, Message, Metadata, Query, ResponseCode};
@@ -7,12 +7,12 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use rand::seq::SliceRandom;
 use std::net::IpAddr;
 
-/// Seconds for which an answer may be used: a task may move at any time.
+/// TTL in seconds. It is short because a task may move at any time.
 const TTL: u32 = 5;
-/// Bytes that this server takes in one datagram.
+/// EDNS payload size that this server advertises.
 const PAYLOAD_BYTES: u16 = 1232;
 
-/// An empty answer to a question.
+/// Returns an empty response to a query.
 pub(super) fn response(question: &Message) -> Message {
     let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
     answer.metadata = Metadata::response_from_request(&question.metadata);
@@ -26,18 +26,18 @@ pub(super) fn response(question: &Message) -> Message {
     answer
 }
 
-/// The answer to a question for a name below [`ZONE`], asked at the address `at`.
+/// Returns the response to a query for a name under [`ZONE`], received at the address `at`.
 pub(super) fn answer(names: &Names, question: &Message, at: IpAddr) -> Message {
     let mut answer = response(question);
     answer.metadata.authoritative = true;
     let Some(query) = question.queries.first() else { return answer };
     let name = query.name().to_ascii();
     let (mut addresses, mut targets) = match names.is_vip(&name) {
-        // This node answers there as well as any other.
+        // Every node serves a VIP, so return this node's address.
         true => (Some(vec![at]), None),
         false => (names.addresses(&name), names.targets(&name)),
     };
-    // On a machine without a network, a container reaches the others where it reaches this gateway.
+    // On a host without a network, containers reach each other at the address of this gateway.
     let near = |ip: &mut IpAddr| *ip = if ip.is_loopback() { at } else { *ip };
     addresses.iter_mut().flatten().for_each(near);
     targets.iter_mut().flatten().for_each(|target| near(&mut target.ip));
@@ -48,7 +48,7 @@ pub(super) fn answer(names: &Names, question: &Message, at: IpAddr) -> Message {
         answer.answers.extend(services);
         answer.additionals = more;
     }
-    // Clients that try the first one only are spread all the same.
+    // Shuffle to balance clients that only try the first record.
     answer.answers.shuffle(&mut rand::rng());
     if !known {
         answer.metadata.response_code = ResponseCode::NXDomain;
@@ -74,7 +74,7 @@ fn address(ip: IpAddr) -> RData {
     }
 }
 
-/// SRV records, and the addresses of their targets.
+/// Returns the SRV records and the address records of their targets.
 fn of_targets(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record>) {
     if ![RecordType::SRV, RecordType::ANY].contains(&query.query_type()) {
         return <_>::default();
@@ -92,7 +92,7 @@ fn of_targets(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record>
     (services, more)
 }
 
-/// How long clients may remember that there is nothing.
+/// Returns the SOA record, which sets how long clients cache negative responses.
 fn authority() -> Option<Record> {
     let zone = Name::from_ascii(format!("{ZONE}.")).ok()?;
     let server = Name::from_ascii(format!("ns1.{ZONE}.")).ok()?;

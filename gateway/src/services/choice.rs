@@ -1,4 +1,4 @@
-//! Which of a service's tasks gets a connection.
+//! Selects the backend for each connection.
 
 use super::plan::{Server, Target};
 use bramble_core::model::AppId;
@@ -10,7 +10,7 @@ use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The open connections to each task, and to each app that may go to zero.
+/// Open connection counts per backend, and per app that can scale to zero.
 #[derive(Clone, Default)]
 pub(super) struct Connections(Arc<Mutex<Open>>);
 
@@ -20,12 +20,12 @@ struct Open {
     apps: HashMap<AppId, Use>,
 }
 
-/// How an app is used.
+/// Connection counts of an app.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Use {
-    /// Connections that are open.
+    /// Currently open connections.
     pub open: u64,
-    /// Those that began since the start.
+    /// Total connections since the gateway started.
     pub begun: u64,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Counted {
 }
 
 impl Connections {
-    /// Count a connection to a task of `target`.
+    /// Counts a connection to a backend of `target`.
     pub fn count(&self, target: &Target, server: SocketAddr) -> Counted {
         let app = target.app.clone().filter(|_| target.options.wakes);
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -49,26 +49,26 @@ impl Connections {
         Counted { server, app, all: self.clone() }
     }
 
-    /// How the apps are used that may go to zero.
+    /// Returns the usage of each app that can scale to zero.
     pub fn used(&self) -> Vec<(AppId, Use)> {
         let open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.apps.iter().map(|(app, used)| (app.clone(), *used)).collect()
     }
 
-    /// Forget the apps that are gone.
+    /// Drops the counts of deleted apps that have no open connections.
     pub fn keep(&self, is_there: impl Fn(&AppId) -> bool) {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.apps.retain(|app, used| used.open > 0 || is_there(app));
     }
 
-    /// The servers of a target, the best one for this client first.
+    /// Returns the backends of a target in order of preference for this client.
     pub fn ranked(&self, target: &Target, client: IpAddr) -> Vec<Server> {
         let mut servers = target.servers.clone();
-        // Among equal ones, each has its share.
+        // Shuffle so that equally ranked backends share the load.
         if servers.iter().all(|server| server.weight == 1) {
             servers.shuffle(&mut rand::rng());
         } else {
-            // The larger the weight, the smaller its numbers (Efraimidis and Spirakis).
+            // Weighted random order (Efraimidis and Spirakis): a larger weight draws smaller keys.
             let turns = |server: &Server| {
                 -rand::random::<f64>().max(f64::MIN_POSITIVE).ln() / f64::from(server.weight)
             };
@@ -85,7 +85,7 @@ impl Connections {
                 servers
                     .sort_by_key(|server| open.get(&server.address).copied().unwrap_or_default());
             }
-            // By a hash of both: a task that comes or goes changes the place of its own clients only.
+            // Rendezvous hashing: adding or removing a task only remaps that task's own clients.
             Balance::Client => servers.sort_by_key(|server| {
                 let mut hasher = DefaultHasher::new();
                 (client, server.task).hash(&mut hasher);

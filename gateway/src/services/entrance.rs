@@ -19,24 +19,24 @@ use std::time::Duration;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
-/// Pause before nftables is tried again after it failed.
+/// Delay before nftables is retried after a failure.
 const NFT_RETRY: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The listeners and nftables rules for all service ports.
 pub(super) struct Entrance {
     run_dir: PathBuf,
     relays: Relays,
-    /// What accepts connections and datagrams, by the port that it has.
+    /// Tasks that accept connections and datagrams, by bound port.
     open: BTreeMap<(Transport, u16), JoinSet<()>>,
-    /// What the kernel has, and in which table.
+    /// The installed table name and rules.
     ruleset: Option<(String, Ruleset)>,
-    /// The tasks to which it leads datagrams.
+    /// Backends to which the rules route UDP traffic.
     datagrams: BTreeSet<SocketAddrV4>,
-    /// Ports at which this process accepted datagrams.
+    /// Closed UDP relay ports whose conntrack entries are not deleted yet.
     closed: BTreeSet<u16>,
-    /// Service ports to which the rules lead datagrams.
+    /// UDP service ports that the rules cover.
     asked: BTreeSet<u16>,
-    /// When the kernel refused the rules, or nft was missing.
+    /// When the kernel rejected the rules or nft was missing.
     without_kernel: Option<Instant>,
     firewall: Firewall,
     /// Why the last attempt to write the rules failed.
@@ -59,20 +59,20 @@ impl Entrance {
         }
     }
 
-    /// Accept nothing any more. Connections go on.
+    /// Stops accepting. Established connections stay open.
     pub async fn close(&mut self) {
         self.open.clear();
         let own: BTreeSet<u16> = std::mem::take(&mut self.relays.udp).into_values().collect();
         forget(BTreeSet::new(), own, BTreeSet::new()).await;
     }
 
-    /// Whether a port is this process's own.
+    /// Returns whether this process has bound the port.
     pub fn has(&self, tcp: bool, port: u16) -> bool {
         self.open.contains_key(&(if tcp { Transport::Tcp } else { Transport::Udp }, port))
     }
 
-    /// Lead the connections to these ports to their tasks, by rules in this table. Gives the ports that are not
-    /// free; `None`: it has to be tried again.
+    /// Routes the plan's ports to their tasks, using rules in `table`. Returns the ports that are
+    /// in use by other processes, or `None` if the caller must retry.
     pub async fn lead(
         &mut self,
         table: &str,
@@ -112,12 +112,12 @@ impl Entrance {
         self.firewall.refresh().await
     }
 
-    /// Whether the owner, or a firewall that started, has removed the rules.
+    /// Returns whether an administrator or a starting firewall has removed the rules.
     pub fn lost_rules(&self) -> bool {
         self.ruleset.as_ref().is_some_and(|(table, _)| has_table(table).is_ok_and(|has| !has))
     }
 
-    /// Write all rules anew.
+    /// Makes the next pass rewrite all rules.
     pub fn forget_rules(&mut self) {
         if let Some((_, rules)) = &mut self.ruleset {
             *rules = Ruleset::default();
@@ -153,7 +153,7 @@ impl Entrance {
             }
             _ => false,
         };
-        // The owner may have removed the table: then it is made anew.
+        // An administrator may have removed the table, so recreate it.
         if !changed {
             nft(&rules.script(table, None)).await?;
         }
@@ -168,14 +168,15 @@ impl Entrance {
         Ok(())
     }
 
-    /// Open sockets at any free ports, to which the kernel leads what it does not lead to a task.
+    /// Opens relay sockets on ephemeral ports. The kernel redirects traffic there if it cannot
+    /// route it directly to a task.
     fn open_relays(&mut self, plan: &Plan, relay: &Arc<Relay>) -> io::Result<()> {
         if self.relays.tcp == 0 {
             let listener = listen_at(all_ipv4(0))?;
             let port = listener.local_addr()?.port();
             let mut serving = JoinSet::new();
             serving.spawn(relay.clone().serve(listener, None));
-            // A machine without IPv6 has no clients there.
+            // Binding fails on a host without IPv6, which has no IPv6 clients either.
             if let Ok(listener) = listen_at(all_ipv6(port)) {
                 serving.spawn(relay.clone().serve(listener, None));
             }
@@ -221,8 +222,8 @@ impl Entrance {
     }
 }
 
-/// Let the kernel forget who sent datagrams to tasks that are gone, to ports of this process that are closed, and to
-/// service ports that are new: their clients may use the same port for all their datagrams.
+/// Deletes the UDP conntrack entries for removed backends, closed relay ports and new service
+/// ports. A client that always uses the same source port would otherwise keep its stale entry.
 async fn forget(servers: BTreeSet<SocketAddrV4>, own: BTreeSet<u16>, new: BTreeSet<u16>) {
     if servers.is_empty() && own.is_empty() && new.is_empty() {
         return;
@@ -230,7 +231,7 @@ async fn forget(servers: BTreeSet<SocketAddrV4>, own: BTreeSet<u16>, new: BTreeS
     let gone = move |asked: u16, server: SocketAddrV4| {
         servers.contains(&server) || own.contains(&server.port()) || new.contains(&asked)
     };
-    // Without the kernel's list of flows there is nothing to forget.
+    // Without conntrack there are no entries to delete.
     let _ = spawn_blocking(move || forget_datagrams(gone)).await;
 }
 
@@ -261,7 +262,7 @@ fn connections(port: u16, relay: &Arc<Relay>) -> io::Result<JoinSet<()>> {
     Ok(serving)
 }
 
-/// Serve the datagrams for a service port at the port `own`; 0 is any free one.
+/// Serves a UDP service port on the local port `own`; 0 selects an ephemeral port.
 fn datagrams(service: u16, own: u16, relay: &Arc<Relay>) -> io::Result<(JoinSet<()>, u16)> {
     let socket = AnsweringSocket::bind(own)?;
     let port = socket.port()?;

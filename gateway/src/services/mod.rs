@@ -1,4 +1,5 @@
-//! Service ports: at the port of an app, every node leads clients to one of its tasks, wherever that runs.
+//! Service ports: every node load-balances connections on an app's port to its tasks, wherever they
+//! run.
 
 mod choice;
 mod entrance;
@@ -30,35 +31,36 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-/// Pause between two looks which service ports other programs use.
+/// Interval for checking which service ports other processes use.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Time between two looks at the rules of other programs.
+/// Interval for checking the host's firewall rules.
 const FIREWALL_CHECK: Duration = Duration::from_secs(5);
-/// How long a gateway accepts connections after its successor has started: until that has changed the rules.
+/// How long a gateway keeps accepting connections after a handover, so that its successor has time
+/// to update the rules.
 const ACCEPTS_ON: Duration = Duration::from_secs(10);
 
-/// What the service ports of this node are made from.
+/// The inputs from which this node's service ports are computed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sources {
     pub table: ServiceTable,
-    /// Of the table, as the leader counts.
+    /// The table's version, assigned by the leader.
     pub number: u64,
     pub machine: Machine,
 }
 
-/// Keeps the service ports of this node.
+/// Manages the service ports of this node.
 pub(crate) struct Services {
     pub sources: watch::Sender<Sources>,
-    /// Service ports that other programs have.
+    /// Service ports that other processes use.
     pub occupied: watch::Receiver<BTreeSet<u16>>,
-    /// The number of the table by which connections are led.
+    /// The version of the table that is currently applied.
     pub serves: watch::Receiver<u64>,
     /// Why the nftables rules cannot be written.
     pub alert: watch::Receiver<Option<HostAlert>>,
     relay: Arc<Relay>,
     leaves: watch::Sender<bool>,
-    /// Ends with it.
+    /// Background tasks, aborted on drop.
     keeping: JoinSet<()>,
 }
 
@@ -82,33 +84,33 @@ impl Services {
         Self { sources, occupied, serves, alert, relay, leaves, keeping }
     }
 
-    /// Use these certificates for HTTPS.
+    /// Sets the certificates for HTTPS.
     pub fn certify(&self, certificates: BTreeMap<String, Secret>) {
         self.relay.certify(certificates);
     }
 
-    /// The requests that were answered.
+    /// Returns the request metrics.
     pub fn traffic(&self, with_log: bool) -> Traffic {
         self.relay.traffic(with_log)
     }
 
-    /// Leave the service ports to the next gateway, which changes them from now on.
+    /// Hands the service ports over to the next gateway, which manages the rules from now on.
     pub fn leave(&self) {
         self.leaves.send_replace(true);
         self.relay.leave();
     }
 
-    /// Wait until all connections have ended after [`Services::leave`], at most for this time.
+    /// Waits for all connections to close after [`Services::leave`], up to the given timeout.
     pub fn ended(&self, most: Duration) -> impl Future<Output = ()> + use<> {
         let relay = self.relay.clone();
         async move {
-            // Until then, the kernel may still lead clients here.
+            // The kernel may still route clients here during the grace period.
             sleep(ACCEPTS_ON).await;
             relay.finish(most).await;
         }
     }
 
-    /// Answer at no service port any more.
+    /// Stops serving all service ports.
     pub async fn close(mut self) {
         self.keeping.shutdown().await;
         let table = self.sources.borrow().machine.services.clone();
@@ -118,15 +120,15 @@ impl Services {
     }
 }
 
-/// The other machines with tasks.
+/// The other nodes that run tasks.
 struct Machines {
     wanted: watch::Sender<Watchlist>,
-    /// Those that do not answer.
+    /// The nodes that do not respond.
     silent: watch::Receiver<Unreached>,
 }
 
 impl Machines {
-    /// Watch the machines that have tasks now.
+    /// Updates the watchlist to the nodes that currently run tasks.
     fn watch(&self, sources: &Sources) {
         let mut now = Watchlist::new();
         for service in sources.table.services.values() {
@@ -185,7 +187,7 @@ async fn keep(
         if last.as_ref() != Some(&(plan.clone(), inside.clone())) {
             relay.learn(Known { plan: plan.clone(), inside: inside.clone() });
             let refused = match left {
-                // Another gateway changes the rules.
+                // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
                 None => entrance.lead(table.unwrap_or_default(), &plan, &inside, relay).await,
             };
@@ -196,12 +198,13 @@ async fn keep(
                 *known = occupied_now;
                 changed
             });
-            // A port that was not free may be later.
+            // Retry on the next pass: a port that was in use may become free.
             last = refused.is_some_and(|all| all.is_empty()).then_some((plan, inside));
         }
         let gone: Vec<IpAddr> = silent.difference(&known_silent).copied().collect();
         if !gone.is_empty() {
-            // Clients notice at once that their connections are at an end.
+            // Delete the conntrack entries, so that clients notice the broken connections
+            // immediately.
             let _ = spawn_blocking(move || gone.into_iter().for_each(forget_machine)).await;
         }
         known_silent = silent;
@@ -217,7 +220,7 @@ async fn keep(
                 continue;
             }
         }
-        // Without service ports, an idle gateway does not wake the processor.
+        // Without service ports there is no polling, so an idle gateway does not wake the CPU.
         tokio::select! {
             changed = sources.changed() => if changed.is_err() { return },
             Ok(()) = machines.silent.changed() => {}
@@ -230,7 +233,8 @@ async fn keep(
     }
 }
 
-/// Look which ports other programs have. If the kernel does not tell, the last ones would be out of date, too.
+/// Returns the ports that other processes use. If the kernel query fails, the sets are empty, since
+/// the previous result would be stale too.
 fn look(entrance: &Entrance, silent: BTreeSet<IpAddr>) -> Seen {
     let look = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
     let foreign = |tcp| look(tcp).filter(move |port| !entrance.has(tcp, *port)).collect();
@@ -245,12 +249,12 @@ fn unreachable_alert(never: &BTreeSet<IpAddr>) -> Option<HostAlert> {
 
 fn forget_machine(ip: IpAddr) {
     if let IpAddr::V4(ip) = ip {
-        // Without the kernel's list of flows there is nothing to forget.
+        // Without conntrack there are no entries to delete.
         let _ = forget_flows(ip);
     }
 }
 
-/// The addresses of the cluster: its nodes, and the containers of this one.
+/// Returns the cluster-internal networks: all nodes, and this node's containers.
 fn inside(sources: &Sources) -> Vec<Cidr> {
     let whole = |ip: IpAddr| Cidr { ip, bits: if ip.is_ipv4() { 32 } else { 128 } };
     let nodes = sources.table.nodes.iter().map(|node| whole(node.ip));

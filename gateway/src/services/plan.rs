@@ -1,4 +1,4 @@
-//! Which service ports this node answers, and where each of them leads. Without IO.
+//! Computes the service ports that this node serves and their backends. Performs no I/O.
 
 use bramble_core::model::{AppId, Protocol};
 use bramble_core::services::{
@@ -10,13 +10,13 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-/// Where routes answer.
+/// The ports on which HTTP routes are served.
 const WEB_PORTS: [(u16, Kind); 2] = [(80, Kind::Http), (443, Kind::Https)];
 
-/// Largest weight of a task: the kernel counts with their sum.
+/// Maximum weight of a task, because the kernel works with the sum of all weights.
 const WEIGHT_MAX: u32 = 100_000;
 
-/// What clients send at a port.
+/// The transport protocol of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Transport {
     Tcp,
@@ -27,61 +27,62 @@ pub(crate) enum Transport {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub ports: BTreeMap<(Transport, u16), Arc<Target>>,
-    /// Service ports that other programs or tasks of this machine have.
+    /// Service ports that other processes or tasks on this host use.
     pub occupied: BTreeSet<u16>,
-    /// The routes for HTTP.
+    /// The HTTP routes.
     pub web: HttpRoutes<Arc<Target>>,
     pub proof: Option<HostProof>,
 }
 
-/// Where a port leads.
+/// The backends and options of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// `None`: the port belongs to no app, but there are routes for HTTP.
+    /// `None` if the port belongs to no app and only serves HTTP routes.
     pub app: Option<AppId>,
     pub options: PortOptions,
-    /// The tasks, in the order of the table.
+    /// The backends, in table order.
     pub servers: Vec<Server>,
     pub kind: Kind,
-    /// The networks outside the cluster that may connect; empty: all.
+    /// The networks outside the cluster that may connect. Empty allows all.
     pub clients: Vec<String>,
 }
 
 impl Target {
-    /// Whether only the cluster may connect. Where requests have routes everybody may, as each request is judged
-    /// by the app that it reaches.
+    /// Returns whether only the cluster may connect. Anyone may connect to a port with HTTP routes,
+    /// because access is checked per request against the matched app.
     pub fn is_closed(&self) -> bool {
         self.kind == Kind::Any && self.options.open_to == OpenTo::Cluster
     }
 }
 
-/// What the connections at a port are.
+/// The application protocol of a port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Kind {
     #[default]
     Any,
-    /// Requests, of which each has a route. What has none is for the port's own app, if there is one.
+    /// HTTP, routed per request. Requests without a route go to the port's own app, if there is
+    /// one.
     Http,
-    /// The same with TLS.
+    /// Like `Http`, with TLS.
     Https,
 }
 
-/// A task, as this node reaches it.
+/// A task and the address at which this node reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Server {
     pub address: SocketAddr,
-    /// The same on every node.
+    /// Hash of the task ID, which is the same on every node.
     pub task: u64,
     pub weight: u32,
 }
 
-/// What this gateway has found out itself.
+/// State that this gateway observes locally.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// Ports that programs of this machine listen on.
+    /// Ports on which processes of this host listen.
     pub tcp: BTreeSet<u16>,
     pub udp: BTreeSet<u16>,
-    /// Machines that do not answer.
+    /// Nodes that do not respond.
     pub silent: BTreeSet<IpAddr>,
 }
 
@@ -116,7 +117,8 @@ impl Plan {
                 for number in port.numbers().filter(|number| !port.taken.contains_key(number)) {
                     for transport in transports(port.protocol) {
                         if node.has(transport, number) {
-                            // A task of the app itself answers there: that is as good.
+                            // A task of the same app already listens there, so this is not a
+                            // conflict.
                             if !node.runs(service, at, number) {
                                 plan.occupied.insert(number);
                             }
@@ -152,14 +154,14 @@ impl Plan {
     }
 }
 
-/// The machine of this gateway.
+/// The node on which this gateway runs.
 struct Node<'a> {
     machine: &'a Machine,
     seen: &'a Seen,
 }
 
 impl Node<'_> {
-    /// Whether a program or a task of the machine has a port.
+    /// Returns whether a process or a task on this host uses the port.
     fn has(&self, transport: Transport, number: u16) -> bool {
         let by_program = match transport {
             Transport::Tcp => &self.seen.tcp,
@@ -177,7 +179,7 @@ impl Node<'_> {
         published.next().map(|one| one.to.into())
     }
 
-    /// Whether a task of the service has this port here.
+    /// Returns whether a local task of the service has this port.
     fn runs(&self, service: &Service, at: usize, number: u16) -> bool {
         let has = |task: &Backend| task.ports.get(at) == Some(&number);
         service.backends.iter().any(|task| is_here(task, self.machine) && has(task))
@@ -196,7 +198,7 @@ impl Node<'_> {
         if servers.is_empty() { service.serving().filter_map(server).collect() } else { servers }
     }
 
-    /// Where this node reaches a port of a task.
+    /// Returns the address at which this node reaches a task's port.
     fn address(&self, task: &Backend, at: usize, transport: Transport) -> Option<SocketAddr> {
         let port = *task.ports.get(at).filter(|port| **port != 0)?;
         let machine = self.machine;
@@ -204,15 +206,16 @@ impl Node<'_> {
             let known = !task.ip.is_loopback() && !task.ip.is_unspecified();
             return known.then(|| SocketAddr::new(task.ip, port));
         }
-        // Only ports that tasks have: never others of this machine, where programs trust it.
+        // Only route to ports that tasks hold. Other processes on this host may trust local
+        // connections.
         let own = machine.reach.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let on_host = || machine.held.contains(&port).then(|| SocketAddr::new(own, port));
         self.container(transport, port).or_else(on_host)
     }
 }
 
-/// Whether a task runs on this machine. One without a network knows its tasks by the loopback address, and no
-/// other machine does.
+/// Returns whether a task runs on this node. A node without a network identifies its tasks by the
+/// loopback address, which no other node does.
 fn is_here(task: &Backend, machine: &Machine) -> bool {
     machine.reach == Some(task.ip) || (machine.reach.is_none() && task.ip.is_loopback())
 }

@@ -1,7 +1,8 @@
-//! Which machines answer this one: long before the cluster counts a machine as away, no client is sent there.
+//! Detects unreachable nodes, so that traffic avoids them long before the cluster marks them
+//! unreachable.
 //!
-//! The kernel of a machine answers pings itself, also while bramble is stopped there. Pings
-//! and TCP may be filtered separately, so a TCP probe of one of its tasks decides at first.
+//! A host's kernel responds to pings even while bramble is stopped there. Pings and TCP may be
+//! filtered separately, so a TCP probe of one of the node's tasks decides at first.
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,29 +14,29 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// Time between two pings.
+/// Interval between pings.
 const PING_EVERY: Duration = Duration::from_millis(400);
-/// Machines that are pinged in this time; with more, each gets fewer.
+/// Nodes pinged per interval. With more nodes, each is pinged less often.
 const AT_ONCE: usize = 20;
-/// So many unanswered pings in a row make a machine silent.
+/// Consecutive lost pings after which a node is unreachable.
 const LOST: u32 = 3;
-/// Turns between two TCP probes, and the time that a probe may take.
+/// Rounds between TCP probes, and the timeout of a probe.
 const PROBE_EVERY: u32 = 12;
 const PROBE_MAX: Duration = Duration::from_secs(2);
-/// Types of ICMP messages.
+/// ICMP message types.
 const REQUEST: u8 = 8;
 const REPLY: u8 = 0;
-/// Head of an IPv4 packet without options, and of an ICMP message.
+/// Header sizes of an IPv4 packet without options, and of an ICMP message.
 const IP_HEAD_BYTES: usize = 20;
 const ICMP_HEAD_BYTES: usize = 8;
 
-/// What is known of a machine.
+/// The reachability state of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Peer {
-    /// Whether it has ever answered a ping.
+    /// Whether the node has ever replied to a ping.
     answers: bool,
     unanswered: u32,
-    /// It has pinged this machine since the last turn, which saves a ping in return.
+    /// Whether the node has pinged this one since the last round, which saves a ping in return.
     heard: bool,
     turns: u32,
     /// A TCP port of one of its tasks.
@@ -44,18 +45,18 @@ struct Peer {
     connects: Option<bool>,
 }
 
-/// The machines that this one cannot reach.
+/// The nodes that this node cannot reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unreached {
     pub all: BTreeSet<IpAddr>,
-    /// Those that it has never reached: they are behind NAT or a firewall.
+    /// Nodes that were never reachable, because they are behind NAT or a firewall.
     pub never: BTreeSet<IpAddr>,
 }
 
-/// The machines to watch, each with a TCP port of one of its tasks.
+/// The nodes to watch, each with a TCP port of one of its tasks.
 pub(super) type Watchlist = BTreeMap<Ipv4Addr, Option<u16>>;
 
-/// The pinged machines.
+/// The watched nodes.
 #[derive(Debug, Default)]
 struct Peers(BTreeMap<Ipv4Addr, Peer>);
 
@@ -65,7 +66,8 @@ impl Peers {
         wanted.iter().for_each(|(ip, port)| self.0.entry(*ip).or_default().port = *port);
     }
 
-    /// Count a turn of a machine. Returns whether to ping it, and the port to probe if that is due.
+    /// Advances a node by one round. Returns whether to ping it, and the port to probe if a probe
+    /// is due.
     fn turn(&mut self, ip: Ipv4Addr) -> (bool, Option<u16>) {
         let peer = self.0.entry(ip).or_default();
         peer.turns = peer.turns.wrapping_add(1);
@@ -106,7 +108,7 @@ enum Echo {
     Reply,
 }
 
-/// Whether packets get to a port and back. A refusal shows that, too.
+/// Returns whether packets reach a port and come back. A refused connection also proves that.
 ///
 /// The handshake ends with a reset in place of its last ACK, so the task never sees a connection.
 async fn connects(ip: Ipv4Addr, port: u16) -> bool {
@@ -122,7 +124,7 @@ async fn connects(ip: Ipv4Addr, port: u16) -> bool {
     }
 }
 
-/// Ping the machines that are `wanted`, and tell which of them fell silent.
+/// Pings the nodes in `wanted` and publishes those that do not respond.
 pub(super) async fn watch_machines(
     mut wanted: watch::Receiver<Watchlist>,
     silent: watch::Sender<Unreached>,
@@ -141,7 +143,7 @@ pub(super) async fn watch_machines(
             },
             answered = socket.receive() => match answered {
                 Ok((ip, echo)) => peers.received(ip, echo),
-                // Errors of single machines come here as well.
+                // ICMP errors about individual nodes also arrive here.
                 Err(_) => continue,
             },
             Some(Ok((ip, connects))) = probes.join_next() => peers.probed(ip, connects),
@@ -152,7 +154,7 @@ pub(super) async fn watch_machines(
                 for ip in due {
                     let (ping, port) = peers.turn(ip);
                     if ping {
-                        // A machine without a route to it hears nothing either.
+                        // A failed send, for example without a route, counts as a lost ping.
                         let _ = socket.send(ip);
                     }
                     if let Some(port) = port {
@@ -171,7 +173,7 @@ pub(super) async fn watch_machines(
 }
 
 struct Pings {
-    /// For messages of ICMP, which are sent and received as datagrams are.
+    /// A raw ICMP socket, which is read and written like a UDP socket.
     socket: UdpSocket,
     id: [u8; 2],
 }
@@ -191,7 +193,7 @@ impl Pings {
         self.socket.try_send_to(&message, (to, 0).into())
     }
 
-    /// The next machine that answers one of these pings, or sends its own.
+    /// Returns the next node that replies to one of our pings or sends its own.
     async fn receive(&self) -> io::Result<(Ipv4Addr, Echo)> {
         let mut packet = [0; 128];
         loop {
@@ -215,7 +217,7 @@ fn echo(packet: &[u8], id: [u8; 2]) -> Option<(Ipv4Addr, Echo)> {
     }
 }
 
-/// The sum of the internet protocols (RFC 1071).
+/// Computes the Internet checksum (RFC 1071).
 fn checksum(message: &[u8]) -> u16 {
     let words =
         message.chunks(2).map(|pair| u16::from_be_bytes([pair[0], *pair.get(1).unwrap_or(&0)]));
@@ -248,7 +250,7 @@ mod tests {
         assert_eq!(peers.unreached(), Unreached { all: set(&[1, 3]), never: set(&[3]) });
         assert!((0..PROBE_EVERY).all(|_| peers.turn(ip(2)).1.is_none()));
         assert!((0..PROBE_EVERY).any(|_| peers.turn(ip(3)).1.is_some()));
-        // Its own pings do not show that a silent machine can be reached.
+        // An incoming ping does not prove that an unreachable node can be reached.
         peers.received(ip(1), Echo::Request);
         assert!(peers.turn(ip(1)).0);
         [1, 3].into_iter().for_each(|last| peers.received(ip(last), Echo::Reply));
@@ -271,7 +273,7 @@ mod tests {
         assert_eq!(echo(&packet, [1, 2]), Some((Ipv4Addr::new(10, 0, 0, 7), Echo::Request)));
         assert_eq!(echo(&packet[..22], [1, 2]), None);
         assert_eq!(echo(&[], [1, 2]), None);
-        // The example of RFC 1071.
+        // The example from RFC 1071.
         assert_eq!(checksum(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]), !0xddf2);
     }
 }

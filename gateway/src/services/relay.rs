@@ -1,4 +1,4 @@
-//! Connections that this process leads to tasks itself: those for which the kernel has no way.
+//! Userspace proxy for connections that nftables cannot route.
 
 use super::choice::Connections;
 use super::http::{Visit, Web};
@@ -23,18 +23,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Connections at the same time; further clients wait in the kernel.
+/// Maximum number of concurrent connections. Further clients wait in the accept queue.
 const CONNECTIONS_MAX: usize = 10_000;
 /// How long a task may take to accept a connection before the next one is tried.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Tasks that are tried for one client.
+/// Maximum number of backends tried per client.
 const TRIES_MAX: usize = 4;
-/// Time without data after which the other end is asked whether it still exists.
+/// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
-/// Pause after an error of a listening socket, which may last.
+/// Delay after an error on a listening socket, since the error may persist.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The userspace proxy, shared by all listeners.
 pub(crate) struct Relay {
     known: Arc<RwLock<Arc<Known>>>,
     connections: Connections,
@@ -43,11 +43,11 @@ pub(crate) struct Relay {
     room: Arc<Semaphore>,
 }
 
-/// What decides about a connection.
+/// The state used to admit and route connections.
 #[derive(Default)]
 pub(super) struct Known {
     pub plan: Plan,
-    /// Addresses of the cluster.
+    /// Cluster-internal networks.
     pub inside: Vec<Cidr>,
 }
 
@@ -60,7 +60,7 @@ impl Known {
 }
 
 impl Relay {
-    /// `silent` are the machines that do not answer.
+    /// Creates the proxy. The receiver reports the unreachable nodes.
     pub fn new(run_dir: &Path, silent: watch::Receiver<Unreached>) -> Self {
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let (known, connections) = (Arc::<RwLock<Arc<Known>>>::default(), Connections::default());
@@ -75,7 +75,7 @@ impl Relay {
         self.waker.notice();
     }
 
-    /// Keep nothing that was only needed for earlier requests.
+    /// Releases idle connections and their memory.
     pub fn rest(&self) {
         self.web.rest();
     }
@@ -84,8 +84,8 @@ impl Relay {
         self.known.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Serve the connections of a listener. `port` is the service port; without it, the kernel tells for each
-    /// connection at which port the client asked.
+    /// Serves the connections of a listener. `port` is the service port. If it is `None`, the port
+    /// comes from each connection's original destination.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, port: Option<u16>) {
         loop {
             let Ok(turn) = self.room.clone().acquire_owned().await else { return };
@@ -95,7 +95,7 @@ impl Relay {
             };
             let relay = self.clone();
             tokio::spawn(async move {
-                // A connection that breaks off concerns its two ends, which notice it.
+                // Connection errors are ignored: both peers notice them.
                 let _ = relay.lead(stream, client, port).await;
                 drop(turn);
             });
@@ -109,7 +109,7 @@ impl Relay {
         };
         let known = self.known();
         let target = known.plan.ports.get(&(Transport::Tcp, asked.port()));
-        // A program of this machine, whatever its own address is.
+        // A connection to a loopback address comes from this host, whatever its source address.
         let near = client.local_addr()?.ip().to_canonical().is_loopback();
         let whom = if near { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
         let may_enter = |target: &Target| !target.is_closed() || known.accepts(target, whom);
@@ -117,7 +117,7 @@ impl Relay {
             return refuse(&client);
         };
         let visit = Visit { client: from, port: asked.port(), tls: target.kind == Kind::Https };
-        // An app that has the port may speak TLS itself, for hosts without a route.
+        // An app that owns the port may terminate TLS itself for hosts without a route.
         let is_web = match target.kind {
             Kind::Any => false,
             Kind::Http => true,
@@ -146,12 +146,12 @@ impl Relay {
         let mut left = servers.into_iter();
         loop {
             let Some(server) = left.next() else {
-                // A task that was just started does not listen yet.
+                // A newly started task may not be listening yet.
                 if !target.options.wakes || began.elapsed() > LISTENS_AFTER {
                     break;
                 }
                 sleep(TRY_EVERY).await;
-                // The app may have gone to zero just now.
+                // The app may have just scaled to zero.
                 let Some(present) = self.awake(&target, asked.port()).await else { break };
                 target = present;
                 left = self.connections.ranked(&target, from.ip()).into_iter();
@@ -160,7 +160,7 @@ impl Relay {
             let counted = self.connections.count(&target, server.address);
             let connecting = timeout(CONNECT_MAX, TcpStream::connect(server.address));
             let Ok(Ok(mut stream)) = connecting.await else {
-                // Nothing was sent: another task can have the connection.
+                // Nothing was sent yet, so another task can take the connection.
                 continue;
             };
             prepare(&client)?;
@@ -175,7 +175,7 @@ impl Relay {
         refuse(&client)
     }
 
-    /// The target at a port once a task runs there.
+    /// Wakes the app and returns the port's target once a task is running.
     async fn awake(&self, target: &Target, port: u16) -> Option<Arc<Target>> {
         let look = |known: &Known| {
             let found = known.plan.ports.get(&(Transport::Tcp, port))?;
@@ -188,17 +188,18 @@ impl Relay {
         self.web.traffic(with_log)
     }
 
-    /// Let clients connect anew for their next requests: another gateway answers then.
+    /// Makes clients reconnect for their next request, which the next gateway then serves.
     pub fn leave(&self) {
         self.web.leave();
     }
 
-    /// Use these certificates for HTTPS.
+    /// Sets the certificates for HTTPS.
     pub fn certify(&self, certificates: BTreeMap<String, Secret>) {
         self.web.certify(&certificates);
     }
 
-    /// The task for the datagrams of a client at a service port: the one before, for as long as it serves.
+    /// Selects the backend for a UDP client of a service port. The previous backend is kept while
+    /// it is still serving.
     pub fn server(
         &self,
         port: u16,
@@ -214,13 +215,13 @@ impl Relay {
         servers.first().map(|server| server.address).filter(|_| known.accepts(target, client))
     }
 
-    /// Wait until all connections have ended, at most for this time.
+    /// Waits for all connections to close, up to the given timeout.
     pub async fn finish(&self, most: Duration) {
         let _ = timeout(most, self.room.acquire_many(CONNECTIONS_MAX as u32)).await;
     }
 }
 
-/// Where the client wanted to go before the kernel led it here.
+/// Returns the connection's destination before the kernel redirected it here.
 fn asked(client: &TcpStream) -> io::Result<SocketAddr> {
     match client.local_addr()? {
         SocketAddr::V4(_) => {
@@ -240,12 +241,12 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE))
 }
 
-/// Break the connection off, as if nobody listened at the port.
+/// Resets the connection, as if nothing listened on the port.
 fn refuse(client: &TcpStream) -> io::Result<()> {
     SockRef::from(client).set_linger(Some(Duration::ZERO))
 }
 
-/// The first line of a connection by the PROXY protocol, version 1.
+/// Returns the PROXY protocol version 1 header.
 fn introduction(from: SocketAddr, asked: SocketAddr) -> String {
     let kind = if from.is_ipv4() { "TCP4" } else { "TCP6" };
     format!("PROXY {kind} {} {} {} {}\r\n", from.ip(), asked.ip(), from.port(), asked.port())

@@ -1,8 +1,9 @@
-//! The rules by which the kernel leads connections to tasks, as text for nft. Without IO.
+//! Generates the nftables rules that route connections to tasks. Performs no I/O.
 //!
-//! Connections from other machines and from containers go to a task in the kernel, over IPv4. All others go to
-//! this process: from programs of this machine, over IPv6, and where a label asks for more than the kernel can.
-//! No socket is bound to a service port, so a program that wants the port later can have it.
+//! The kernel routes IPv4 connections from other hosts and from containers directly to a task. All
+//! others go to the userspace proxy: those from local processes, those over IPv6, and those for
+//! which a label requires more than the kernel can do. No socket is bound to a service port, so
+//! another process can still bind it later.
 
 use super::plan::{Kind, Plan, Server, Target, Transport};
 use bramble_core::services::{Balance, OpenTo, PortOptions};
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Its sets; nft calls them maps where they lead to something.
+/// The table's sets and maps.
 const SETS: &str = "\
   set inside { type ipv4_addr; flags interval; auto-merge; }
   set remote { type ipv4_addr . inet_service; }
@@ -20,10 +21,9 @@ const SETS: &str = "\
   map tcp_services { type inet_service : verdict; }
   map udp_services { type inet_service : verdict; }
 ";
-/// After the rules for published ports of containers, which have their ports first.
+/// The base chains. They run after the rules for published container ports, which take precedence.
 ///
-/// A packet that goes on to another machine gets the address of this one, so that the answer comes back this
-/// way.
+/// Packets forwarded to another node are masqueraded, so that replies return through this node.
 const HOOKS: &str = "\
   chain local {
     type nat hook output priority -99; policy accept;
@@ -41,7 +41,7 @@ const HOOKS: &str = "\
   }
 ";
 
-/// Where this process accepts what the kernel does not lead to a task.
+/// The ports on which the userspace proxy accepts traffic that the kernel does not route to a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Relays {
     pub tcp: u16,
@@ -50,7 +50,7 @@ pub(super) struct Relays {
 }
 
 impl Relays {
-    /// Whether this process accepts there what the kernel leads to it.
+    /// Returns whether this is one of the proxy's ports.
     pub fn has(&self, (transport, port): (Transport, u16)) -> bool {
         match transport {
             Transport::Tcp => self.tcp == port,
@@ -59,7 +59,7 @@ impl Relays {
     }
 }
 
-/// The changing part of the table.
+/// The dynamic part of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ruleset {
     chains: BTreeMap<String, String>,
@@ -67,7 +67,8 @@ pub(super) struct Ruleset {
 }
 
 impl Ruleset {
-    /// `inside` are the addresses of the cluster, `forwards` says whether the kernel may forward packets.
+    /// Builds the rules for a plan. `inside` lists the cluster-internal networks, and `forwards`
+    /// says whether the kernel may forward packets.
     pub fn of(plan: &Plan, relays: &Relays, inside: &[String], forwards: bool) -> Ruleset {
         let mut rules = Ruleset::default();
         let mut element = |set, element: String| rules.elements.insert((set, element));
@@ -78,7 +79,7 @@ impl Ruleset {
                 Transport::Udp => ("udp", relays.udp.get(port).copied()),
             };
             let Some(relay) = relay else { continue };
-            // Clients are refused, as if nobody listened there.
+            // Without a rule, clients are refused as if nothing listened on the port.
             if target.servers.is_empty() && target.kind == Kind::Any && !target.options.wakes {
                 continue;
             }
@@ -91,7 +92,7 @@ impl Ruleset {
             for server in &servers {
                 element("remote", format!("{} . {}", server.ip, server.port));
             }
-            // Services that lead to the relay alone share its chain.
+            // Services that only use the relay share its chain.
             let chain = match servers.is_empty() && !target.is_closed() {
                 true => format!("{kind}_relay_{relay}"),
                 false => format!("{kind}_{port}"),
@@ -102,7 +103,8 @@ impl Ruleset {
         rules
     }
 
-    /// The commands that turn the rules `before` in a table into these; without them, whatever it has.
+    /// Returns the nft commands that change a table from `before` to these rules. Without `before`,
+    /// they replace the whole table.
     pub fn script(&self, table: &str, before: Option<&Ruleset>) -> String {
         let mut text = String::new();
         let empty = Ruleset::default();
@@ -166,17 +168,17 @@ pub async fn self_test() -> Result<(), NftError> {
         .await
 }
 
-/// A task to which the kernel leads connections.
+/// A backend to which the kernel routes connections.
 struct Led {
     ip: Ipv4Addr,
     port: u16,
     weight: u32,
 }
 
-/// The servers to which the kernel itself can lead connections; `None` if it is to leave that to the relay.
+/// Returns the backends that the kernel can route to, or `None` if the target needs the relay.
 fn in_kernel(target: &Target) -> Option<Vec<Led>> {
     let options = target.options;
-    // Who may go to zero has its connections counted.
+    // Scale-to-zero apps need the relay to count their connections.
     let plain = options.balance == Balance::Random && !options.tells_client && !options.wakes;
     // The relay enforces allow-lists.
     if !plain || target.kind != Kind::Any || !target.clients.is_empty() {
@@ -197,7 +199,7 @@ fn chain_text(kind: &str, relay: u16, target: &Target, servers: &[Led]) -> Strin
         rules.push_str("meta nfproto ipv4 ip saddr != @inside return\n");
     }
     if !servers.is_empty() {
-        // Each has as many of the numbers as it has weight.
+        // Each backend gets a range of numbers as large as its weight.
         let mut count = 0;
         let mut parts = Vec::new();
         for Led { ip, port, weight } in servers {
@@ -273,7 +275,7 @@ mod tests {
             [inside, leads(1, "0 : 10.0.0.2 . 31003"), relayed.into()]
         );
         assert!(text.contains("81 : goto tcp_relay_4000, 82 : goto tcp_relay_4000"), "{text}");
-        // Another program's rules drop what this machine forwards.
+        // A firewall drops the packets that this host forwards.
         let text = rules(&plan, false).script("inet t", None);
         assert!(!text.contains("numgen") && text.contains("80 : goto tcp_relay_4000"), "{text}");
     }

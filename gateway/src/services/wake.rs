@@ -1,4 +1,5 @@
-//! Apps that went to zero: the first request asks for an instance, and waits until one runs.
+//! Scale from zero: the first request to an idle app requests an instance and waits until it is
+//! running.
 
 use super::relay::Known;
 use bramble_core::model::AppId;
@@ -16,31 +17,31 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Longest time for which a client waits.
+/// How long a client waits for an instance.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Time after which the cluster is asked again for the same app.
+/// Delay before the wake request for an app is repeated.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// Longest wait for its answer.
+/// Timeout for a wake request.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// How long a task that runs may take until it accepts connections, and the pause between two tries.
+/// How long a running task may take to start listening, and the delay between connection attempts.
 pub(super) const LISTENS_AFTER: Duration = WAIT_MAX;
 pub(super) const TRY_EVERY: Duration = Duration::from_millis(15);
-/// The node's socket in the run directory.
+/// The node's API socket in the run directory.
 const API_SOCKET: &str = "bramble.sock";
 
-/// Who asks for an app.
+/// Whether this caller should send the wake request for an app.
 enum Turn {
     Own,
     Other,
     Stopped,
 }
 
-/// See the module.
+/// Sends wake requests, deduplicated per app.
 pub(super) struct Waker {
     socket: PathBuf,
-    /// When each app was asked for, and whether the answer was that it stays stopped.
+    /// When each app was last requested, and whether the response was that it stays stopped.
     asked: Mutex<HashMap<AppId, (Instant, bool)>>,
-    /// Counts the tables that were learned.
+    /// Incremented on every routing update.
     learned: watch::Sender<u64>,
 }
 
@@ -50,13 +51,13 @@ impl Waker {
         Self { socket: run_dir.join(API_SOCKET), asked, learned }
     }
 
-    /// There is another table.
+    /// Notifies waiting clients that the routing state has changed.
     pub fn notice(&self) {
         self.learned.send_modify(|number| *number += 1);
     }
 
-    /// Ask for an instance of an app until `look` finds one; `None`: there was none in time, or a person has
-    /// stopped the app.
+    /// Requests an instance of an app until the callback finds one. Returns `None` on timeout, or
+    /// if a user has stopped the app.
     pub async fn wake<T>(
         &self,
         app: &AppId,
@@ -74,7 +75,7 @@ impl Waker {
                 Turn::Stopped => return None,
                 _ if Instant::now() >= until => return None,
                 Turn::Own => {
-                    // Without an answer, it is asked again: the node may be starting anew.
+                    // A failed request is retried, since the node may be restarting.
                     if let Ok(Ok(true)) = timeout(ANSWER_MAX, self.ask(app)).await {
                         self.note_stopped(app);
                     }
@@ -87,7 +88,7 @@ impl Waker {
         }
     }
 
-    /// Whether to ask for an app, or somebody did a moment ago.
+    /// Decides whether to send a wake request, or to wait because one was just sent.
     fn turn(&self, app: &AppId) -> Turn {
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         asked.retain(|_, (at, _)| at.elapsed() < ASK_AGAIN);
@@ -106,7 +107,7 @@ impl Waker {
         asked.insert(app.clone(), (Instant::now(), true));
     }
 
-    /// Ask the cluster for an instance. `true`: there will be none.
+    /// Requests an instance from the cluster. Returns `true` if the request was refused.
     async fn ask(&self, app: &AppId) -> io::Result<bool> {
         let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
         let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;

@@ -1,7 +1,7 @@
-//! Candidates for founding a cluster: nodes with a founding file announce themselves, so that only
-//! one of them founds.
+//! Bootstrap candidates: nodes with a bootstrap file announce themselves, so that only one of them
+//! bootstraps the cluster.
 //!
-//! A service type of its own: nodes that look for a cluster must not take a candidate for a member.
+//! Candidates use a separate service type, so that joining nodes do not mistake them for members.
 
 use super::{Announced, Discovery, DiscoveryError, again, id_digits};
 use bramble_core::model::NodeId;
@@ -12,33 +12,36 @@ use tokio::sync::watch;
 
 /// The service type of candidates.
 const CANDIDACY_TYPE: &str = "_bramble-found._udp.local.";
-/// Longest wait for a candidate's answer when it is asked whether it still exists.
+/// How long a candidate has to respond to a liveness query.
 const DOUBT_MAX: Duration = Duration::from_secs(3);
-/// Candidates kept. There should be one; this only limits what unknown machines can announce.
+/// Maximum number of candidates. There should be only one; this limits what unknown hosts can
+/// announce.
 const CANDIDATES_MAX: usize = 64;
-/// Value of the property `founded` of a node that has founded a cluster without other nodes yet.
+/// Value of the `founded` property of a node that has bootstrapped a cluster and is still its only
+/// node.
 const YES: &str = "yes";
 
-/// A node that would found a cluster, or has founded one that no other node has joined.
+/// A node that is about to bootstrap a cluster, or has bootstrapped one that no other node has
+/// joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundingCandidate {
     pub cluster: String,
     pub node_id: NodeId,
-    /// Whether this node has founded the cluster already.
+    /// Whether this node has already bootstrapped the cluster.
     pub founded: bool,
 }
 
-/// The candidates that announce themselves.
+/// The currently announced candidates.
 pub struct FoundingCandidates {
     daemon: ServiceDaemon,
     events: Receiver<ServiceEvent>,
-    /// By the names of their announcements.
+    /// Keyed by announcement name.
     standing: BTreeMap<String, FoundingCandidate>,
 }
 
 impl FoundingCandidate {
-    /// Whether this one founds and `other` does not: a node that has founded already comes first,
-    /// then the smaller id. Never true both ways.
+    /// Returns whether this candidate wins over `other`: a node that has already bootstrapped wins,
+    /// then the smaller ID. Never true in both directions.
     pub fn precedes(&self, other: &FoundingCandidate) -> bool {
         let rank = |one: &FoundingCandidate| (!one.founded, one.node_id.clone());
         rank(self) < rank(other)
@@ -50,10 +53,10 @@ pub(super) fn is_candidacy(full_name: &str) -> bool {
 }
 
 impl Discovery {
-    /// Announce that this node is a candidate, until the guard is dropped.
+    /// Announces this node as a candidate until the guard is dropped.
     ///
     /// # Errors
-    /// When the text does not fit a DNS record or the daemon has stopped.
+    /// When the text does not fit in a DNS record or the daemon has stopped.
     pub async fn stand(
         &self,
         own: &FoundingCandidate,
@@ -70,12 +73,12 @@ impl Discovery {
         self.register(service).await.map_err(failed)
     }
 
-    /// Since when the candidacy has been announced on at least one network; `None` until then.
+    /// Returns when the candidacy was first announced on a network; the value is `None` until then.
     pub fn said(&self) -> watch::Receiver<Option<Instant>> {
         self.said.clone()
     }
 
-    /// Listen for candidates.
+    /// Browses for candidates.
     ///
     /// # Errors
     /// When the daemon has stopped.
@@ -87,8 +90,8 @@ impl Discovery {
 }
 
 impl FoundingCandidates {
-    /// Wait for the next event; never returns once discovery has stopped. The future may be dropped
-    /// while it waits.
+    /// Waits for the next event. Never returns once discovery has stopped. This method is cancel
+    /// safe.
     pub async fn changed(&mut self) {
         match self.events.recv_async().await {
             Ok(ServiceEvent::ServiceResolved(service)) => {
@@ -104,8 +107,7 @@ impl FoundingCandidates {
                 self.standing.remove(&name);
             }
             Ok(_) => {}
-            // The daemon drops a reader that was too slow: start again, and get the results from
-            // its cache.
+            // The daemon drops slow readers. Browse again to get the results from its cache.
             Err(_) => match again(|| self.daemon.browse(CANDIDACY_TYPE)).await {
                 Ok(events) => self.events = events,
                 Err(_) => std::future::pending().await,
@@ -113,22 +115,23 @@ impl FoundingCandidates {
         }
     }
 
-    /// The candidate that founds instead of `own`, if there is one.
+    /// Returns a candidate that wins over `own`, if there is one.
     pub fn ahead_of(&self, own: &FoundingCandidate) -> Option<&FoundingCandidate> {
         let rivals = self.standing.values().filter(|other| other.cluster == own.cluster);
         rivals.filter(|other| other.node_id != own.node_id).find(|other| other.precedes(own))
     }
 
-    /// Ask whether candidates still exist: one that lost power cannot withdraw its announcement.
+    /// Checks that the candidates still exist, since a node that lost power cannot withdraw its
+    /// announcement.
     pub async fn doubt(&self) {
         for name in self.standing.keys() {
-            // If the daemon does not answer, the records time out.
+            // If the daemon does not respond, the records time out.
             let _ = again(|| self.daemon.verify(name.clone(), DOUBT_MAX)).await;
         }
     }
 }
 
-/// Ignore incomplete announcements.
+/// Parses an announcement. Returns `None` if it is incomplete.
 fn read(service: &ResolvedService) -> Option<FoundingCandidate> {
     Some(FoundingCandidate {
         cluster: service.get_property_val_str("cluster")?.to_string(),
@@ -155,8 +158,8 @@ mod tests {
                 assert!(one.precedes(other) != other.precedes(one), "{one:?} {other:?}");
             }
         }
-        assert!(all[0].precedes(&all[1]), "the smaller id");
-        assert!(all[3].precedes(&all[0]), "who has founded");
+        assert!(all[0].precedes(&all[1]), "the smaller ID wins");
+        assert!(all[3].precedes(&all[0]), "a bootstrapped node wins");
         assert!(is_candidacy("0ab._Bramble-found._udp.local."));
         assert!(!is_candidacy("pi-0ab._bramble._udp.local."));
     }

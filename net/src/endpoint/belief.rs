@@ -1,4 +1,4 @@
-//! The identity that an endpoint uses, and whom it trusts: CAs, and masters by their keys.
+//! An endpoint's identity and its trust store: CAs and pinned master keys.
 
 use super::{Alpn, Dialler, Endpoint, EndpointError};
 use crate::durable::write_private;
@@ -10,14 +10,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
-/// File beside the identity with the ids of masters that are trusted by their keys.
+/// File next to the identity that lists the IDs of the pinned masters.
 const PINNED_FILE: &str = "masters";
 
 impl Endpoint {
-    /// Use this identity: from now on, new links present it and require its CA.
+    /// Sets the identity. New links present it and require its CA.
     ///
     /// # Errors
-    /// When the identity is unusable.
+    /// When the identity is invalid.
     pub fn set_identity(&self, identity: Identity) -> Result<(), EndpointError> {
         let mut believed = self.believed.read().expect("no holder of this lock panics").clone();
         if !believed.cas.contains(&identity.ca) {
@@ -37,10 +37,11 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Store a renewed identity, and the masters trusted by their keys, in this directory.
+    /// Sets the directory that stores renewed identities and pinned masters, and loads the pinned
+    /// masters from it.
     ///
     /// # Errors
-    /// When the identity is unusable.
+    /// When the identity is invalid.
     pub fn keep_in(&self, directory: &Path) -> Result<(), EndpointError> {
         // The directory never changes: a node has one identity.
         let _ = self.directory.set(directory.to_path_buf());
@@ -48,10 +49,10 @@ impl Endpoint {
         self.pin(pinned.lines().map(NodeId::new).collect())
     }
 
-    /// Trust these masters by their keys, whichever CA certified them.
+    /// Trusts these masters by their keys, regardless of which CA certified them.
     ///
     /// # Errors
-    /// When the identity is unusable.
+    /// When the identity is invalid.
     pub fn pin(&self, masters: BTreeSet<NodeId>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.believing.lock().unwrap_or_else(PoisonError::into_inner);
         let text: String = masters.iter().map(|id| format!("{id}\n")).collect();
@@ -60,22 +61,22 @@ impl Endpoint {
             && let Some(directory) = self.directory.get()
             && let Err(error) = write_private(&directory.join(PINNED_FILE), text.as_bytes())
         {
-            tracing::warn!(%error, "the keys of the masters were not written down");
+            tracing::warn!(%error, "failed to save the pinned master keys");
         }
         Ok(())
     }
 
-    /// Trust these CAs (DER) besides the node's own.
+    /// Trusts these CAs (DER) in addition to the node's own.
     ///
     /// # Errors
-    /// When one of them is unusable.
+    /// When one of them is invalid.
     pub fn believe_also(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.believing.lock().unwrap_or_else(PoisonError::into_inner);
         let pinned = self.believed.read().expect("no holder of this lock panics").pinned.clone();
         self.believe(Believed { cas, pinned }).map(drop)
     }
 
-    /// Gives whether anything changed.
+    /// Replaces the trust store and returns whether it changed.
     fn believe(&self, believed: Believed) -> Result<bool, EndpointError> {
         {
             let mut known = self.believed.write().expect("no holder of this lock panics");
@@ -90,10 +91,10 @@ impl Endpoint {
         }
     }
 
-    /// Use another certificate for this node's own key from now on, and store it.
+    /// Switches to a new certificate for this node's key and saves it.
     ///
     /// # Errors
-    /// It is for another key or was not issued by that CA, or cannot be written.
+    /// When the certificate is for another key, was not issued by that CA, or cannot be written.
     pub fn renew(&self, certificate: Vec<u8>, ca: Vec<u8>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.believing.lock().unwrap_or_else(PoisonError::into_inner);
         let known = self.identity().ok_or(EndpointError::NoIdentity)?;
@@ -105,11 +106,11 @@ impl Endpoint {
             renewed.replace(directory).map_err(EndpointError::Renewal)?;
         }
         self.set_identity(renewed)?;
-        tracing::warn!("this node has a new certificate: the cluster's CA was replaced");
+        tracing::warn!("renewed this node's certificate because the cluster CA was replaced");
         Ok(())
     }
 
-    /// The identity that this node presents.
+    /// Returns the identity that this node presents.
     pub fn identity(&self) -> Option<Identity> {
         let dialler = self.identity.read().expect("no holder of this lock panics");
         dialler.as_ref().map(|dialler| dialler.identity.clone())

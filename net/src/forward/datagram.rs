@@ -1,7 +1,7 @@
-//! A UDP socket that answers from the address at which the request arrived.
+//! A UDP socket that replies from the address on which the request arrived.
 //!
-//! A socket bound to the wildcard address would answer from the address that routing prefers. A
-//! client that asked at another address of the host drops such an answer.
+//! A socket bound to the wildcard address would reply from the address that routing prefers. A
+//! client that sent its request to another address of the host would drop that reply.
 
 use nix::cmsg_space;
 use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
@@ -16,7 +16,7 @@ use std::os::fd::AsRawFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// The client, and the address of the host that it used.
+/// A client, and the local address that it sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Asker {
     pub client: SocketAddr,
@@ -30,10 +30,10 @@ pub struct AnsweringSocket {
 }
 
 impl AnsweringSocket {
-    /// Bind `port` on every IPv4 address; 0 is any free one.
+    /// Binds `port` on every IPv4 address; 0 selects an ephemeral port.
     ///
     /// # Errors
-    /// When the port is taken.
+    /// When the port is in use.
     pub fn bind(port: u16) -> io::Result<AnsweringSocket> {
         let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
         setsockopt(&socket, Ipv4PacketInfo, &true)?;
@@ -41,10 +41,10 @@ impl AnsweringSocket {
         Ok(AnsweringSocket { socket: UdpSocket::from_std(socket.into())? })
     }
 
-    /// Bind `port` on every IPv6 address; 0 is any free one.
+    /// Binds `port` on every IPv6 address; 0 selects an ephemeral port.
     ///
     /// # Errors
-    /// When the port is taken, or the host has no IPv6.
+    /// When the port is in use, or the host has no IPv6.
     pub fn bind_ipv6(port: u16) -> io::Result<AnsweringSocket> {
         let socket = Socket::new(Domain::IPV6, Type::DGRAM, Some(Protocol::UDP))?;
         socket.set_only_v6(true)?;
@@ -58,18 +58,18 @@ impl AnsweringSocket {
         socket.bind(&address.into())
     }
 
-    /// The port that it has.
+    /// Returns the bound port.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// When the socket address cannot be read.
     pub fn port(&self) -> io::Result<u16> {
         self.socket.local_addr().map(|address| address.port())
     }
 
-    /// Receive one datagram.
+    /// Receives one datagram.
     ///
     /// # Errors
-    /// Errors of the kernel, also rejections of earlier answers (ICMP).
+    /// On socket errors, including ICMP errors caused by earlier replies.
     pub async fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Asker)> {
         self.socket.async_io(Interest::READABLE, || self.receive_now(buffer)).await
     }
@@ -98,10 +98,10 @@ impl AnsweringSocket {
         }
     }
 
-    /// Answer from the address that the client used.
+    /// Replies from the address that the client sent to.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// When the send fails.
     pub async fn answer(&self, to: Asker, datagram: &[u8]) -> io::Result<()> {
         let (v4, v6);
         let control = match to.at {

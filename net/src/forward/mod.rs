@@ -1,4 +1,4 @@
-//! Connections and datagrams of clients, passed on by this process, for what the kernel does not forward.
+//! Userspace TCP and UDP forwarding for traffic that the kernel does not forward.
 
 mod datagram;
 mod tcp;

@@ -1,4 +1,4 @@
-//! The two directions of a connection, copied with little memory.
+//! Copies both directions of a TCP connection with little memory.
 
 use socket2::{Domain, Protocol, Socket, Type};
 use std::cell::RefCell;
@@ -8,20 +8,20 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Connections that wait to be accepted.
+/// Length of the accept queue.
 const BACKLOG: i32 = 1024;
-/// Most bytes copied at once.
+/// Maximum number of bytes copied at once.
 const PIECE_BYTES: usize = 64 * 1024;
 
 thread_local! {
-    /// One buffer for all connections: a connection that waits has none.
+    /// One buffer shared by all connections, so that idle connections hold none.
     static PIECE: RefCell<Box<[u8]>> = RefCell::new(vec![0; PIECE_BYTES].into());
 }
 
-/// Copy both directions of a connection until both have ended.
+/// Copies both directions of a connection until both have closed.
 ///
 /// # Errors
-/// When either side breaks off.
+/// When either connection fails.
 pub async fn forward_tcp(mut one: TcpStream, mut other: TcpStream) -> io::Result<()> {
     let (one_reads, one_writes) = one.split();
     let (other_reads, other_writes) = other.split();
@@ -34,7 +34,7 @@ async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
         let piece = PIECE.with_borrow_mut(|piece| {
             let length = from.try_read(piece)?;
             let mut sent = 0;
-            // Most of the time, the other side takes all of it at once.
+            // Usually the destination accepts the whole chunk at once.
             while sent < length {
                 match to.try_write(&piece[sent..length]) {
                     Ok(more) => sent += more,
@@ -53,10 +53,10 @@ async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     }
 }
 
-/// Listen at an address; at `[::]`, for IPv6 only.
+/// Listens on an address. An IPv6 listener, including `[::]`, accepts only IPv6.
 ///
 /// # Errors
-/// When the port is taken, or the host lacks the address.
+/// When the port is in use, or the host does not have the address.
 pub fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
@@ -84,7 +84,7 @@ mod tests {
         };
         let ((mut client, near), (far, mut server)) = (pair().await, pair().await);
         let copying = tokio::spawn(forward_tcp(near, far));
-        // More than fits into the buffers of the kernel.
+        // More than fits in the kernel's socket buffers.
         let sent: Vec<u8> = (0..8_000_000_u32).map(|at| (at % 251) as u8).collect();
         let want = sent.clone();
         let sending = tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Datagrams of many clients, passed on to servers and back.
+//! UDP proxy that forwards datagrams between many clients and their servers.
 
 use super::datagram::{AnsweringSocket, Asker};
 use std::cell::RefCell;
@@ -11,23 +11,23 @@ use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Most clients of one port at the same time.
+/// Maximum number of concurrent clients per port.
 const CLIENTS_MAX: usize = 4096;
-/// Datagrams that may wait per client; more are dropped, as UDP allows.
+/// Maximum number of queued datagrams per client. Further ones are dropped, as UDP allows.
 const QUEUE_MAX: usize = 64;
-/// Time without datagrams after which a client is forgotten, and one that has had its answer to a single one.
+/// Idle timeouts of a client: in general, and after a single request that got its reply.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 const ANSWERED_MAX: Duration = Duration::from_secs(2);
 /// Largest UDP payload, in bytes.
 const DATAGRAM_BYTES_MAX: usize = 65_507;
 
 thread_local! {
-    /// One buffer for all clients: one that waits has none.
+    /// One buffer shared by all clients, so that idle clients hold none.
     static ANSWER: RefCell<Box<[u8]>> = RefCell::new(vec![0; DATAGRAM_BYTES_MAX].into());
 }
 
-/// Pass on every datagram that arrives at `socket`, and the answers. `server` says where those of a client go, from
-/// where they went before; if there is none, they are dropped.
+/// Forwards every datagram that arrives at `socket`, and the replies. `server` selects a client's
+/// destination, given its previous one. If it returns `None`, the datagram is dropped.
 pub async fn forward_udp(
     socket: AnsweringSocket,
     server: impl Fn(SocketAddr, Option<SocketAddr>) -> Option<SocketAddr>,
@@ -38,7 +38,7 @@ pub async fn forward_udp(
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         while tasks.try_join_next().is_some() {}
-        // An error here means that a client rejected an earlier answer (ICMP); the port stays open.
+        // An error here means that a client rejected an earlier reply (ICMP); the port stays open.
         let Ok((length, from)) = socket.receive(&mut buffer).await else { continue };
         let before = clients.get(&from).filter(|(_, queue)| !queue.is_closed());
         let before = before.map(|(server, _)| *server);
@@ -60,7 +60,7 @@ pub async fn forward_udp(
     }
 }
 
-/// Copy one client's datagrams in both directions until neither side has sent any for a while.
+/// Copies one client's datagrams in both directions until the idle timeout.
 async fn carry(
     socket: Arc<AnsweringSocket>,
     client: Asker,

@@ -1,4 +1,4 @@
-//! Passes a request on to a task, and its answer back.
+//! Proxies a request to a task and returns its response.
 
 use super::body::{self, Answer};
 use super::pool::Content;
@@ -18,16 +18,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a task may take to begin its answer.
+/// How long a task may take to send the response headers.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// How often a request is sent, at most.
+/// Maximum number of attempts per request.
 const TRIES_MAX: usize = 4;
 
-/// Why a task gave no answer.
+/// Why a task did not respond.
 enum Failure {
-    /// It has certainly not begun with the request: another one can have it.
+    /// The task did not receive the request, so another task can handle it.
     Unsent(Option<Content>),
-    /// It may have.
+    /// The connection failed, and the task may have received the request.
     Broken,
     Slow,
 }
@@ -47,7 +47,7 @@ impl Web {
         let http2 = is_grpc(&parts);
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         if headers::to_task(&mut parts, route, visit, http2).is_none() {
-            let text = "the request has an address that cannot be passed on";
+            let text = "cannot forward the request: invalid URI";
             return pages::page(StatusCode::BAD_REQUEST, accept.as_ref(), text);
         }
         let mut servers = self.connections.ranked(&target, visit.client.ip());
@@ -56,7 +56,7 @@ impl Web {
         }
         let app = target.app.as_ref().map(|app| app.0.clone()).unwrap_or_default();
         let Some(first) = servers.first().copied() else {
-            let text = format!("no instance of {app} runs");
+            let text = format!("{app} has no running instances");
             return pages::page(StatusCode::SERVICE_UNAVAILABLE, accept.as_ref(), &text);
         };
         let repeatable = body.is_end_stream() && is_idempotent(&parts.method);
@@ -68,20 +68,20 @@ impl Web {
         let began = Instant::now();
         for tries in 0.. {
             if tries >= TRIES_MAX {
-                // A task that was just started does not listen yet.
+                // A newly started task may not be listening yet.
                 let waits = target.options.wakes && matches!(failure, Failure::Unsent(_));
                 if !waits || began.elapsed() > LISTENS_AFTER {
                     break;
                 }
                 sleep(TRY_EVERY).await;
-                // The app may have gone to zero just now.
+                // The app may have just scaled to zero.
                 let Some(present) = self.awake((host, path), visit).await else { break };
                 target = present;
                 servers = self.connections.ranked(&target, visit.client.ip());
             }
             let Some(server) = servers.get(tries % servers.len().max(1)).copied() else { break };
             let Some(sent) = content.take() else { break };
-            // A waiting connection may end while a request is on its way.
+            // A pooled connection may close while a request is in flight, so retries use a new one.
             let answer = self.ask((&target, server), &parts, sent, (http2, tries > 0)).await;
             failure = match answer {
                 Ok(answer) => {
@@ -102,15 +102,15 @@ impl Web {
             }
         }
         let (status, what) = match failure {
-            Failure::Slow => (StatusCode::GATEWAY_TIMEOUT, "does not answer"),
-            Failure::Unsent(_) => (StatusCode::SERVICE_UNAVAILABLE, "accepts no connection"),
-            Failure::Broken => (StatusCode::BAD_GATEWAY, "broke off the connection"),
+            Failure::Slow => (StatusCode::GATEWAY_TIMEOUT, "did not respond in time"),
+            Failure::Unsent(_) => (StatusCode::SERVICE_UNAVAILABLE, "is not accepting connections"),
+            Failure::Broken => (StatusCode::BAD_GATEWAY, "closed the connection unexpectedly"),
         };
         let text = format!("{app} {what} (first tried: {})", first.address);
         pages::page(status, accept.as_ref(), &text)
     }
 
-    /// Send a request to one task.
+    /// Sends a request to one task.
     async fn ask(
         &self,
         (target, server): (&Target, Server),
@@ -135,7 +135,7 @@ impl Web {
         Ok(answer.map(|body| of_task(body, request)))
     }
 
-    /// Wait for a task's answer for as long as there is hope.
+    /// Waits for a task's response until it times out or its node becomes unreachable.
     async fn hear(
         &self,
         server: Server,
@@ -164,7 +164,7 @@ fn of_task(body: Incoming, request: body::Request) -> Answer {
 
 type Sent = Result<Response<Incoming>, hyper::client::conn::TrySendError<Request<Content>>>;
 
-/// Prepare a task's answer for the client, and join both connections if they agree on another protocol.
+/// Prepares a task's response for the client, and joins both connections after a protocol upgrade.
 fn tell(
     mut answer: Response<Answer>,
     route: &HttpRoute,
@@ -178,7 +178,7 @@ fn tell(
         tokio::spawn(async move {
             if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
                 let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
-                // Either end notices when the other one has gone.
+                // Each side notices when the other one disconnects.
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
                 drop(counted);
             }
@@ -193,7 +193,7 @@ fn is_upgrade(answer: &Response<Answer>) -> bool {
     answer.status() == StatusCode::SWITCHING_PROTOCOLS
 }
 
-/// gRPC needs HTTP/2 up to the task.
+/// Returns whether this is a gRPC request, which needs HTTP/2 all the way to the task.
 fn is_grpc(parts: &Parts) -> bool {
     let of = |headers: &HeaderMap| {
         headers
@@ -203,7 +203,7 @@ fn is_grpc(parts: &Parts) -> bool {
     parts.version == Version::HTTP_2 && of(&parts.headers) && !parts.headers.contains_key(UPGRADE)
 }
 
-/// Whether it makes no difference if a request is handled twice.
+/// Returns whether the request is safe to send twice.
 fn is_idempotent(method: &Method) -> bool {
     [Method::GET, Method::HEAD, Method::OPTIONS, Method::PUT, Method::DELETE, Method::TRACE]
         .contains(method)

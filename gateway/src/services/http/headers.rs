@@ -1,4 +1,4 @@
-//! What the gateway changes in the heads of requests and answers.
+//! Rewrites request and response headers.
 
 use super::Visit;
 use bramble_core::services::HttpRoute;
@@ -10,12 +10,12 @@ use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme, Uri};
 use http::{HeaderMap, HeaderName, HeaderValue, Version};
 
-/// The cookie of marathon-lb: it names a client's task.
+/// marathon-lb's sticky session cookie, which identifies the client's task.
 const COOKIE_NAME: &str = "mesosphere_server_id";
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-/// They concern one connection only, besides those that `Connection` names.
+/// Hop-by-hop headers, in addition to those listed in `Connection`.
 const OF_CONNECTION: [HeaderName; 4] = [
     CONNECTION,
     TRANSFER_ENCODING,
@@ -25,7 +25,7 @@ const OF_CONNECTION: [HeaderName; 4] = [
 /// Half a year, in seconds.
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=15768000");
 
-/// The host that a request names, in lower case and without a port.
+/// Returns the request's host in lowercase and without the port.
 pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
     let authority = match uri.authority() {
         Some(authority) => authority.clone(),
@@ -35,7 +35,7 @@ pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
     (!host.is_empty()).then(|| host.to_ascii_lowercase())
 }
 
-/// Turn the head of a client's request into that for a task. `None`: its address has a part that no task can get.
+/// Rewrites a client's request head for a task. Returns `None` if the URI cannot be forwarded.
 pub(super) fn to_task(
     parts: &mut Parts,
     route: &HttpRoute,
@@ -97,7 +97,7 @@ fn drop_connection_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// HTTP/2 sends a header for each cookie, HTTP/1.1 has one for all.
+/// Merges cookie headers: HTTP/2 sends one per cookie, but HTTP/1.1 allows only one.
 fn join_cookies(headers: &mut HeaderMap) {
     let all: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if all.len() > 1
@@ -107,7 +107,7 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// The task that a client had before, from its cookie, which is for the gateway alone.
+/// Removes the gateway's sticky session cookie and returns the task that it identifies.
 pub(super) fn take_cookie(headers: &mut HeaderMap) -> Option<u64> {
     let mut found = None;
     let mut others = Vec::new();
@@ -131,7 +131,7 @@ pub(super) fn take_cookie(headers: &mut HeaderMap) -> Option<u64> {
     found
 }
 
-/// Change the head of a task's answer for its client. `sticky`: the client stays with this task from now on.
+/// Rewrites a task's response headers for the client. `sticky` is the task to pin the client to.
 pub(super) fn to_client(
     headers: &mut HeaderMap,
     route: &HttpRoute,
@@ -158,7 +158,7 @@ pub(super) fn to_client(
     }
 }
 
-/// Whether a redirect leads to the same host.
+/// Returns whether a redirect points to the same host.
 fn is_own(location: &str, host: &str) -> bool {
     if location.starts_with('/') {
         return true;

@@ -1,4 +1,5 @@
-//! HTTP at ports 80 and 443: leads each request to a task of the app whose labels name its host and path.
+//! HTTP reverse proxy on ports 80 and 443. Routes each request to a task of the app whose labels
+//! match its host and path.
 
 mod body;
 mod forward;
@@ -44,29 +45,29 @@ use tokio_rustls::TlsAcceptor;
 use traffic::{Answered, Counters};
 use users::Users;
 
-/// How long a client may take for the head of a request.
+/// How long a client may take to send the request headers.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(15);
-/// Longest head of a request, in bytes; a longer one gets 431.
+/// Maximum size of the request headers in bytes. Larger requests get 431.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Bytes in which a client of TLS names its host.
+/// How many bytes of the TLS ClientHello are searched for the server name.
 const GREETING_BYTES_MAX: usize = 4096;
-/// Requests of one HTTP/2 connection at the same time.
+/// Maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 250;
-/// How a client begins that speaks HTTP/2 without TLS.
+/// The first bytes from a client that uses cleartext HTTP/2.
 const HTTP2_PREFACE: &[u8] = b"PRI";
 
-/// See the module.
+/// The HTTP reverse proxy.
 pub(super) struct Web {
     known: Arc<RwLock<Arc<Known>>>,
     connections: Connections,
-    /// Machines that do not answer.
+    /// Unreachable nodes.
     silent: watch::Receiver<Unreached>,
     waker: Arc<Waker>,
     pool: Pool,
     users: Users,
-    /// `None`: there is no TLS here, which cannot happen with the libraries that are built in.
+    /// `None` if TLS setup failed, which cannot happen with the built-in libraries.
     tls: Option<Tls>,
-    /// Another gateway has taken over.
+    /// Set when another gateway has taken over.
     leaves: watch::Sender<bool>,
     counters: Counters,
 }
@@ -75,7 +76,7 @@ pub(super) struct Web {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Visit {
     pub client: SocketAddr,
-    /// The port that it asked.
+    /// The port that the client connected to.
     pub port: u16,
     pub tls: bool,
 }
@@ -104,14 +105,14 @@ impl Web {
         self.known.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Close connections to tasks that wait for too long, and give their memory back.
+    /// Closes expired idle connections to tasks and releases their memory.
     pub fn rest(&self) {
         if self.pool.tidy(|_| true) {
             trim_memory();
         }
     }
 
-    /// Close connections to tasks that get no more requests.
+    /// Closes pooled connections and drops counters that the plan no longer needs.
     pub fn tidy(&self, plan: &Plan) {
         let targets = plan.ports.values().chain(plan.web.targets());
         let servers: HashSet<SocketAddr> =
@@ -138,7 +139,7 @@ impl Web {
 
     async fn counted(&self, request: Request<Incoming>, visit: Visit) -> Response<Answer> {
         let began = Instant::now();
-        // The address itself would hold the buffer that the next request needs.
+        // Copy the path: a clone of the URI would pin the buffer that the next request needs.
         let (method, path) = (request.method().clone(), request.uri().path().to_string());
         let host = headers::host(request.uri(), request.headers()).unwrap_or_default();
         let mut answer = self.answer(request, &host, visit).await;
@@ -151,24 +152,24 @@ impl Web {
             host: &host,
             path: &path,
             status: answer.status().as_u16(),
-            // Up: a part of a millisecond is not within the one before.
+            // Round up, so that a request is never counted in a latency bucket that it exceeded.
             took_ms: began.elapsed().as_micros().div_ceil(1000) as u64,
             app: app.as_ref(),
         });
         answer
     }
 
-    /// End each connection after its next answer.
+    /// Closes each connection after its next response.
     pub fn leave(&self) {
         self.leaves.send_replace(true);
     }
 
-    /// Use these certificates, by host.
+    /// Sets the certificates, keyed by host.
     pub fn certify(&self, certificates: &BTreeMap<String, Secret>) {
         self.tls.iter().for_each(|tls| tls.learn(certificates));
     }
 
-    /// Whether a client begins TLS with a host that has a route.
+    /// Returns whether the client starts a TLS handshake for a host that has a route.
     pub async fn has_route(&self, stream: &TcpStream) -> bool {
         let mut greeting = vec![0; GREETING_BYTES_MAX];
         let Ok(Ok(count)) = timeout(HEAD_TIME_MAX, stream.peek(&mut greeting)).await else {
@@ -178,13 +179,13 @@ impl Web {
         host.is_some_and(|host| self.known().plan.web.has_host(&host))
     }
 
-    /// Serve the requests of a connection.
+    /// Serves the requests of a connection.
     pub async fn serve(self: Arc<Self>, stream: TcpStream, visit: Visit) {
         if visit.tls {
             return Box::pin(self.serve_tls(stream, visit)).await;
         }
         let mut first = [0; HTTP2_PREFACE.len()];
-        // Nothing for so long, or an end: there is no request.
+        // A timeout or EOF means that there is no request.
         let Ok(Ok(1..)) = timeout(HEAD_TIME_MAX, stream.peek(&mut first)).await else { return };
         match first == HTTP2_PREFACE {
             true => Box::pin(self.converse_http2(stream, visit)).await,
@@ -204,7 +205,7 @@ impl Web {
         }
     }
 
-    /// Serve requests by HTTP/1 until the connection rests.
+    /// Serves HTTP/1 requests until the connection is idle.
     async fn converse<S>(&self, stream: S, first: Bytes, visit: Visit) -> Option<(S, Bytes)>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -238,7 +239,7 @@ impl Web {
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);
         let (mut connection, mut leaves) = (pin!(connection), self.leaves.subscribe());
-        // A connection that breaks off concerns its two ends, which notice it.
+        // Connection errors are ignored: both peers notice them.
         let _ = tokio::select! {
             ended = &mut connection => ended,
             true = async { leaves.wait_for(|leaves| *leaves).await.is_ok() } => {

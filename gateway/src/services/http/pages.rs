@@ -1,12 +1,12 @@
-//! Answers of the gateway itself.
+//! Responses that the gateway generates itself.
 
 use super::body::Answer;
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
-/// An answer that says in one sentence what is wrong: as a page for browsers, as a line for others. `accept` is
-/// the request's header of this name.
+/// Returns a one-sentence error response: HTML for browsers, plain text for other clients. `accept`
+/// is the request's `Accept` header.
 pub(super) fn page(
     status: StatusCode,
     accept: Option<&HeaderValue>,
@@ -25,7 +25,7 @@ pub(super) fn page(
     answer
 }
 
-/// A text that programs read.
+/// Returns a machine-readable text response.
 pub(super) fn text(text: String) -> Response<Answer> {
     Response::new(Answer::Page(Some(Bytes::from(text))))
 }
@@ -38,7 +38,7 @@ fn html(status: StatusCode, text: &str) -> String {
     )
 }
 
-/// Send the client to another address; `None` if that cannot stand in a header.
+/// Returns a redirect, or `None` if the location is not a valid header value.
 pub(super) fn redirect(to: &str) -> Option<Response<Answer>> {
     let mut answer = Response::new(Answer::Page(None));
     *answer.status_mut() = StatusCode::MOVED_PERMANENTLY;
@@ -46,9 +46,9 @@ pub(super) fn redirect(to: &str) -> Option<Response<Answer>> {
     Some(answer)
 }
 
-/// Ask for a name and a password.
+/// Returns a basic authentication challenge.
 pub(super) fn ask_who(headers: &HeaderMap, realm: &str) -> Response<Answer> {
-    let text = "this address wants a name and a password";
+    let text = "a username and password are required";
     let mut answer = page(StatusCode::UNAUTHORIZED, headers.get(ACCEPT), text);
     let realm = realm.replace(['"', '\\'], "");
     if let Ok(value) = HeaderValue::from_str(&format!("Basic realm=\"{realm}\"")) {

@@ -1,4 +1,4 @@
-//! Open connections to tasks, which wait for the next request.
+//! Pool of keep-alive connections to tasks.
 
 use bytes::Bytes;
 use http_body_util::{Either, Empty};
@@ -15,24 +15,24 @@ use tokio::time::{Instant, timeout};
 
 /// How long a task may take to accept a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Connections that wait, for each task.
+/// Maximum number of idle connections per task.
 const IDLE_MAX: usize = 64;
-/// Time after which a waiting connection is not used again: many servers close theirs after 5 seconds, and a
-/// request must not meet that.
+/// Idle time after which a connection is not reused. Many servers close idle connections after 5
+/// seconds, and a request must not race with that.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// What a task gets: the content from the client, or none.
+/// The request body for a task: the client's body, or empty.
 pub(super) type Content = Either<Incoming, Empty<Bytes>>;
 pub(super) type Sender = http1::SendRequest<Content>;
 
-/// See the module.
+/// Reusable connections, by backend address.
 #[derive(Clone, Default)]
 pub(super) struct Pool(Arc<Mutex<Open>>);
 
 #[derive(Default)]
 struct Open {
     idle: HashMap<SocketAddr, Vec<(Sender, Instant)>>,
-    /// One connection each, for all requests by HTTP/2.
+    /// One multiplexed connection per backend for all HTTP/2 requests.
     shared: HashMap<SocketAddr, http2::SendRequest<Content>>,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// The request is answered: the connection can have the next one.
+    /// Returns the connection to the pool after the response is complete.
     pub fn give_back(self) {
         if self.sender.is_closed() {
             return;
@@ -63,7 +63,7 @@ impl Pool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A connection to a task. `fresh`: one without any request before.
+    /// Returns a connection to a task. With `fresh`, it is always a new connection.
     pub async fn connect(&self, server: SocketAddr, fresh: bool) -> io::Result<Lease> {
         if !fresh && let Some(sender) = self.waiting(server).await {
             return Ok(Lease { sender, server, pool: self.clone() });
@@ -84,7 +84,7 @@ impl Pool {
         }
     }
 
-    /// The connection to a task for requests by HTTP/2.
+    /// Returns the shared HTTP/2 connection to a task.
     pub async fn share(&self, server: SocketAddr) -> io::Result<http2::SendRequest<Content>> {
         let known = self.open().shared.get(&server).cloned();
         if let Some(mut sender) = known
@@ -103,8 +103,8 @@ impl Pool {
         Ok(sender)
     }
 
-    /// Close the connections that wait for too long, and those to tasks that are not `wanted` any more. Gives
-    /// whether none waits now, as opposed to before.
+    /// Closes expired idle connections, and connections to tasks that `wanted` rejects. Returns
+    /// whether this closed the last idle connection.
     pub fn tidy(&self, wanted: impl Fn(&SocketAddr) -> bool) -> bool {
         let mut open = self.open();
         let waited = !open.idle.is_empty();

@@ -1,4 +1,4 @@
-//! A client's connection for HTTP/1. While it waits for the next request, it needs no buffers.
+//! HTTP/1 client connections that release their buffers while they are idle.
 
 use super::body::Answer;
 use bytes::{Buf, Bytes};
@@ -17,14 +17,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
-/// Time without a request after which a connection rests.
+/// Time without a request after which a connection is considered idle.
 const REST_AFTER: Duration = Duration::from_millis(500);
-/// How long a connection rests before it is closed.
+/// How long a connection may be idle before it is closed.
 const REST_MAX: Duration = Duration::from_secs(60);
 
-/// Serve the requests of a connection until it ends. `talk` serves it until it rests.
+/// Serves the requests of a connection until it closes. The callback serves it until it is idle.
 ///
-/// Everything that a request needs is in memory of its own, which is free again while the connection rests.
+/// All per-request state is in a separate allocation, which is freed while the connection is idle.
 pub(super) async fn serve<S, F>(mut stream: S, talk: impl Fn(S, Bytes) -> F)
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -35,12 +35,12 @@ where
         let Some(rests) = Box::pin(talk(stream, first)).await else { return };
         (stream, first) = rests;
         if !first.is_empty() {
-            // The next request has begun; from now on, its time is limited.
+            // The next request has started, so the header timeout applies from now on.
             continue;
         }
         let mut byte = [0; 1];
         let Ok(Ok(1)) = timeout(REST_MAX, stream.read(&mut byte)).await else {
-            // With TLS, the client is told.
+            // With TLS, this sends close_notify to the client.
             let _ = stream.shutdown().await;
             return;
         };
@@ -48,8 +48,8 @@ where
     }
 }
 
-/// Serve the requests of a connection until it rests; `None`: it has ended. `first` was read before; what was read
-/// and is no whole request comes back.
+/// Serves the requests of a connection until it is idle. `first` holds bytes that were already
+/// read. Returns the stream and any partial request, or `None` if the connection closed.
 pub(super) async fn talk<S, F>(
     stream: S,
     first: Bytes,
@@ -71,7 +71,7 @@ where
     loop {
         let before = life.turns.load(Relaxed);
         tokio::select! {
-            // A connection that breaks off concerns its two ends, which notice it.
+            // Connection errors are ignored: both peers notice them.
             _ = &mut connection => return None,
             () = sleep(REST_AFTER) => {}
         }
@@ -80,23 +80,23 @@ where
         }
     }
     let Parts { io, read_buf, .. } = connection.into_parts()?;
-    // A slice would hold the whole buffer.
+    // Copy the bytes: a slice would pin the whole buffer.
     Some((io.into_inner().stream, Bytes::copy_from_slice(&read_buf)))
 }
 
-/// What happens on a connection.
+/// Tracks the activity on a connection.
 #[derive(Default)]
 struct Life {
     /// Requests so far.
     turns: AtomicUsize,
-    /// Those whose answer is complete.
+    /// Requests whose response is complete.
     ended: AtomicUsize,
-    /// Something is left to write.
+    /// Whether a write is pending.
     blocked: AtomicBool,
 }
 
 impl Life {
-    /// Whether all is answered, and there was no request since the number of them was `before`.
+    /// Returns whether all responses are complete and the request count is still `before`.
     fn rests_since(&self, before: usize) -> bool {
         let turns = self.turns.load(Relaxed);
         turns > 0
@@ -106,7 +106,7 @@ impl Life {
     }
 }
 
-/// A request until its answer is complete.
+/// Marks a request as in flight until it is dropped.
 struct Turn(Arc<Life>);
 
 impl Turn {
@@ -122,7 +122,7 @@ impl Drop for Turn {
     }
 }
 
-/// The content of an answer, which is dropped when all of it is written.
+/// A response body that holds its request's guard until it is fully written.
 struct Held {
     answer: Answer,
     _turn: Turn,
@@ -148,7 +148,7 @@ impl Body for Held {
     }
 }
 
-/// A stream whose first bytes were read before.
+/// A stream that first replays bytes that were already read.
 struct Lent<S> {
     stream: S,
     first: Bytes,
@@ -172,7 +172,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lent<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Lent<S> {
-    /// Note whether the stream takes no more.
+    /// Records whether the write is pending.
     fn noted<T>(&self, written: Poll<T>) -> Poll<T> {
         self.life.blocked.store(written.is_pending(), Relaxed);
         Poll::Ready(ready!(written))

@@ -1,4 +1,4 @@
-//! Which route a request has, and whether its client may use it.
+//! Matches a request to a route and checks that the client may use it.
 
 use super::body::Answer;
 use super::{Visit, Web, pages};
@@ -11,7 +11,7 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use std::sync::{Arc, LazyLock};
 
-/// For an app without a route, at whose service port others have routes.
+/// Default route for an app that has none but shares its service port with apps that do.
 static PLAIN: LazyLock<Arc<HttpRoute>> = LazyLock::new(Arc::default);
 
 impl Web {
@@ -29,8 +29,8 @@ impl Web {
         }
         let Some((route, target)) = find(&known, host, parts.uri.path(), visit) else {
             let text = match host.is_empty() {
-                true => "the request names no host, by which an app could be found".to_string(),
-                false => format!("no app answers for {host}{}", parts.uri.path()),
+                true => "cannot route the request: it has no Host header".to_string(),
+                false => format!("no app is configured for {host}{}", parts.uri.path()),
             };
             return pages::page(StatusCode::NOT_FOUND, parts.headers.get(ACCEPT), &text);
         };
@@ -47,7 +47,7 @@ impl Web {
             return answer;
         }
         let (route, mut target) = (route.clone(), target.clone());
-        // A long answer must not hold an old table.
+        // A long-running response must not keep an old table alive.
         drop(known);
         let app = target.app.clone();
         let asking = app.as_ref().map(|app| self.counters.asking(app));
@@ -61,12 +61,13 @@ impl Web {
         let request = Request::from_parts(parts, body);
         let mut answer = self.forward(&route, target, request, (host, &path), visit).await;
         drop(asking);
-        // For the log.
+        // For the access log.
         app.into_iter().for_each(|app| _ = answer.extensions_mut().insert(app));
         answer
     }
 
-    /// The target of a request to an app that may have gone to zero, once an instance runs.
+    /// Wakes an app that may have scaled to zero, and returns the request's target once an instance
+    /// is running.
     pub(super) async fn awake(
         &self,
         (host, path): (&str, &str),
@@ -94,7 +95,7 @@ fn find<'a>(
     target.app.is_some().then_some((&*PLAIN, target))
 }
 
-/// The answer to a request that does not reach the app.
+/// Returns the response for a request that is denied or redirected before it reaches the app.
 fn refuse(
     known: &Known,
     route: &HttpRoute,
@@ -105,7 +106,7 @@ fn refuse(
 ) -> Option<Response<Answer>> {
     let client = visit.client.ip().to_canonical();
     if !known.accepts(target, client) || !Cidr::list_admits(&route.clients, client) {
-        let text = "your address may not use this app";
+        let text = "your IP address is not allowed to access this app";
         return Some(pages::page(StatusCode::FORBIDDEN, parts.headers.get(ACCEPT), text));
     }
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());

@@ -1,4 +1,4 @@
-//! TLS of clients: each host has its certificate.
+//! TLS termination with one certificate per host.
 
 use bramble_net::{WebTlsError, certified_key, web_server};
 use bramble_protocol::secret::Secret;
@@ -8,10 +8,10 @@ use rustls::sign::CertifiedKey;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Most preferred first.
+/// ALPN protocols, most preferred first.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// See the module.
+/// The TLS server configuration and its certificates.
 pub(super) struct Tls {
     keys: Arc<Keys>,
     pub config: Arc<ServerConfig>,
@@ -21,7 +21,8 @@ pub(super) struct Tls {
 struct Keys(RwLock<BTreeMap<String, Arc<CertifiedKey>>>);
 
 impl ResolvesServerCert for Keys {
-    /// Clients that name no host, or one without a certificate, get any: they may accept it.
+    /// Falls back to an arbitrary certificate if the client sends no SNI or an unknown host, since
+    /// the client may still accept it.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let keys = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let named = hello.server_name().and_then(|host| keys.get(&host.to_ascii_lowercase()));
@@ -35,20 +36,20 @@ impl Tls {
         Ok(Tls { config: web_server(keys.clone(), &PROTOCOLS)?.into(), keys })
     }
 
-    /// Use these certificates, by host, from now on.
+    /// Replaces the certificates, keyed by host.
     pub fn learn(&self, certificates: &BTreeMap<String, Secret>) {
         let mut keys = BTreeMap::new();
         for (host, pem) in certificates {
             match certified_key(pem.expose()) {
                 Ok(key) => _ = keys.insert(host.clone(), Arc::new(key)),
-                Err(error) => eprintln!("bramble gateway: the certificate of {host}: {error}"),
+                Err(error) => eprintln!("bramble gateway: failed to load the certificate for {host}: {error}"),
             }
         }
         *self.keys.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 }
 
-/// The host that the first bytes of a connection name; `None` if they are no complete greeting of TLS.
+/// Returns the SNI host name, or `None` if the bytes are not a complete TLS ClientHello.
 pub(super) fn named_host(mut bytes: &[u8]) -> Option<String> {
     let mut acceptor = Acceptor::default();
     while !bytes.is_empty() {

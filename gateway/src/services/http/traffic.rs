@@ -1,4 +1,4 @@
-//! Counts requests, and remembers the latest ones.
+//! Per-app request metrics and an in-memory access log.
 
 use bramble_core::model::AppId;
 use bramble_protocol::gateway::{Access, AppTraffic, Traffic};
@@ -8,14 +8,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Requests that are remembered.
+/// Number of requests in the access log.
 const LOG_MAX: usize = 1000;
-/// Longest text of each among them, in bytes.
+/// Maximum length of each text field in a log entry, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
-/// Limits of the counted times: 1 ms, 2 ms, 4 ms and so on up to 16 s, and the rest.
+/// Number of latency buckets: 1 ms, 2 ms, 4 ms and so on up to 16 s, plus an overflow bucket.
 const LATENCIES: usize = 16;
 
-/// See the module.
+/// Request metrics since the gateway started.
 pub(super) struct Counters {
     since: Instant,
     counted: Mutex<Counted>,
@@ -28,10 +28,10 @@ struct Counted {
     log: Log,
 }
 
-/// The requests to an app that have no answer yet.
+/// The in-flight requests of an app.
 struct UnderWay {
     requests: u32,
-    /// When their number changed, and the time of all requests until then.
+    /// When the count last changed, and the summed duration of all requests up to then.
     changed: Instant,
     before: Duration,
 }
@@ -48,7 +48,7 @@ impl UnderWay {
     }
 }
 
-/// Counts a request as under way until it is dropped.
+/// Counts a request as in flight until it is dropped.
 pub(super) struct Asking<'a>(&'a Counters, &'a AppId);
 
 impl Drop for Asking<'_> {
@@ -59,21 +59,21 @@ impl Drop for Asking<'_> {
     }
 }
 
-/// An answered request.
+/// A completed request.
 pub(super) struct Answered<'a> {
     pub unix_ms: u64,
     pub client: IpAddr,
     pub method: &'a str,
     pub host: &'a str,
-    /// Without its query, which may hold secrets.
+    /// Excludes the query string, which may contain secrets.
     pub path: &'a str,
     pub status: u16,
     pub took_ms: u64,
     pub app: Option<&'a AppId>,
 }
 
-/// The latest requests. Their texts are in one piece: many small ones would lie between the buffers of
-/// connections, and hold the memory of those when they are gone.
+/// The most recent requests. Their strings share one buffer: many small allocations between the
+/// connection buffers would fragment the heap and prevent that memory from being released.
 #[derive(Default)]
 struct Log {
     entries: VecDeque<Entry>,
@@ -85,7 +85,7 @@ struct Entry {
     client: IpAddr,
     status: u16,
     took_ms: u64,
-    /// The lengths of method, host, path and app; without an app, the last one is 0.
+    /// The lengths of method, host, path and app. The last is 0 if there is no app.
     texts: [u16; 4],
 }
 
@@ -136,7 +136,7 @@ impl Entry {
     }
 }
 
-/// As much of a text as is remembered.
+/// Truncates a string to the length that the log retains.
 fn shortened(text: &str) -> &str {
     let mut ends = (0..=text.len().min(TEXT_BYTES_MAX)).rev();
     let end = ends.find(|end| text.is_char_boundary(*end));
@@ -152,7 +152,7 @@ impl Counters {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A request to an app begins.
+    /// Records the start of a request to an app.
     pub fn asking<'a>(&'a self, app: &'a AppId) -> Asking<'a> {
         let all = &mut self.counted().under_way;
         match all.get_mut(app) {
@@ -165,7 +165,7 @@ impl Counters {
         Asking(self, app)
     }
 
-    /// Count an answered request.
+    /// Records a completed request.
     pub fn note(&self, answered: &Answered<'_>) {
         let mut counted = self.counted();
         if let Some(app) = answered.app {
@@ -184,14 +184,14 @@ impl Counters {
         counted.log.push(answered);
     }
 
-    /// Forget the apps that are gone.
+    /// Drops the counters of deleted apps.
     pub fn keep(&self, is_there: impl Fn(&AppId) -> bool) {
         let mut counted = self.counted();
         counted.apps.retain(|app, _| is_there(app));
         counted.under_way.retain(|app, own| own.requests > 0 || is_there(app));
     }
 
-    /// What was counted; the latest requests only if `with_log`.
+    /// Returns the metrics, including the access log only if `with_log` is set.
     pub fn report(&self, with_log: bool) -> Traffic {
         let counted = self.counted();
         let (mut apps, now) = (counted.apps.clone(), Instant::now());

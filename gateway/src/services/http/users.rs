@@ -1,4 +1,4 @@
-//! Names and passwords of routes.
+//! HTTP basic authentication for routes.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -10,21 +10,22 @@ use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::task::spawn_blocking;
 
-/// Logins that are remembered: to check one takes milliseconds, and browsers send it with every request.
+/// Number of cached credentials. Verification takes milliseconds, and browsers send credentials
+/// with every request.
 const KNOWN_MAX: usize = 1000;
-/// Largest number of rounds in the hash of a password; more would occupy the processor for too long.
+/// Maximum number of rounds in a password hash. More would use the CPU for too long.
 const ROUNDS_MAX: u32 = 200_000;
 
-/// See the module.
+/// Verifies credentials and caches the valid ones.
 #[derive(Default)]
 pub(super) struct Users {
     known: Mutex<HashSet<(HttpUser, Vec<u8>)>>,
-    /// One check at a time: guesses must not take the processor from others.
+    /// Serializes verification, so that password guessing cannot starve other work of CPU.
     checking: tokio::sync::Mutex<()>,
 }
 
 impl Users {
-    /// Whether a request has the name and the password of a user.
+    /// Returns whether a request carries this user's name and password.
     pub async fn knows(&self, headers: &HeaderMap, user: &HttpUser) -> bool {
         let Some(password) = password(headers, &user.name) else { return false };
         let login = (user.clone(), password);
@@ -54,7 +55,7 @@ impl Users {
     }
 }
 
-/// The password that a request has for this name.
+/// Returns the request's password if its username is `name`.
 fn password(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
     let (kind, given) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let given = BASE64_STANDARD.decode(given.trim()).ok()?;
@@ -76,7 +77,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_right_password_opens() {
-        // As `openssl passwd -6 -salt saltsalt secret` writes it.
+        // Output of `openssl passwd -6 -salt saltsalt secret`.
         let hash = "$6$saltsalt$TVLlQcbpFVof5W3Yz4DTP6gRstiNuHwwTt6GLc1E5n0U0aDehy0S5knV8wiOQSpT0Y77vwPZN.Pq.H91p5hVO1";
         let user = |password: &str| HttpUser {
             realm: "shop".into(),
@@ -93,12 +94,12 @@ mod tests {
         let (headers, joe) = (given("joe:secret"), user(hash));
         let first = || users.knows(&headers, &joe);
         assert_eq!(tokio::join!(first(), first(), first()), (true, true, true));
-        assert!(users.knows(&given("joe:secret"), &user(hash)).await, "remembered");
+        assert!(users.knows(&given("joe:secret"), &user(hash)).await, "cached");
         for wrong in ["joe:secre", "joe:secret ", "jo:secret", "joe", "joe:", ""] {
             assert!(!users.knows(&given(wrong), &user(hash)).await, "{wrong}");
         }
         assert!(!users.knows(&HeaderMap::new(), &user(hash)).await);
-        // What is no hash opens for nobody, also not for those who know it.
+        // An invalid hash matches no password, not even its own text.
         for bad in ["", "secret", "$6$rounds=999999999$saltsalt$x"] {
             assert!(!users.knows(&given(&format!("joe:{bad}")), &user(bad)).await, "{bad}");
         }
