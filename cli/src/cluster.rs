@@ -15,20 +15,20 @@ const PRIVATE_MODE: u32 = 0o600;
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterVerb {
-    /// Make a founding file, for exactly one node, and a join token, for all others
+    /// Generate a bootstrap file and a join token
     ///
-    /// Writes NAME.founding and NAME.token. The node started with `bramble up --founding FILE`
-    /// founds the cluster; those started with `bramble up --token TOKEN` wait for it and join, in
-    /// whatever order all are switched on.
+    /// Writes NAME.founding and NAME.token. Start exactly one node with `bramble up --founding
+    /// FILE` to bootstrap the cluster, and all others with `bramble up --token TOKEN`. Nodes can
+    /// start in any order.
     New(NewArgs),
 }
 
 #[derive(Args, Debug)]
 pub struct NewArgs {
-    /// What to call it: also the name of the two files
+    /// Cluster name, also used for the two file names
     #[arg(default_value = "home")]
     name: String,
-    /// Where to write them; made if it is not there
+    /// Output directory (created if missing)
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
 }
@@ -36,15 +36,15 @@ pub struct NewArgs {
 pub fn run(verb: ClusterVerb, as_json: bool) -> Result<u8> {
     let ClusterVerb::New(NewArgs { name, out }) = verb;
     let made = FoundingFile::mint(&name)?;
-    std::fs::create_dir_all(&out).with_context(|| format!("making {}", out.display()))?;
+    std::fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
     let (founding, token) =
         (out.join(format!("{name}.founding")), out.join(format!("{name}.token")));
-    // `bramble-image flash` writes `NAME.founded` once a card has the founding file.
+    // `bramble-image flash` writes `NAME.founded` once an SD card has the bootstrap file.
     for path in [&founding, &token, &out.join(format!("{name}.founded"))] {
         if path.symlink_metadata().is_ok() {
             bail!(
-                "{} is there already, and may be all there is of a cluster's keys: give another \
-                 NAME or --out, or move it away",
+                "{} already exists and may be the only copy of a cluster's keys. Choose \
+                 another NAME or --out, or move the file",
                 path.display()
             );
         }
@@ -52,7 +52,7 @@ pub fn run(verb: ClusterVerb, as_json: bool) -> Result<u8> {
     let text = made.token.to_string();
     write_new(&founding, made.render().expose())?;
     if let Err(error) = write_new(&token, format!("{text}\n").as_bytes()) {
-        // Without the token the founding file must not remain either: its content was not shown.
+        // The bootstrap file is useless without the token, and nobody has seen it yet.
         let _ = std::fs::remove_file(&founding);
         return Err(error);
     }
@@ -65,12 +65,10 @@ pub fn run(verb: ClusterVerb, as_json: bool) -> Result<u8> {
     }
     let (founding, token) = (founding.display(), token.display());
     print(&format!(
-        "{founding} founds cluster \"{name}\" ({id}). It holds the cluster's master key:\n\
-         give it to exactly ONE node, which removes it once it is used\n    \
-         bramble up --founding {founding}\n\
-         {token} holds the join token, for all other nodes\n    \
-         bramble up --token {text}\n\
-         They may be started in any order.\n",
+        "{founding} bootstraps cluster \"{name}\" ({id}) and contains its master key.\nUse \
+         it on exactly ONE node, which deletes it after use:\n    bramble up --founding \
+         {founding}\n{token} contains the join token for all other nodes:\n    bramble up \
+         --token {text}\nNodes can start in any order.\n",
         id = made.cluster_id,
     ))?;
     Ok(0)
@@ -89,7 +87,7 @@ fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     };
-    written().with_context(|| format!("writing {}", path.display()))
+    written().with_context(|| format!("failed to write {}", path.display()))
 }
 
 #[cfg(test)]

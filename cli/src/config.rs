@@ -1,5 +1,5 @@
-//! A node's settings, from flags, `BRAMBLE_*` variables, the TOML file and defaults, in this order;
-//! each with its origin.
+//! Node settings and their origins. Precedence: flags, `BRAMBLE_*` variables, the TOML file,
+//! defaults.
 
 use anyhow::{Context, Result, anyhow, bail};
 use bramble_agent::NamesFor;
@@ -17,114 +17,113 @@ use std::time::Duration;
 
 /// Default of `--run-dir`: on tmpfs, because its content is invalid after a reboot.
 pub const RUN_DIR: &str = "/run/bramble";
-/// Sets the run directory, for the verbs as for a node.
+/// Sets the run directory for both nodes and client commands.
 pub const RUN_DIR_VARIABLE: &str = "BRAMBLE_RUN_DIR";
 const CONFIG_FILE: &str = "/etc/bramble/bramble.toml";
 
-/// Settings of a node. Every one is also a key of the TOML file and, upper-cased with
-/// `BRAMBLE_` in front, an environment variable.
+/// Node settings. Each is also a key in the TOML file and an environment variable (upper case,
+/// prefixed with `BRAMBLE_`).
 #[derive(Args, Debug, Default)]
 pub struct NodeArgs {
-    /// Everything that must survive: log, keys, images, sandboxes [default: /var/lib/bramble]
+    /// Directory for the Raft log, keys, images and sandboxes [default: /var/lib/bramble]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Address of the HTTP API [default: [::]:8080, which is all of IPv4 and IPv6]
+    /// Listen address of the HTTP API [default: [::]:8080, all IPv4 and IPv6 addresses]
     #[arg(long, value_name = "ADDR")]
     http: Option<String>,
-    /// A second address of the HTTP API, for clients that look for Chronos: 127.0.0.1:4400 [default: none]
+    /// Additional API listen address for Chronos clients, e.g. 127.0.0.1:4400 [default: none]
     #[arg(long, value_name = "ADDR")]
     chronos: Option<String>,
-    /// Address of the cluster port, UDP [default: 0.0.0.0:7443]
+    /// Listen address for cluster traffic (UDP) [default: 0.0.0.0:7443]
     #[arg(long, value_name = "ADDR")]
     quic: Option<String>,
-    /// The node's name [default: the host name]
+    /// Node name [default: the hostname]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Join token, as `bramble token` prints it on a node of the cluster; needed once
+    /// Join token from `bramble token`; only needed on the first start
     #[arg(long, value_name = "TOKEN")]
     token: Option<String>,
-    /// Founding file, as `bramble cluster new` makes it, for exactly one node; removed once used
+    /// Bootstrap file from `bramble cluster new`; use on exactly one node. Deleted after use
     #[arg(long, value_name = "FILE")]
     founding: Option<String>,
-    /// A node of the cluster, where multicast does not reach one
+    /// Address of an existing node, for networks without multicast
     #[arg(long, value_name = "HOST:PORT")]
     join: Option<String>,
-    /// Where clients reach this machine's tasks: a name or an address [default: its address in the
-    /// network of the other nodes]
+    /// Hostname or IP address at which clients reach this node's tasks [default: the node's address
+    /// on the cluster's network]
     #[arg(long, value_name = "HOST")]
     advertise_host: Option<String>,
-    /// Name of container networks whose definition gives none
+    /// Name for container networks that do not specify one
     #[arg(long, value_name = "NAME")]
     default_network_name: Option<String>,
-    /// What constraints can ask for: `rack:1;zone:a`
+    /// Node attributes for placement constraints, e.g. `rack:1;zone:a`
     #[arg(long, value_name = "KEY:VALUE;..")]
     attributes: Option<String>,
-    /// What to lend: `cpus:2;mem:1024;disk:5000;ports:[31000-32000]` [default: measured]
+    /// Resources to offer, e.g. `cpus:2;mem:1024;disk:5000;ports:[31000-32000]` [default: detected]
     #[arg(long, value_name = "NAME:AMOUNT;..")]
     resources: Option<String>,
-    /// Answer API calls from other machines without asking who calls (labs only)
+    /// Allow unauthenticated API requests from other hosts (for testing only)
     #[arg(long)]
     open_api: bool,
-    /// Let apps mount directories of this host, and use its devices
+    /// Allow apps to mount host directories and use host devices
     #[arg(long)]
     allow_host_volumes: bool,
-    /// Let apps run privileged
+    /// Allow privileged containers
     #[arg(long)]
     allow_privileged: bool,
-    /// Registries whose certificate is not checked, and that may speak plain http: `host:port,..`
+    /// Registries that may use plain HTTP or an unverified certificate: `host:port,..`
     #[arg(long, value_name = "HOSTS")]
     insecure_registries: Option<String>,
-    /// File with registry logins, in Docker's format
+    /// Docker config file with registry credentials
     #[arg(long, value_name = "FILE")]
     docker_config: Option<String>,
-    /// Web pages that may read answers: `http://host:port,..`, or `*`
+    /// Allowed CORS origins: `http://host:port,..` or `*`
     #[arg(long, value_name = "ORIGINS")]
     access_control_allow_origin: Option<String>,
-    /// Keep files that clients PUT to /v2/artifacts, below the data directory
+    /// Enable /v2/artifacts and store uploads in the data directory
     #[arg(long)]
     artifact_store: bool,
-    /// Who may ask this node for names of apps, on port 53: `network`, `machine` (with its containers) or `off`
-    /// [default: network]
+    /// Clients allowed to query the DNS server on port 53: `network`, `machine` (this host and its
+    /// containers) or `off` [default: network]
     #[arg(long, value_name = "WHO")]
     dns: Option<String>,
-    /// Who may connect to apps at the service ports of this node: `network`, `cluster` (nodes and containers) or
-    /// `off` [default: network]
+    /// Clients allowed to connect to this node's service ports: `network`, `cluster` (nodes and
+    /// containers) or `off` [default: network]
     #[arg(long, value_name = "WHO")]
     service_ports: Option<String>,
-    /// Order certificates for HTTPS to apps from this server for ACME, whose terms you agree to: the address of its
-    /// directory. On all masters
+    /// ACME directory URL for app certificates. Implies that you accept the provider's terms. Set
+    /// on all masters
     #[arg(long, value_name = "URL")]
     acme: Option<String>,
-    /// Where that server sends warnings
+    /// Contact email address for the ACME account
     #[arg(long, value_name = "ADDRESS")]
     acme_mail: Option<String>,
-    /// File with the certificate of the authority for that server's own HTTPS, if machines do not trust it
+    /// CA certificate for verifying the ACME server, if the host does not trust it
     #[arg(long, value_name = "FILE")]
     acme_authority: Option<String>,
-    /// Who is told when something needs a person: an address that takes JSON by POST, as chat programs have. On all
-    /// masters
+    /// Webhook URL that receives alerts as JSON POST requests. Set on all masters
     #[arg(long, value_name = "URL")]
     webhook: Option<String>,
-    /// Parent of all cgroups this node makes [default: /bramble, or one named after --data-dir]
+    /// Parent of this node's cgroups [default: /bramble, or derived from --data-dir]
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
-    /// How long the cluster waits for an agent that was stopped properly [default: 75s]
+    /// How long the cluster waits for an agent after a graceful shutdown [default: 75s]
     #[arg(long, value_name = "TIME")]
     agent_timeout: Option<String>,
-    /// Do not move tasks onto machines that are new or back; `rebalance = false` in the file
+    /// Do not move tasks to new or returning nodes (`rebalance = false` in the config file)
     #[arg(long)]
     no_rebalance: bool,
-    /// A voting master that is silent for so long gives its vote to another [default: 20s]
+    /// How long a voter may be unreachable before another master replaces it [default: 20s]
     #[arg(long, value_name = "TIME")]
     voter_grace: Option<String>,
-    /// For so long after an update of all masters it can be taken back; then the cluster uses what is
-    /// new in it [default: 10m]
+    /// How long an update of all masters can be rolled back before the cluster enables its new
+    /// features [default: 10m]
     #[arg(long, value_name = "TIME")]
     update_grace: Option<String>,
-    /// The TOML file [default: /etc/bramble/bramble.toml, if it is there]
+    /// TOML config file [default: /etc/bramble/bramble.toml, if it exists]
     #[arg(long, value_name = "FILE", env = "BRAMBLE_CONFIG")]
     config: Option<PathBuf>,
-    /// Print every setting with its value and origin, then leave
+    /// Print every setting with its value and origin, then exit
     #[arg(long)]
     pub print_config: bool,
 }
@@ -168,7 +167,7 @@ const KEYS: [(&str, &str); 32] = [
     // Another path is needed in tests, and where the real `/sys` is not visible to the node.
     ("sysfs", "/sys"),
 ];
-/// Settings of where a node is, as opposed to how it runs.
+/// Settings that locate a node's files and cgroups.
 const OF_PLACE: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
 /// Origin of values that nobody has set.
 const DEFAULT_ORIGIN: &str = "default";
@@ -180,7 +179,7 @@ pub struct Settings {
     values: BTreeMap<&'static str, (String, String)>,
 }
 
-/// Values in the form that the node uses.
+/// Parsed node settings.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     pub data_dir: PathBuf,
@@ -191,7 +190,7 @@ pub struct NodeConfig {
     pub chronos: Option<SocketAddr>,
     pub quic: SocketAddr,
     pub name: String,
-    /// The name was not set by the user: it is the host's.
+    /// The name was not set by the user and defaults to the hostname.
     pub default_name: bool,
     pub token: Option<JoinToken>,
     pub founding: Option<PathBuf>,
@@ -221,8 +220,8 @@ pub struct NodeConfig {
     pub settings: serde_json::Value,
 }
 
-/// For the help of verbs that work on a node without running it: hide the settings that only a
-/// running node uses. They are still accepted, so that the same flags work with every verb.
+/// Hides runtime-only settings from the help of commands that do not run a node. They are still
+/// accepted, so the same flags work with every command.
 pub fn hide_running(arg: Arg) -> Arg {
     let key = arg.get_id().as_str().replace('_', "-");
     let runs = KEYS.iter().any(|(known, _)| *known == key) && !OF_PLACE.contains(&key.as_str());
@@ -269,7 +268,7 @@ impl NodeArgs {
 }
 
 impl Settings {
-    /// Find every setting's value. `run_dir` is parsed with the verbs' common flags.
+    /// Resolves every setting. `run_dir` comes from the global flags.
     pub fn resolve(args: &NodeArgs, run_dir: Option<&Path>) -> Result<Self> {
         let (file, path) = read_file(args.config.as_deref())?;
         Self::from_sources(args, run_dir, |key| std::env::var(key).ok(), &file, &path)
@@ -316,7 +315,7 @@ impl Settings {
 
     fn parsed<T: std::str::FromStr>(&self, key: &'static str, form: &str) -> Result<T> {
         let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
-        value.parse().map_err(|_| anyhow!("{key} is {value:?} ({origin}); write {form}"))
+        value.parse().map_err(|_| anyhow!("invalid {key} {value:?} ({origin}): expected {form}"))
     }
 
     /// Parse a value as the agent does, but here, so that a mistake is found before anything is
@@ -327,7 +326,7 @@ impl Settings {
         parse: fn(&str) -> Result<T, E>,
     ) -> Result<T> {
         let Some((value, origin)) = self.values.get(key) else { bail!("{key} has no value") };
-        parse(value).map_err(|error| anyhow!("{key} is {value:?} ({origin}): {error}"))
+        parse(value).map_err(|error| anyhow!("invalid {key} {value:?} ({origin}): {error}"))
     }
 
     /// Check and convert every value.
@@ -335,7 +334,7 @@ impl Settings {
         // Executors have another working directory.
         let directory = |key: &'static str| {
             let path = self.get(key);
-            std::path::absolute(path).with_context(|| format!("{key} is {path:?}"))
+            std::path::absolute(path).with_context(|| format!("invalid {key} {path:?}"))
         };
         let data_dir = directory("data-dir")?;
         let list = |key| self.get(key).split(',').map(str::trim).filter(|part| !part.is_empty());
@@ -343,7 +342,7 @@ impl Settings {
         let cgroup_parent = match self.get("cgroup-parent") {
             "" => default_cgroup_parent(&data_dir),
             given if given.starts_with('/') && !given.contains("..") => given.to_string(),
-            given => bail!("cgroup-parent is {given:?}; write an absolute path such as /bramble"),
+            given => bail!("invalid cgroup-parent {given:?}: expected an absolute path such as /bramble"),
         };
         Ok(NodeConfig {
             run_dir: directory("run-dir")?,
@@ -386,7 +385,7 @@ impl Settings {
         })
     }
 
-    /// The address may hold a key, so it is not repeated.
+    /// The URL may contain a secret, so errors do not include it.
     fn webhook(&self) -> Result<Option<String>> {
         let url = self.get("webhook").trim();
         if url.is_empty() {
@@ -398,7 +397,7 @@ impl Settings {
         });
         match parsed {
             Some(_) => Ok(Some(url.to_string())),
-            None => bail!("webhook is no address: write http://HOST/PATH or https://HOST/PATH"),
+            None => bail!("invalid webhook URL: expected http://HOST/PATH or https://HOST/PATH"),
         }
     }
 
@@ -408,7 +407,7 @@ impl Settings {
         let Some(directory) = text("acme") else {
             match mail.or(authority) {
                 Some(_) => {
-                    bail!("acme-mail and acme-authority need acme, the server that they are for")
+                    bail!("acme-mail and acme-authority require acme to be set")
                 }
                 None => return Ok(None),
             }
@@ -417,19 +416,21 @@ impl Settings {
             directory.parse::<http::Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
         if host.is_none_or(|uri| uri.host().is_none_or(str::is_empty)) {
             bail!(
-                "acme is {directory:?}; write the address of the server's directory, which begins with https://"
+                "invalid acme {directory:?}: expected an ACME directory URL that starts \
+                 with https://"
             );
         }
         let good = |mail: &str| mail.contains('@') && !mail.contains([' ', ',', ':', '?']);
         if let Some(mail) = mail.filter(|mail| !good(mail)) {
-            bail!("acme-mail is {mail:?}; write one mail address, for example me@example.com");
+            bail!("invalid acme-mail {mail:?}: expected one email address, for example \
+                 me@example.com");
         }
         let authority = authority.map(PathBuf::from);
         if let Some(path) = &authority {
             let text = std::fs::read_to_string(path)
-                .with_context(|| format!("reading acme-authority, {}", path.display()))?;
+                .with_context(|| format!("failed to read acme-authority {}", path.display()))?;
             if certificate_of(&text).is_none() {
-                bail!("acme-authority, {}, has no certificate in PEM", path.display());
+                bail!("acme-authority {} contains no PEM certificate", path.display());
             }
         }
         Ok(Some(AcmeServer {
@@ -442,25 +443,25 @@ impl Settings {
     fn name(&self) -> Result<String> {
         let name = match self.get("name") {
             "" => nix::unistd::gethostname()
-                .context("reading the host name")?
+                .context("failed to read the hostname")?
                 .to_string_lossy()
                 .into_owned(),
             given => given.to_string(),
         };
         let good = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
         if name.is_empty() || name.len() > 63 || !name.chars().all(good) {
-            bail!("name is {name:?}; use letters, digits, '-' and '.', 63 at most");
+            bail!("invalid name {name:?}: use at most 63 letters, digits, '-' and '.'");
         }
         Ok(name)
     }
 
-    /// A mistyped token is reported without showing it. An empty token comes from an unset variable
-    /// in a script: the user wants to join a cluster, so the node must not found one.
+    /// An invalid token is reported without printing it. An empty token usually comes from an unset
+    /// variable in a script: the user meant to join, so the node must not bootstrap a cluster.
     fn token(&self) -> Result<Option<JoinToken>> {
         match self.values.get("token") {
             Some((value, origin)) if value.trim().is_empty() && origin != DEFAULT_ORIGIN => bail!(
-                "token ({origin}) is empty: give --token what `bramble token` prints on a node of \
-                 the cluster, or leave it out to make a cluster of this node's own"
+                "token ({origin}) is empty. Set --token to the output of `bramble token` on \
+                 an existing node, or omit it to create a new cluster"
             ),
             Some((value, origin)) if origin != DEFAULT_ORIGIN => {
                 let token = value.parse().map_err(|error| anyhow!("token ({origin}): {error}"))?;
@@ -470,7 +471,7 @@ impl Settings {
         }
     }
 
-    /// A value in the form in which it may be shown.
+    /// Returns the value for display, with secrets hidden.
     fn shown<'a>(key: &str, value: &'a str) -> &'a str {
         if HIDDEN.contains(&key) && !value.is_empty() { "(hidden)" } else { value }
     }
@@ -513,15 +514,15 @@ fn parse_host(text: &str) -> Result<Option<String>, &'static str> {
         "" => Ok(None),
         host if host.parse::<IpAddr>().is_ok() => Ok(Some(host.into())),
         host if host.len() <= 253 && host.chars().all(good) => Ok(Some(host.into())),
-        _ => Err("write a host name or an address without a port, for example pi-1.lan"),
+        _ => Err("expected a hostname or IP address without a port, for example pi-1.lan"),
     }
 }
 
-/// Parse a waiting time with its unit: `90s`, `5m`. Less than a second would exclude nodes that
-/// only pause for a moment; nobody who comes back needs more than a week.
+/// Parses a timeout such as `90s` or `5m`. Less than a second would evict nodes that pause briefly,
+/// and no returning node needs more than a week.
 fn parse_wait(text: &str) -> Result<Duration, &'static str> {
-    const FORM: &str = "write a time from 1s to 10080m (a week), in whole seconds or minutes, for \
-        example 90s or 5m";
+    const FORM: &str = "expected whole seconds or minutes from 1s to 10080m (one week), for example 90s or \
+         5m";
     const RANGE: RangeInclusive<u64> = 1..=7 * 24 * 60 * 60;
     let (number, seconds) = match (text.strip_suffix('s'), text.strip_suffix('m')) {
         (Some(number), _) => (number, 1),
@@ -533,7 +534,7 @@ fn parse_wait(text: &str) -> Result<Duration, &'static str> {
     if RANGE.contains(&all) { Ok(Duration::from_secs(all)) } else { Err(FORM) }
 }
 
-/// Eight characters, derived from a longer name.
+/// Returns an eight-character hash of a name.
 pub fn short_name(text: &[u8]) -> String {
     // FNV-1a: the name only has to be stable and short, the hash need not be secure.
     let hash = text.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -547,14 +548,14 @@ fn read_file(given: Option<&Path>) -> Result<(toml::Table, String)> {
     let shown = path.display().to_string();
     match std::fs::read(path) {
         Ok(bytes) => {
-            let text = text::read(&bytes).with_context(|| format!("reading {shown}"))?;
-            let table = text.parse().with_context(|| format!("reading {shown}"))?;
+            let text = text::read(&bytes).with_context(|| format!("failed to read {shown}"))?;
+            let table = text.parse().with_context(|| format!("failed to parse {shown}"))?;
             Ok((table, shown))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && given.is_none() => {
             Ok((toml::Table::new(), shown))
         }
-        Err(error) => Err(error).with_context(|| format!("reading {shown}")),
+        Err(error) => Err(error).with_context(|| format!("failed to read {shown}")),
     }
 }
 
@@ -563,7 +564,7 @@ fn plain(value: &toml::Value, path: &str, key: &str) -> Result<String> {
         toml::Value::String(text) => text.clone(),
         toml::Value::Boolean(on) => on.to_string(),
         toml::Value::Integer(number) => number.to_string(),
-        _ => bail!("{path}: {key} must be a text or true/false"),
+        _ => bail!("{path}: {key} must be a string or a boolean"),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The one binary: node (`up`, `agent`), executors (hidden), and the client verbs.
+//! Entry point of the binary: node commands (`up`, `agent`), hidden executors and client commands.
 
 // `output` escapes control characters.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -30,12 +30,12 @@ const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
     None => concat!(env!("CARGO_PKG_VERSION"), " (development build)"),
 };
 
-/// One computer out of small machines: Marathon-compatible, no Docker daemon, no ZooKeeper.
+/// Container orchestrator for Raspberry Pi and small x86 clusters
 #[derive(Parser, Debug)]
 #[command(name = "bramble", version = VERSION, max_term_width = 100)]
-#[command(after_help = "Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no bramble \
-    answers, 4 --wait ran out of time, 5 --wait stopped at a canary or a second set that waits for \
-    `promote` or `withdraw`; exec: the command's own.")]
+#[command(after_help = "Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 API unreachable, 4 \
+     --wait timed out, 5 --wait stopped at a canary or blue/green deployment that needs \
+     `promote` or `withdraw`. `exec` returns the command's exit code.")]
 struct Cli {
     #[command(flatten)]
     common: Common,
@@ -45,60 +45,70 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Run a whole node: master and agent in one process; with --token it joins a cluster, with
-    /// --founding it makes that of a file, with neither one of its own
+    /// Start a node (master and agent)
+    ///
+    /// Joins an existing cluster with --token, or bootstraps the cluster from a file with
+    /// --founding. With neither flag, the first start creates a new cluster.
     Up(NodeArgs),
-    /// Run a master only: it votes and answers, and runs no tasks
+    /// Start a master-only node that runs no tasks
     Master(NodeArgs),
-    /// Run an agent only: it runs tasks for the cluster of a token
+    /// Start an agent-only node that joins an existing cluster
     Agent(NodeArgs),
-    /// Make a cluster before any of its nodes exists
+    /// Prepare a cluster before starting its nodes
     #[command(subcommand)]
     Cluster(cluster::ClusterVerb),
-    /// Stop this node's apps, and the node if it runs
+    /// Stop this node and its apps
     #[command(mut_args(config::hide_running))]
     Down(NodeArgs),
-    /// Forget which node this machine is, for one with a copied disk; images and volumes stay
+    /// Reset this node's identity, e.g. after cloning its disk
+    ///
+    /// Images and volumes are preserved.
     #[command(mut_args(config::hide_running))]
     ResetIdentity(node::ResetArgs),
-    /// Restore the cluster from a backup, on an empty node or on a master whose log is damaged
+    /// Restore the cluster from a backup
     ///
-    /// A damaged master keeps its identity, tasks and volumes, and needs no FILE.
+    /// Run this on an empty node or on a master with a corrupt log. A master with a corrupt log
+    /// keeps its identity, tasks and volumes, and does not need FILE.
     ///
-    /// It becomes the only master, with the apps, secrets and settings of the backup. Agents return
-    /// by themselves, unless a master was removed after the backup was made, which replaced the CA:
-    /// then they need `bramble reset-identity` and the token. The masters of the old cluster must be
-    /// wiped, and join anew.
+    /// The node becomes the only master, with the apps, secrets and settings from the backup. The
+    /// other masters must be wiped before they rejoin.
+    ///
+    /// Agents reconnect automatically, unless a master was removed after the backup was taken,
+    /// which rotates the CA. In that case, run `bramble reset-identity` on each agent and rejoin it
+    /// with the token.
     #[command(mut_args(config::hide_running))]
     Restore(RestoreArgs),
-    /// Make this master the only one: where too many others are lost for ever
+    /// Make this the only master after permanent loss of quorum
     ///
-    /// What only the lost masters had taken is lost. They must be wiped before they join again. A node
-    /// that runs is stopped for it; its apps go on.
+    /// Changes that only the lost masters had stored are lost. Those masters must be wiped before
+    /// they rejoin. If this node is running, it is stopped first; its apps keep running.
     #[command(mut_args(config::hide_running))]
     Recover(RecoverArgs),
-    /// Stop this node and its apps, and remove all that bramble made on this machine
+    /// Stop this node and remove its containers and data
     ///
-    /// Containers, cgroups, the bridge and its nftables table, the run and data directories (log,
-    /// keys, images, volumes), and a unit in /etc/systemd/system. The program itself stays.
+    /// Removes containers, cgroups, the bridge and its nftables table, the run and data directories
+    /// (log, keys, images, volumes), and the unit in /etc/systemd/system. The binary is not
+    /// removed.
     #[command(mut_args(config::hide_running))]
     Uninstall(UninstallArgs),
-    /// Check that this host's kernel has the features that a node needs
+    /// Check the kernel for required features
     ///
     /// Creates a bridge, nftables rules and mounts in temporary namespaces, and changes nothing on
     /// the host. Requires root.
     CheckKernel,
-    /// Stop the node and its containers while the host shuts down (bramble-shutdown.service)
+    /// Stop the node and its containers at host shutdown
+    ///
+    /// Used by bramble-shutdown.service.
     #[command(hide = true)]
     StopForShutdown(NodeArgs),
-    /// Print what lets a shell complete commands and options
+    /// Generate a shell completion script
     #[command(
         after_help = "Examples:\n  bramble completion bash | sudo tee /etc/bash_completion.d/bramble\n  \
         bramble completion zsh > ~/.zfunc/_bramble\n  bramble completion fish > \
         ~/.config/fish/completions/bramble.fish"
     )]
     Completion { shell: Shell },
-    /// Write the manual pages of all commands into a directory
+    /// Generate man pages in a directory
     #[command(hide = true)]
     Manual { directory: PathBuf },
     #[command(flatten)]
@@ -107,12 +117,12 @@ enum Command {
 
 #[derive(Args, Debug)]
 struct RestoreArgs {
-    /// The backup [default: this master's newest automatic backup]
+    /// Backup file [default: this master's latest automatic backup]
     file: Option<PathBuf>,
-    /// File with the passphrase it was sealed with; without, it is asked for
+    /// Read the backup's passphrase from a file instead of prompting
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// No master of the old cluster will ever run again
+    /// Confirm that the old masters are permanently stopped
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -121,7 +131,7 @@ struct RestoreArgs {
 
 #[derive(Args, Debug)]
 struct RecoverArgs {
-    /// No other master of this cluster will ever run again with its data
+    /// Confirm that no other master will run again with its current data
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -130,10 +140,10 @@ struct RecoverArgs {
 
 #[derive(Args, Debug)]
 struct UninstallArgs {
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Leave the data directory: `bramble up` makes this the same node again
+    /// Keep the data directory, so `bramble up` restarts the same node
     #[arg(long)]
     keep_data: bool,
     #[command(flatten)]
@@ -141,8 +151,8 @@ struct UninstallArgs {
 }
 
 fn main() -> ExitCode {
-    // A release has no tables for unwinding: with RUST_BACKTRACE, each error would abort it.
-    // SAFETY: there is no other thread yet.
+    // Release builds have no unwind tables, so with RUST_BACKTRACE every error would abort.
+    // SAFETY: no other thread exists yet.
     #[allow(unsafe_code)]
     unsafe {
         std::env::set_var("RUST_LIB_BACKTRACE", "0");
@@ -221,7 +231,7 @@ fn run(cli: Cli) -> Result<u8> {
         }
         Command::Manual { directory } => {
             clap_mangen::generate_to(Cli::command(), &directory)
-                .with_context(|| format!("writing into {}", directory.display()))?;
+                .with_context(|| format!("failed to write man pages to {}", directory.display()))?;
             Ok(0)
         }
         Command::Client(verb) => client(verbs::run(&common, verb)),
@@ -248,12 +258,12 @@ fn node_config(args: &NodeArgs, common: &Common) -> Result<Option<config::NodeCo
     Ok(Some(settings.node()?))
 }
 
-/// Run a verb on this thread until it ends.
+/// Runs a command to completion on this thread.
 fn client(verb: impl Future<Output = Result<u8>>) -> Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(verb);
-    // Dropping the runtime would wait for a read of the terminal that cannot be interrupted: `exec
-    // -t` would hang after its command's end until a key is pressed.
+    // Dropping the runtime would block on an uninterruptible terminal read: `exec -t` would hang
+    // after its command exits until a key is pressed.
     runtime.shutdown_background();
     ended
 }

@@ -52,7 +52,7 @@ fn escape_except(text: &str, allowed: &[char]) -> String {
     out
 }
 
-/// Print an answer of the API.
+/// Prints an API response as JSON.
 ///
 /// # Errors
 /// As [`print`].
@@ -92,7 +92,7 @@ pub fn write_to(stream: Stream, bytes: &[u8]) -> Result<bool> {
     match written {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(error).context("writing standard output"),
+        Err(error) => Err(error).context("failed to write to standard output"),
     }
 }
 

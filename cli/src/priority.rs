@@ -1,17 +1,17 @@
-//! A node goes before the tasks that it starts: while dozens of them begin at once, or take all
-//! processors, a master still hears the others in time, and the cluster keeps its leader.
+//! Gives the node a higher CPU priority than its tasks, so that a master still handles heartbeats
+//! in time and the cluster keeps its leader when many tasks start at once or saturate the CPUs.
 
 use nix::unistd::{getpid, getsid};
 use rustix::process::{getpriority_process, setpriority_process};
 
 const USUAL: i32 = 0;
 const OF_A_NODE: i32 = -5;
-/// Where a machine shares its processors among sessions first, priorities count only within each.
-/// A node that is a service has a session of its own, and so has each executor.
+/// With autogroup scheduling, nice values only apply within a session. A node that runs as a
+/// service has its own session, and so does each executor.
 const OF_THE_SESSION: &str = "/proc/self/autogroup";
 
-/// Called before there are other threads, which then have the same priority. Whoever gave this
-/// process another one than usual keeps it, and so does a machine that does not allow it.
+/// Raises the priority. Call this before starting threads, so that they inherit it. A nice value
+/// set by the user is left unchanged, and a permission error is ignored.
 pub(crate) fn raise() {
     change(USUAL, OF_A_NODE);
     if getsid(None) == Ok(getpid()) {
@@ -19,7 +19,7 @@ pub(crate) fn raise() {
     }
 }
 
-/// A task does not go before anything.
+/// Restores the default priority for tasks.
 pub(crate) fn lower() {
     change(OF_A_NODE, USUAL);
 }

@@ -1,10 +1,9 @@
-//! Signals that ask this program to end.
+//! Shutdown signal handling.
 
 use anyhow::{Context, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Waits for SIGINT and SIGTERM; neither ends the process by itself once this exists, so that it
-/// can end in order.
+/// Catches SIGINT and SIGTERM so that the process can shut down gracefully.
 pub struct EndSignals {
     interrupt: Signal,
     terminate: Signal,
@@ -12,8 +11,8 @@ pub struct EndSignals {
 
 impl EndSignals {
     pub fn listen() -> Result<Self> {
-        let interrupt = signal(SignalKind::interrupt()).context("watching SIGINT")?;
-        let terminate = signal(SignalKind::terminate()).context("watching SIGTERM")?;
+        let interrupt = signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;
+        let terminate = signal(SignalKind::terminate()).context("failed to install the SIGTERM handler")?;
         Ok(Self { interrupt, terminate })
     }
 

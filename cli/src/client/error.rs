@@ -1,4 +1,4 @@
-//! Errors between a verb and the API, and the exit code that a script gets for each.
+//! API client errors and their exit codes.
 
 use http::StatusCode;
 use serde_json::Value;
@@ -8,18 +8,18 @@ use thiserror::Error;
 pub const EXIT_REFUSED: u8 = 1;
 /// The API cannot be reached.
 const EXIT_UNREACHABLE: u8 = 3;
-/// `--wait` ran out of time.
+/// `--wait` timed out.
 const EXIT_TIMED_OUT: u8 = 4;
-/// `--wait` has reached a point where a person has to decide: neither done nor failed.
+/// `--wait` stopped at a deployment that requires manual promotion.
 const EXIT_WAITS: u8 = 5;
 
 #[derive(Debug, Error)]
 pub enum ClientError {
-    #[error("{url:?} cannot be used: {reason}")]
+    #[error("invalid URL {url:?}: {reason}")]
     Url { url: String, reason: String },
     #[error(
-        "no bramble answers at {target} (is `bramble up` running there? For a cluster elsewhere: `bramble login \
-         https://ADDRESS:8080`)"
+        "cannot connect to bramble at {target} (is `bramble up` running? For a remote \
+         cluster, run `bramble login https://ADDRESS:8080`)"
     )]
     Unreachable {
         target: String,
@@ -27,8 +27,8 @@ pub enum ClientError {
         source: std::io::Error,
     },
     #[error(
-        "{address} does not show the authority that it had at your login: if the cluster's was replaced, log in \
-         again with `bramble login https://{address}`"
+        "the CA of {address} has changed since you logged in. If the cluster's CA was \
+         replaced, log in again with `bramble login https://{address}`"
     )]
     OtherAuthority {
         address: String,
@@ -36,7 +36,8 @@ pub enum ClientError {
         source: std::io::Error,
     },
     #[error(
-        "{address} does not have the authority that {variable} names: `bramble ca --fingerprint` shows it on a node"
+        "the CA of {address} does not match {variable}. Run `bramble ca --fingerprint` on a \
+         node to get the fingerprint"
     )]
     OtherFingerprint {
         address: String,
@@ -44,24 +45,25 @@ pub enum ClientError {
         #[source]
         source: std::io::Error,
     },
-    #[error("{target} does not take the token in {variable}: `bramble user token NAME` makes one")]
+    #[error("{target} rejected the token in {variable}. Create a token with `bramble user token \
+         NAME`")]
     TokenRefused { target: String, variable: &'static str },
-    #[error("your login to {target} is over: log in again with `bramble login {target}`")]
+    #[error("your session on {target} has expired. Log in again with `bramble login {target}`")]
     LoginOver { target: String },
-    #[error("the connection broke off")]
+    #[error("connection lost")]
     Http(#[source] hyper::Error),
-    #[error("the request could not be built")]
+    #[error("failed to build the request")]
     Request(#[source] http::Error),
     #[error("{message}")]
     Refused { status: StatusCode, message: String },
-    #[error("not done after {seconds} s: {message}")]
+    #[error("timed out after {seconds} s: {message}")]
     TimedOut { seconds: u64, message: String },
-    #[error("not done yet: {0}")]
+    #[error("not finished: {0}")]
     Waits(String),
 }
 
 impl ClientError {
-    /// Make one line of text from a refusal: the message and every field it names.
+    /// Builds an error from an error response, including its message and field errors.
     pub fn refused(status: StatusCode, body: Value, raw: &[u8]) -> Self {
         let mut message = match body.get("message").and_then(Value::as_str) {
             Some(message) => message.to_string(),
@@ -73,8 +75,8 @@ impl ClientError {
         {
             // The API's own message is meant for programs that call it.
             message = format!(
-                "it is being deployed ({id}): --force replaces that, `bramble deployments` shows how \
-                 far it is"
+                "a deployment is in progress ({id}). Use --force to override it, or \
+                 `bramble deployments` to see its progress"
             );
         }
         match body.get("details") {
@@ -108,7 +110,7 @@ impl ClientError {
         }
     }
 
-    /// The HTTP status, if the API answered.
+    /// Returns the HTTP status, if the API responded.
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             ClientError::Refused { status, .. } => Some(*status),

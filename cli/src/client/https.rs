@@ -1,4 +1,4 @@
-//! HTTPS to the API of a cluster, whose authority is known from the login.
+//! HTTPS connections to the API, verified against the CA saved at login.
 
 use super::login::fingerprint;
 use bramble_net::{AnyCertificate, certificate_pem};
@@ -18,10 +18,10 @@ fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Erro
     io::Error::other(error)
 }
 
-/// Begin TLS with a node whose certificate this authority (PEM) signed.
+/// Starts TLS with a node whose certificate is signed by the given CA (PEM).
 ///
 /// # Errors
-/// The node shows another one, or speaks no TLS.
+/// The certificate is signed by another CA, or the handshake fails.
 pub async fn begin(stream: TcpStream, authority: &str) -> io::Result<TlsStream<TcpStream>> {
     let certificate = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(other)?;
     connect(stream, Arc::new(signed_by(certificate)?)).await
@@ -35,7 +35,7 @@ fn signed_by(authority: CertificateDer<'_>) -> io::Result<AnyName> {
     Ok(AnyName(chain.map_err(other)?))
 }
 
-/// The authority (PEM) that the cluster has now, if the known one vouched for it.
+/// Returns the cluster's new CA (PEM), if the known CA cross-signed it.
 pub fn successor(stream: &TlsStream<TcpStream>, known: &str) -> Option<String> {
     let known = CertificateDer::from_pem_slice(known.as_bytes()).ok()?;
     let (node, chain) = stream.get_ref().1.peer_certificates()?.split_first()?;
@@ -46,19 +46,19 @@ pub fn successor(stream: &TlsStream<TcpStream>, known: &str) -> Option<String> {
     Some(certificate_pem(last))
 }
 
-/// The authority (PEM) that a node shows, if it has this fingerprint.
+/// Returns the CA (PEM) that a node presents, if it has the given fingerprint.
 ///
 /// # Errors
-/// It has another one, or the node speaks no TLS.
+/// The fingerprint differs, or the handshake fails.
 pub async fn authority_with(stream: TcpStream, wanted: &str) -> io::Result<String> {
     let authority = authority_of(stream).await?;
     match is_fingerprint(&authority, wanted) {
         true => Ok(certificate_pem(&authority)),
-        false => Err(other(format!("it has the fingerprint {}", fingerprint(&authority)))),
+        false => Err(other(format!("the CA's fingerprint is {}", fingerprint(&authority)))),
     }
 }
 
-/// Whether a certificate (DER) has a fingerprint, however that is written.
+/// Returns whether a certificate (DER) has the given fingerprint, ignoring formatting.
 pub fn is_fingerprint(certificate: &[u8], wanted: &str) -> bool {
     let digits = |text: &str| {
         text.chars().filter(char::is_ascii_hexdigit).collect::<String>().to_ascii_lowercase()
@@ -66,14 +66,14 @@ pub fn is_fingerprint(certificate: &[u8], wanted: &str) -> bool {
     digits(wanted) == digits(&fingerprint(certificate))
 }
 
-/// The certificate of the authority (DER) that a node shows. Nothing is checked: the user has to do that.
+/// Returns the CA certificate (DER) that a node presents, unverified. The user must verify it.
 ///
 /// # Errors
-/// The node speaks no TLS.
+/// The TLS handshake fails.
 pub async fn authority_of(stream: TcpStream) -> io::Result<CertificateDer<'static>> {
     let stream = connect(stream, Arc::new(AnyCertificate(default_provider().into()))).await?;
     let last = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
-    last.map(|last| last.clone().into_owned()).ok_or_else(|| other("the node shows no authority"))
+    last.map(|last| last.clone().into_owned()).ok_or_else(|| other("the node presented no CA certificate"))
 }
 
 async fn connect(
@@ -90,7 +90,8 @@ async fn connect(
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
-/// Accepts every certificate of the authority: the cluster's nodes may be reached by names that they do not know.
+/// Accepts any certificate signed by the CA, because nodes may be reached by names that are not in
+/// their certificates.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 

@@ -1,4 +1,4 @@
-//! Logins of this user: which clusters were logged in to, by which token, and which authority their HTTPS has.
+//! Saved logins: the address, token and HTTPS CA of each cluster.
 
 use anyhow::{Context, Result, anyhow};
 use serde::{Deserialize, Serialize};
@@ -8,10 +8,10 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// See the module.
+/// The contents of `logins.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Logins {
-    /// The latest one is the first.
+    /// Most recent first.
     #[serde(default)]
     pub logins: Vec<Login>,
 }
@@ -24,12 +24,12 @@ pub struct Login {
     /// Name of the token at the cluster.
     pub token_name: String,
     pub token: String,
-    /// The certificate of the authority, PEM.
+    /// CA certificate in PEM format.
     pub authority: String,
 }
 
 impl Logins {
-    /// Read them; there are none if the file is missing.
+    /// Reads the saved logins. A missing file means no logins.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -37,28 +37,28 @@ impl Logins {
         let Some(path) = path() else { return Ok(Logins::default()) };
         match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
-                .with_context(|| format!("reading {}; remove it and log in again", path.display())),
+                .with_context(|| format!("failed to parse {}; delete it and log in again", path.display())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Logins::default()),
-            Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
         }
     }
 
-    /// Keep them for this user alone.
+    /// Saves the logins in a file that only this user can read.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self) -> Result<()> {
         let path =
-            path().ok_or_else(|| anyhow!("HOME is not set: there is no place for the login"))?;
+            path().ok_or_else(|| anyhow!("cannot save the login: HOME is not set"))?;
         write(&path, &serde_json::to_vec_pretty(self)?)
-            .with_context(|| format!("writing {}", path.display()))
+            .with_context(|| format!("failed to write {}", path.display()))
     }
 
     pub fn at(&self, address: &str) -> Option<&Login> {
         self.logins.iter().find(|login| login.address == address)
     }
 
-    /// Know another authority of a cluster from now on.
+    /// Replaces the saved CA of a cluster.
     ///
     /// # Errors
     /// The file cannot be read or written.

@@ -1,4 +1,4 @@
-//! The API's client: HTTP/1.1 over the node's own socket, or over TCP to any node.
+//! API client: HTTP/1.1 over the local Unix socket, or over TCP to any node.
 
 mod error;
 mod https;
@@ -23,12 +23,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 
-/// The token of a program that uses the API from another machine, instead of a login.
+/// API token for remote automation, used instead of a login.
 const TOKEN_VARIABLE: &str = "BRAMBLE_TOKEN";
-/// With it: the fingerprint of the cluster's authority for HTTPS.
+/// Fingerprint of the cluster's HTTPS CA, used with the token.
 const FINGERPRINT_VARIABLE: &str = "BRAMBLE_FINGERPRINT";
 
-/// How long a stream that broke off is asked for again.
+/// How long to retry an interrupted stream.
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 const AGAIN_EVERY: Duration = Duration::from_millis(500);
 
@@ -44,7 +44,7 @@ pub enum Target {
     Tcp(String),
     /// A node of a cluster to which the user has logged in.
     Https(Box<Login>),
-    /// A node whose authority has this fingerprint.
+    /// A node whose CA has this fingerprint.
     Fingerprint { address: String, fingerprint: String },
 }
 
@@ -73,14 +73,14 @@ impl Target {
         let fingerprint = variable(FINGERPRINT_VARIABLE);
         match logins.at(&address) {
             Some(login) => Ok(Target::Https(login.clone().into())),
-            // Who gives a fingerprint does not want to send a token in clear.
+            // A fingerprint implies HTTPS, so the token is never sent in plain text.
             None if secure || fingerprint.is_some() => match fingerprint {
                 Some(fingerprint) => Ok(Target::Fingerprint { address, fingerprint }),
                 None => Err(ClientError::Url {
                     url: url.into(),
                     reason: format!(
-                        "log in first: `bramble login https://{address}`; programs set {TOKEN_VARIABLE} and \
-                         {FINGERPRINT_VARIABLE}"
+                        "not logged in. Run `bramble login https://{address}`, or set \
+                         {TOKEN_VARIABLE} and {FINGERPRINT_VARIABLE}"
                     ),
                 }),
             },
@@ -111,27 +111,27 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Whether a URL says HTTPS, and its `host:port`.
+/// Returns whether a URL uses HTTPS, and its `host:port`.
 ///
 /// # Errors
-/// It is no URL of an API.
+/// The URL is not a valid API URL.
 pub fn address(url: &str) -> Result<(bool, String), ClientError> {
     let bad = |reason: &str| ClientError::Url { url: url.into(), reason: reason.into() };
     let text = if url.contains("://") { url.to_string() } else { format!("http://{url}") };
-    let uri: Uri = text.parse().map_err(|_| bad("it is no URL"))?;
+    let uri: Uri = text.parse().map_err(|_| bad("malformed URL"))?;
     let secure = match uri.scheme_str() {
         Some("http") => false,
         Some("https") => true,
-        _ => return Err(bad("only http and https are spoken; use https://HOST:PORT")),
+        _ => return Err(bad("unsupported scheme; use https://HOST:PORT")),
     };
-    let host = uri.host().ok_or_else(|| bad("it names no host"))?;
+    let host = uri.host().ok_or_else(|| bad("missing host"))?;
     Ok((secure, format!("{host}:{}", uri.port_u16().unwrap_or(8080))))
 }
 
-/// Try a request for some time: a cluster without a leader will have one soon.
+/// Retries a request for a limited time, for example during a leader election.
 ///
 /// # Errors
-/// The last one.
+/// Returns the error of the last attempt.
 pub async fn again<T, F: Future<Output = Result<T, ClientError>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, ClientError> {
@@ -149,11 +149,12 @@ pub async fn again<T, F: Future<Output = Result<T, ClientError>>>(
     }
 }
 
-/// Opens one connection per request: verbs are short, and a node may restart between two requests.
+/// API client. Opens one connection per request, because commands are short-lived and a node may
+/// restart between requests.
 #[derive(Clone, Debug)]
 pub struct Client {
     target: Target,
-    /// The header that proves who the user is.
+    /// Value of the `Authorization` header.
     authorization: Option<String>,
 }
 
@@ -198,7 +199,7 @@ impl Client {
                     ClientError::OtherAuthority { address: login.address.clone(), source }
                 })?;
                 if let Some(next) = https::successor(&stream, &login.authority) {
-                    // Until then, the one before vouches for it each time.
+                    // If saving fails, the previous CA still cross-signs the new CA next time.
                     let _unwritten = Logins::follow(&login.address, next);
                 }
                 self.handshake(TokioIo::new(stream)).await
@@ -231,10 +232,10 @@ impl Client {
         Ok(sender)
     }
 
-    /// Send a request with extra headers; returns the response before its body.
+    /// Sends a request with extra headers and returns the response without reading its body.
     ///
     /// # Errors
-    /// The API cannot be reached or the connection breaks. A refusal is a response, not an error.
+    /// The API is unreachable or the connection is lost. An HTTP error status is not an error.
     pub async fn open(
         &self,
         method: Method,
@@ -258,10 +259,10 @@ impl Client {
         answer.await.map_err(ClientError::Http)
     }
 
-    /// Send JSON (or nothing) and read a JSON answer.
+    /// Sends an optional JSON body and returns the JSON response.
     ///
     /// # Errors
-    /// As [`Client::open`], or the API refused the request: its status and message.
+    /// As [`Client::open`], or the API returned an error status.
     pub async fn call(
         &self,
         method: Method,
@@ -271,7 +272,7 @@ impl Client {
         self.exchange(method, path, body.unwrap_or_default()).await.map(|(_, value)| value)
     }
 
-    /// Send a body of any kind and read a JSON answer.
+    /// Sends a body with the given content type and returns the JSON response.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -285,7 +286,7 @@ impl Client {
         self.whole_answer(method, path, kind, body).await.map(|(_, value)| value)
     }
 
-    /// Send JSON and read a JSON answer with its headers.
+    /// Sends JSON and returns the response headers and JSON body.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -334,7 +335,7 @@ pub fn whole(bytes: &[u8]) -> Body {
     Full::new(Bytes::copy_from_slice(bytes)).map_err(|never| match never {}).boxed()
 }
 
-/// Read the body of a refusal, when a stream was expected.
+/// Converts an error response to a streaming request into an error.
 pub async fn refusal(answer: Response<Incoming>) -> ClientError {
     let status: StatusCode = answer.status();
     match answer.into_body().collect().await {

@@ -1,4 +1,4 @@
-//! The agent of a node: beside a master, alone, or started only to stop its tasks.
+//! Runs a node's agent: with a master, standalone, or only to stop its tasks.
 
 use super::place;
 use crate::config::{NodeConfig, short_name};
@@ -24,10 +24,10 @@ pub struct AgentPart {
 }
 
 impl AgentPart {
-    /// Take over this machine's tasks, and run the agent.
+    /// Adopts this host's tasks and starts the agent.
     ///
     /// # Errors
-    /// A setting is wrong, or a part of the agent cannot be opened.
+    /// A setting is invalid, or an agent component fails to start.
     pub async fn start(
         config: &NodeConfig,
         identity: &Identity,
@@ -50,12 +50,12 @@ impl AgentPart {
     pub async fn stop(self, config: &NodeConfig) {
         let down = place::take_down_order(&config.run_dir);
         if down && let Err(error) = self.handle.stop_all().await {
-            tracing::error!(%error, "not every app was stopped");
+            tracing::error!(%error, "failed to stop some apps");
         }
         let (tasks, leases) = (self.handle.running(), self.handle.has_leases());
         self.leave.cancel();
         if let Err(error) = self.serving.await {
-            tracing::error!(%error, "the agent ended with a panic");
+            tracing::error!(%error, "agent panicked");
         }
         if tasks == 0 {
             self.handle.stop_gateway().await;
@@ -73,8 +73,8 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
     Ok(AgentConfig {
         data_dir: config.data_dir.clone(),
         run_dir: config.run_dir.clone(),
-        // Not the path of the program, which may be a newer version by now: until the agent is
-        // restarted, all its executors should have the same version.
+        // The binary on disk may have been updated. All executors should run the agent's version
+        // until the agent restarts.
         executable: "/proc/self/exe".into(),
         advertise_host: config.advertise_host.clone(),
         own_ports: [config.http.port(), config.quic.port()]
@@ -115,15 +115,15 @@ fn bridge_name(cgroup_parent: &str) -> String {
     }
 }
 
-/// Whether an interface belongs to containers: its addresses do not lead to a node.
+/// Returns whether an interface belongs to containers, so its addresses do not reach a node.
 pub fn is_container_link(name: &str) -> bool {
     name.starts_with("bramble") || name.starts_with("veth") || name.starts_with("docker")
 }
 
-/// Stop tasks that run without an agent. Gives their number.
+/// Stops tasks that are running without an agent and returns their count.
 ///
 /// # Errors
-/// A part of the agent cannot be opened.
+/// An agent component fails to start.
 pub async fn stop_tasks(config: &NodeConfig) -> Result<usize> {
     let directory = bramble_master::membership::founding::identity_dir(&config.data_dir);
     let Some(identity) = Identity::load(&directory)? else { return Ok(0) };

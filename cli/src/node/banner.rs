@@ -1,4 +1,4 @@
-//! What a node prints once it runs.
+//! Messages printed when a node starts and stops.
 
 use crate::config::NodeConfig;
 use bramble_core::model::NodeRole;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 /// A first app, short enough to type in one line.
 const HELLO: &str = include_str!("../../../examples/hello.json").trim_ascii();
 
-/// The text for a node that runs.
+/// Returns the startup banner.
 pub fn up(
     config: &NodeConfig,
     role: NodeRole,
@@ -21,33 +21,30 @@ pub fn up(
     }
     let url = format!("http://{}", shown(http));
     let open = if config.open_api {
-        "API    open to other machines (--open-api): whoever reaches it can run code as root here"
+        "API    unauthenticated (--open-api): anyone who can reach it can run code as root"
     } else {
-        "API    open to this machine, and to users (bramble user add)"
+        "API    open to this host; remote access requires a user (bramble user add)"
     };
-    // The token lets machines join the cluster, and more people can read logs than may do that. A
-    // master that has just joined gets the token a moment later.
+    // The token is only printed to a terminal, because more people can read logs than may add
+    // nodes. A master that has just joined receives the token a moment later.
     let join = match master.and_then(Master::token).filter(|_| stdout().is_terminal()) {
         Some(token) => format!("bramble up --token {token}"),
-        None => "`bramble token`, as root, tells what other machines join with".into(),
+        None => "run `bramble token` as root to get the join token".into(),
     };
     format!(
-        "bramble {version} is up: {url}\n\
-         {open}\n\
-         socket {socket}, for root on this machine\n\
-         join   {join}\n\
-         try    curl -i -H 'Content-Type: application/json' -d '{HELLO}' {url}/v2/apps\n",
+        "bramble {version} is up: {url}\n{open}\nsocket {socket} (root only)\njoin   \
+         {join}\ntry    curl -i -H 'Content-Type: application/json' -d '{HELLO}' \
+         {url}/v2/apps\n",
         version = env!("CARGO_PKG_VERSION"),
         socket = config.run_dir.join("bramble.sock").display(),
     )
 }
 
-/// The text for a node that runs only an agent.
+/// Returns the startup banner of an agent-only node.
 fn agent(config: &NodeConfig, http: SocketAddr) -> String {
     format!(
-        "bramble agent {name} is up; its cluster's nodes show it in `bramble status`\n\
-         API    http://{url}, answered by the cluster's masters\n\
-         socket {socket}, for root on this machine\n",
+        "bramble agent {name} is up; check it with `bramble status`\nAPI    http://{url} \
+         (proxied to the masters)\nsocket {socket} (root only)\n",
         name = config.name,
         url = shown(http),
         socket = config.run_dir.join("bramble.sock").display(),
@@ -63,21 +60,21 @@ fn shown(http: SocketAddr) -> String {
 pub fn left_running(tasks: usize) -> String {
     match tasks {
         0 => "bramble has stopped; no apps were running here\n".into(),
-        1 => "bramble has stopped; 1 task keeps running. `bramble up` takes it back, \
-            `bramble down` stops it\n"
+        1 => "bramble has stopped; 1 task keeps running. Run `bramble up` to manage it again \
+             or `bramble down` to stop it\n"
             .into(),
         more => format!(
-            "bramble has stopped; {more} tasks keep running. `bramble up` takes them back, \
-             `bramble down` stops them\n"
+            "bramble has stopped; {more} tasks keep running. Run `bramble up` to manage \
+             them again or `bramble down` to stop them\n"
         ),
     }
 }
 
-/// Printed too if some of the tasks must not run without a master.
+/// Returns the additional warning for tasks that must not run without a master.
 pub fn left_leased() -> String {
     let seconds = bramble_core::lease::SURELY_RUNS_MS / 1000;
     format!(
-        "tasks that hold a lease (MARATHON_SINGLE_INSTANCE_APP) stop in {seconds} s, unless \
-         bramble is back and reaches a master by then\n"
+        "tasks that hold a lease (MARATHON_SINGLE_INSTANCE_APP) stop in {seconds} s unless \
+         bramble restarts and reaches a master\n"
     )
 }

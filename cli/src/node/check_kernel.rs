@@ -32,7 +32,7 @@ pub async fn run(as_json: bool) -> Result<u8> {
         | CloneFlags::CLONE_NEWCGROUP;
     unshare(namespaces).context("cannot create namespaces; run this command as root")?;
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).context("isolating mounts")?;
+    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).context("failed to isolate mounts")?;
     mount_new("tmpfs", SCRATCH, "")?;
     for directory in ["lower", "upper", "work"] {
         fs::create_dir(format!("{SCRATCH}/{directory}"))?;
@@ -62,7 +62,7 @@ fn done<T>(result: Result<T, impl Into<anyhow::Error>>) -> Result<()> {
 fn mount_new(kind: &str, target: &str, options: &str) -> Result<()> {
     fs::create_dir_all(target)?;
     mount(Some(kind), target, Some(kind), MsFlags::empty(), Some(options))
-        .with_context(|| format!("mounting {kind}"))
+        .with_context(|| format!("failed to mount {kind}"))
 }
 
 fn report(checks: &[(String, Result<()>)], as_json: bool) -> Result<()> {

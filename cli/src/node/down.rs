@@ -9,20 +9,20 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::{Duration, Instant};
 
-/// Longest wait until a running node has ended: the longest grace of its apps, and its own end.
+/// How long to wait for a node to exit: its apps' longest grace period plus its own shutdown.
 const END_MAX: Duration = Duration::from_secs(600);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub async fn run(config: NodeConfig) -> Result<u8> {
     if !config.data_dir.exists() {
-        print(&format!("nothing to stop: there is no {}\n", config.data_dir.display()))?;
+        print(&format!("nothing to stop: {} does not exist\n", config.data_dir.display()))?;
         return Ok(0);
     }
     let (claim, stopped) = stop(&config).await?;
     drop(claim);
     print(&match stopped {
-        0 => "down: no apps run here any more\n".to_string(),
-        count => format!("down: stopped {count} tasks; `bramble up` brings their apps back\n"),
+        0 => "down: no apps are running on this node\n".to_string(),
+        count => format!("down: stopped {count} tasks; run `bramble up` to restart them\n"),
     })?;
     Ok(0)
 }
@@ -38,11 +38,11 @@ pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
     Ok(0)
 }
 
-/// Stop the node, if it runs, and all its tasks. Gives the claim on its data, and how many tasks
-/// were stopped without the node.
+/// Stops the node and all its tasks. Returns the data directory lock and the number of tasks that
+/// the node did not stop itself.
 ///
 /// # Errors
-/// The process that uses the data does not end, or a task cannot be stopped.
+/// The node does not exit, or a task cannot be stopped.
 pub(super) async fn stop(config: &NodeConfig) -> Result<(Claim, usize)> {
     let claim = end(config, true).await?;
     // Tasks that remain because the node was killed, or could not stop them, are stopped here.
@@ -50,10 +50,10 @@ pub(super) async fn stop(config: &NodeConfig) -> Result<(Claim, usize)> {
     Ok((claim, stopped))
 }
 
-/// Stop the node, if it runs, and claim its data. With `apps`, its apps are stopped too.
+/// Stops the node if it is running and locks its data directory. With `apps`, also stops its apps.
 ///
 /// # Errors
-/// The process that uses the data does not end.
+/// The node does not exit.
 pub(super) async fn end(config: &NodeConfig, apps: bool) -> Result<Claim> {
     match try_claim(&config.data_dir)? {
         Ok(claim) => Ok(claim),
@@ -62,10 +62,10 @@ pub(super) async fn end(config: &NodeConfig, apps: bool) -> Result<Claim> {
                 leave_down_order(&config.run_dir)?;
             }
             kill(Pid::from_raw(pid), Signal::SIGTERM)
-                .with_context(|| format!("telling bramble (pid {pid}) to stop"))?;
+                .with_context(|| format!("failed to send SIGTERM to bramble (pid {pid})"))?;
             wait_for_end(config).await
         }
-        Err(_) => bail!("{} is held by an unknown process", config.data_dir.display()),
+        Err(_) => bail!("{} is locked by an unknown process", config.data_dir.display()),
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// Addresses that are stored in the file.
+/// Maximum number of addresses stored in the file.
 const ADDRESSES_MAX: usize = 16;
 /// Pauses between lookups of the `join` name: after a failure, and after a success.
 const RESOLVE_RETRY: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ pub struct Finder {
 pub struct Asked {
     /// How often all known addresses were tried.
     pub rounds: u64,
-    /// Whether a node has proven that it is of the cluster.
+    /// Whether a node has proven that it belongs to the cluster.
     pub met: bool,
 }
 
@@ -64,8 +64,8 @@ impl Finder {
             split_address(seed).context("--join")?;
             let (attempted, first_attempt) = oneshot::channel();
             tasks.push(tokio::spawn(follow_seed(seed.to_owned(), directory.clone(), attempted)));
-            // A node that may found a cluster must first ask the seed whether one exists. Members
-            // do not wait, so that their tasks start without a network.
+            // A node that may bootstrap must first check with the seed whether the cluster exists.
+            // Members do not wait, so their tasks start without a network.
             if cluster.is_some() || seed.parse::<SocketAddr>().is_ok() {
                 let _aborted = first_attempt.await;
             }
@@ -76,7 +76,7 @@ impl Finder {
         let discovery = match Discovery::start(quic, is_container_link).await {
             Ok(discovery) => Some(discovery),
             Err(error) => {
-                tracing::warn!(%error, "mDNS does not work here; --join names a node instead");
+                tracing::warn!(%error, "mDNS is unavailable; use --join to specify a node");
                 None
             }
         };
@@ -85,7 +85,7 @@ impl Finder {
                 Ok(browse) => {
                     tasks.push(tokio::spawn(follow(browse, directory.clone(), cluster.clone())));
                 }
-                Err(error) => tracing::warn!(%error, "mDNS cannot be heard here"),
+                Err(error) => tracing::warn!(%error, "failed to browse mDNS"),
             }
         }
         let asked = watch::Sender::default();
@@ -102,12 +102,12 @@ impl Finder {
         self.discovery.as_ref()
     }
 
-    /// Search the network for nodes now: a long-running search asks less and less often.
+    /// Sends an mDNS query now, because a long-running browse backs off.
     pub async fn look_again(&self) {
         if let Some(discovery) = &self.discovery
             && let Err(error) = discovery.look_again().await
         {
-            tracing::debug!(%error, "nodes are not asked for again");
+            tracing::debug!(%error, "failed to repeat mDNS query");
         }
     }
 
@@ -138,13 +138,13 @@ impl Finder {
         match self.discovery.as_ref()?.announce(own).await {
             Ok(announced) => Some(announced),
             Err(error) => {
-                tracing::warn!(%error, "this node is not announced; others need --join");
+                tracing::warn!(%error, "failed to announce this node over mDNS; other nodes need --join");
                 None
             }
         }
     }
 
-    /// Answer for `NAME.local`, so that users can open the API's pages.
+    /// Announces `NAME.local` so that users can open the web UI.
     pub async fn announce_page(&self, name: &str, http: SocketAddr) -> Option<Announced> {
         if http.ip().is_loopback() {
             return None;
@@ -152,7 +152,7 @@ impl Finder {
         match self.discovery.as_ref()?.announce_page(name, http.port()).await {
             Ok(announced) => Some(announced),
             Err(error) => {
-                tracing::warn!(%error, name, "this node is not found by its name");
+                tracing::warn!(%error, name, "failed to announce hostname over mDNS");
                 None
             }
         }
@@ -208,7 +208,7 @@ async fn write_down(directory: Arc<Directory>, mut changes: watch::Receiver<u64>
         // If this file is lost, one round of mDNS replaces it, so it needs no fsync.
         match std::fs::write(&file, &lines) {
             Ok(()) => written = lines,
-            Err(error) => tracing::debug!(%error, "addresses seen were not written down"),
+            Err(error) => tracing::debug!(%error, "failed to save master addresses"),
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Founds the cluster of a founding file, or joins it if it exists already.
+//! Bootstraps the cluster from a bootstrap file, or joins it if it already exists.
 //!
-//! A node with the file cannot know whether it is the only one, or whether the file was used
-//! before: a card may be written again, a file copied, a disk lost. So the node listens before it
-//! founds (`silence`). If it finds the cluster afterwards, it gives up its own founding, as long as
-//! no node has joined and no user has stored anything (`bramble_master::membership::provisional`).
+//! A node cannot know whether it has the only copy of the file or whether the file was used before:
+//! an SD card may be reflashed, a file copied, a disk lost. So the node listens before it
+//! bootstraps (`silence`). If it finds the cluster later, it abandons its own bootstrap, provided
+//! that no node has joined and no user has stored anything
+//! (`bramble_master::membership::provisional`).
 
 mod file;
 mod silence;
@@ -27,12 +28,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Pause between two checks whether the founding can still be given up.
+/// Interval between checks whether the bootstrap can still be abandoned.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// Pause between two searches for a cluster that a missing cable may have hidden.
+/// Interval between searches for a cluster that a network outage may have hidden.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 
-/// A node that founds or joins the cluster of a founding file.
+/// Bootstraps or joins the cluster of a bootstrap file.
 pub struct Founder {
     /// `None`: the data directory has everything from the file that is still needed.
     file: Option<FoundingFile>,
@@ -40,16 +41,17 @@ pub struct Founder {
     cluster_id: Option<String>,
     key: NodeKey,
     provisional: Provisional,
-    /// Whether this node has founded the cluster already, perhaps without any other node noticing.
+    /// Whether this node has already bootstrapped the cluster, possibly unnoticed by other nodes.
     founded: bool,
-    /// Whether this node may still found: false once it began to give up its founding.
+    /// False once this node has started to abandon its bootstrap.
     can_found: bool,
 }
 
-/// Whether this node founds or joins; `None` if it belongs to a cluster, or has no founding file.
+/// Prepares to bootstrap or join. Returns `None` if the node is already a member or has no
+/// bootstrap file.
 ///
 /// # Errors
-/// The file is unusable, or does not fit the other settings or the data directory.
+/// The file is invalid, or conflicts with other settings or the data directory.
 pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Founder>> {
     let provisional = Provisional::of(&config.data_dir);
     let directory = founding::identity_dir(&config.data_dir);
@@ -66,8 +68,8 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Founder>> {
         let key = NodeKey::load_or_create(&key_path)?;
         if provisional.authority(&key)?.is_some() {
             bail!(
-                "{} holds the keys of a cluster that this node has begun to found without a file: \
-                 leave out --founding, or give an empty --data-dir",
+                "{} contains the keys of a cluster that this node started to create without \
+                 a bootstrap file. Omit --founding or use an empty --data-dir",
                 config.data_dir.display()
             );
         }
@@ -80,7 +82,7 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Founder>> {
             Founder { file: None, token, cluster_id, key, provisional, founded, can_found: true };
         return Ok(Some(founder));
     }
-    // An earlier process was interrupted while it founded the cluster or gave that up.
+    // An earlier process was interrupted while bootstrapping or abandoning its bootstrap.
     if let Some(file) = file::read(config, role)? {
         return Ok(Some(Founder::of(file, key, provisional)));
     }
@@ -105,11 +107,11 @@ impl Founder {
         self.cluster_id.clone()
     }
 
-    /// Found the cluster or join it. If this node founds, keep the returned announcement until the
+    /// Bootstraps or joins the cluster. After a bootstrap, keep the returned announcement until the
     /// node itself is announced: other candidates wait as long as they receive it.
     ///
     /// # Errors
-    /// The cluster refuses this node, or something cannot be written.
+    /// The cluster rejects this node, or a write fails.
     pub async fn keys(
         self,
         config: &NodeConfig,
@@ -135,8 +137,8 @@ impl Founder {
                 let (identity, name) = joined?;
                 joining::keep_name(config, &name)?;
                 if self.founded {
-                    tracing::warn!("the cluster exists already: this node's own founding of it, \
-                        which nobody had joined, is given up");
+                    tracing::warn!("cluster already exists; abandoning this node's bootstrap, which no \
+                         node had joined");
                 }
                 self.give_up(config, &identity)?;
                 Ok((Keys::joined(identity)?, None))
@@ -144,7 +146,7 @@ impl Founder {
             standing = nobody_else => {
                 if let Some(file) = &self.file {
                     tracing::info!(cluster = %file.cluster_id, name = %file.name,
-                        "nobody else is heard: this node founds the cluster");
+                        "no existing cluster found, bootstrapping");
                     self.provisional.begin(file, &self.key)?;
                 }
                 Ok((Keys::load_or_make(&config.data_dir, role)?, standing))
@@ -160,8 +162,8 @@ impl Founder {
     }
 }
 
-/// Resolves when a node of the same cluster is found that has not joined this node's founding, as
-/// long as that founding can still be given up.
+/// Resolves when a node of the same cluster is found that has not joined this node, as long as the
+/// bootstrap can still be abandoned.
 pub async fn outvoted(master: &Master, finder: &Finder, own: &NodeId) -> NodeId {
     let directory = finder.directory();
     let mut changes = directory.changes();
@@ -176,21 +178,21 @@ pub async fn outvoted(master: &Master, finder: &Finder, own: &NodeId) -> NodeId 
         if let Some(stranger) = seen.into_iter().find(|id| id != own && !master.knows(id)) {
             return stranger;
         }
-        // With a timeout, because `changes` does not report that the founding has become final.
+        // The timeout is needed because `changes` does not report that the bootstrap became final.
         let _ = tokio::time::timeout(LOOK_AGAIN, changes.changed()).await;
     }
     std::future::pending().await
 }
 
-/// Restart in the same process, with the same arguments; this closes everything that is open.
+/// Re-executes the process with the same arguments, which closes all open files.
 ///
-/// `seen_file` is removed: it has the addresses of this node, and of one that may have given up its
-/// founding too. Trying them without success would delay the next founding.
+/// Removes `seen_file`: it lists this node and possibly another node that abandoned its bootstrap,
+/// and trying those addresses would delay the next bootstrap.
 pub fn begin_anew(seen_file: &Path) -> anyhow::Error {
     let _ = std::fs::remove_file(seen_file);
     let arguments = std::env::args_os().skip(1);
     let failed = Command::new("/proc/self/exe").args(arguments).exec();
-    anyhow::Error::new(failed).context("starting this node anew")
+    anyhow::Error::new(failed).context("failed to restart the node")
 }
 
 /// Keep the candidacy until all other candidates have had time to find the cluster.

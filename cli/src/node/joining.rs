@@ -1,4 +1,4 @@
-//! How a machine becomes a node: by the identity it has, by joining with a token, or by founding.
+//! Obtains a node's identity: loads it from disk, joins with a token, or bootstraps a cluster.
 
 use super::finder::Finder;
 use super::waiting::Waiting;
@@ -17,14 +17,13 @@ use std::time::Duration;
 
 /// Pause before all addresses are tried again.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// Time by which each address is tried before the next one, so that one that does not answer delays
-/// nothing.
+/// Delay between starting attempts, so that an unresponsive address does not block the others.
 const NEXT_AFTER: Duration = Duration::from_millis(200);
 
 /// File beside the identity with the name that the cluster chose.
 const NAME_FILE: &str = "name";
 
-/// Read this node's keys, or join or found a cluster in `role` to get some.
+/// Loads this node's keys, or obtains them by joining or bootstrapping a cluster as `role`.
 ///
 /// # Errors
 /// The directory belongs to a node with another role, or the node cannot join.
@@ -48,15 +47,15 @@ pub async fn keys(
     let Some(token) = &config.token else {
         if role == NodeRole::Agent {
             bail!(
-                "this machine belongs to no cluster yet: give --token, as `bramble token` prints \
-                it on a node of the cluster"
+                "this node has not joined a cluster yet. Pass --token with the output of \
+                 `bramble token` on an existing node"
             );
         }
         if let Some(seed) = &config.join {
             bail!(
-                "--join {seed} needs --token, as `bramble token` prints it on a node of the \
-                cluster: this machine belongs to none yet. To make a cluster of its own, leave \
-                --join out"
+                "--join {seed} requires --token, because this node has not joined a cluster \
+                 yet. Run `bramble token` on an existing node, or omit --join to create a \
+                 new cluster"
             );
         }
         return Ok(Keys::load_or_make(&config.data_dir, role)?);
@@ -76,17 +75,17 @@ pub async fn keys(
 /// which they joined.
 fn say_not_needed(known: &Identity, token: &JoinToken, config: &NodeConfig) -> Result<()> {
     if token.names_ca(&known.ca) {
-        tracing::info!("this node belongs to its cluster already: the token is not needed");
+        tracing::info!("node is already a cluster member, ignoring token");
         return Ok(());
     }
     tracing::warn!(
         cluster = %cluster_id_of(&known.ca)?,
         ca = short_ca(&known.ca),
         token_ca = token.ca_short(),
-        "this node belongs to a cluster already and stays in it; the token is not used, and names \
-         another CA. If it is of this cluster, from before or after its CA was replaced, leave \
-         --token out. If it is of another cluster, this node has NOT joined that: `bramble \
-         reset-identity --yes --data-dir {}` makes it leave this one, then start it with the token",
+        "node is already a cluster member, ignoring token for a different CA. If the token \
+         is from before or after a CA rotation of this cluster, omit --token. If it is for \
+         another cluster, this node has NOT joined it: run `bramble reset-identity --yes \
+         --data-dir {}` to leave this cluster, then start with the token",
         config.data_dir.display()
     );
     Ok(())
@@ -100,8 +99,8 @@ pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Resu
     let own = peer_of(&known.certificate)?.role;
     if own != role {
         bail!(
-            "{} is that of a node that was made by `bramble {}`: run that with it, or give \
-            another --data-dir",
+            "{} belongs to a node created by `bramble {}`. Use that command or another \
+             --data-dir",
             config.data_dir.display(),
             verb(own)
         );
@@ -114,7 +113,7 @@ pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Resu
 pub fn keep_name(config: &NodeConfig, name: &str) -> Result<()> {
     if name != config.name {
         let path = founding::identity_dir(&config.data_dir).join(NAME_FILE);
-        write_private(&path, name.as_bytes()).context("writing down the name of this node")?;
+        write_private(&path, name.as_bytes()).context("failed to save the node name")?;
     }
     Ok(())
 }
@@ -125,7 +124,7 @@ pub fn given_name(data_dir: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok().filter(|name| !name.is_empty())
 }
 
-/// The verb that runs a node in this role.
+/// Returns the command that runs a node in this role.
 fn verb(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Full => "up",
@@ -172,7 +171,7 @@ pub async fn admitted(
                 // Only a refusal is final; other errors may come from a node of another cluster, or
                 // one that is still starting.
                 Err(JoinError::Refused { reason }) => {
-                    bail!("the cluster refuses this node: {reason}")
+                    bail!("the cluster rejected this node: {reason}")
                 }
                 Err(error) => {
                     if matches!(error, JoinError::NotNow { .. }) {
@@ -181,15 +180,15 @@ pub async fn admitted(
                     }
                     strangers |= error.is_of_another_ca();
                     let error: &dyn std::error::Error = &error;
-                    tracing::info!(%address, error, "not joined here");
+                    tracing::info!(%address, error, "join attempt failed");
                 }
             }
         }
         finder.asked_all();
-        // A node that may found need not join, and logs itself what it waits for.
+        // A bootstrap candidate does not have to join, and logs its own progress.
         if !may_found {
             if known.is_empty() && !finder.listens() && config.join.is_none() {
-                bail!("no master is known and mDNS does not work here: give --join HOST:PORT");
+                bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }
             waiting.say(known.is_empty(), strangers && !met);
         }
@@ -198,7 +197,7 @@ pub async fn admitted(
                 tokio::time::sleep(ASK_AGAIN).await;
             },
             () = tokio::time::sleep(ASK_AGAIN) => {}
-            () = signals.received() => bail!("stopped before a cluster was joined"),
+            () = signals.received() => bail!("interrupted before joining a cluster"),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Levels {
     pub fn begin() -> Result<Arc<Levels>> {
         let wanted = std::env::var("BRAMBLE_LOG").unwrap_or_else(|_| LOG_DEFAULT.into());
         let targets: Targets =
-            wanted.parse().with_context(|| format!("BRAMBLE_LOG is {wanted:?}"))?;
+            wanted.parse().with_context(|| format!("invalid BRAMBLE_LOG {wanted:?}"))?;
         let (filter, handle) = reload::Layer::new(targets.clone());
         let lines = tracing_subscriber::fmt::layer()
             .fmt_fields(EscapedFields)
@@ -86,7 +86,7 @@ impl Levels {
         let Some(temporary) = inner.temporary.remove(logger) else { return };
         inner.put(logger, temporary.before);
         self.apply(&inner);
-        tracing::info!(logger, "a log level is back to what it was");
+        tracing::info!(logger, "log level restored");
     }
 
     fn apply(&self, inner: &Inner) {

@@ -61,9 +61,9 @@ where
         .worker_threads(WORKER_THREADS)
         .enable_all()
         .build()
-        .context("starting the runtime")?;
+        .context("failed to start the runtime")?;
     let ended = runtime.block_on(start(levels));
-    // Blocking work (unpacking an image) must not delay the end; interrupting it is safe.
+    // Blocking work (unpacking an image) must not delay shutdown; interrupting it is safe.
     runtime.shutdown_background();
     ended
 }
@@ -97,7 +97,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         bramble_agent::check_run_dir(&config.run_dir, &key.node_id())?;
     }
     let endpoint = Arc::new(endpoint(port, &key)?);
-    let quic = endpoint.local_addr().context("reading the cluster port")?;
+    let quic = endpoint.local_addr().context("failed to read the cluster port")?;
     let directory = Arc::new(Directory::default());
     let seen_file = config.data_dir.join("masters-seen");
     let founder = founder::prepare(&config, role)?;
@@ -110,8 +110,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             None => Ok((joining::keys(&config, role, &finder, &mut signals).await?, None)),
         }
     };
-    const WAITS: &str = "this node waits to join its cluster, or for the others to found one with it; \
-        its log says for what";
+    const WAITS: &str = "this node is waiting to join or bootstrap a cluster; see its log for details";
     let (keys, standing) = api::while_waiting(&listeners, WAITS, admission).await?;
     if config.default_name
         && let Some(given) = joining::given_name(&config.data_dir)
@@ -136,7 +135,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let following = tokio::spawn(async move { moves.follow_moves().await });
     let own_state = own::own_state(agents.clone(), own.agent(), config.name.clone());
     directory.note(&own, role, reachable(quic));
-    // The part of the node that answers the API gets the listeners.
+    // The component that serves the API takes the listeners.
     let mut door = Some((api, listeners));
     let master = match door.take_if(|_| role != NodeRole::Agent) {
         None => None,
@@ -161,7 +160,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             Some(Arc::new(Master::start(config).await?))
         }
     };
-    // If there is an agent, it answers these requests itself.
+    // If there is an agent, it serves these requests itself.
     let system =
         (role == NodeRole::Master).then(|| Arc::new(streams::System::new(&config.data_dir)));
     let parts = Parts { master: master.clone(), agent: agents.clone(), system };
@@ -192,7 +191,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     founder::use_up(&config, &announcement.cluster);
     let announced = finder.announce(announcement).await;
-    // On other systems, another program answers for the machine's name.
+    // On other operating systems, another mDNS responder announces the hostname.
     let page = match streams::runs_from_image() {
         true => finder.announce_page(&config.name, http).await,
         false => None,
@@ -218,8 +217,8 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         reason = failed => Err(anyhow::anyhow!("the replicated log stopped: {reason}")),
         () = cloned(&endpoint) => Err(renewal::mark_cloned(&config.data_dir)),
         other = outvoted => {
-            tracing::warn!(%other, "the cluster exists already, and nobody has joined this node's \
-                founding of it: this node begins anew, to join");
+            tracing::warn!(%other, "cluster already exists and no node has joined this node's bootstrap; \
+                 restarting to join");
             anew = true;
             Ok(())
         }
@@ -247,7 +246,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
 fn node_key(data_dir: &Path) -> Result<NodeKey> {
     let directory = founding::identity_dir(data_dir);
     std::fs::create_dir_all(&directory)
-        .with_context(|| format!("making {}", directory.display()))?;
+        .with_context(|| format!("failed to create {}", directory.display()))?;
     Ok(NodeKey::load_or_create(&Identity::key_path(&directory))?)
 }
 
@@ -270,7 +269,7 @@ fn is_removed(directory: &Directory, link: &Link) -> bool {
     link.peer.as_ref().is_some_and(|peer| directory.refuses(&peer.node_id))
 }
 
-/// The parts of a node that answer other nodes.
+/// The components that serve requests from other nodes.
 struct Parts {
     master: Option<Arc<Master>>,
     /// Set later than the others, because the agent first takes over its tasks.
@@ -279,7 +278,7 @@ struct Parts {
     system: Option<Arc<streams::System>>,
 }
 
-/// Answer every link that another node opens, each by the part of this node that it is for.
+/// Accepts links from other nodes and dispatches each to its component.
 async fn answer(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts: Parts) {
     let Parts { master, agent, system } = parts;
     while let Some(link) = endpoint.accept().await {
@@ -340,7 +339,7 @@ fn artifacts(config: &NodeConfig) -> Result<Option<Arc<Artifacts>>> {
         return Ok(None);
     }
     let dir = config.data_dir.join("artifacts");
-    let store = Artifacts::open(&dir).with_context(|| format!("opening {}", dir.display()))?;
+    let store = Artifacts::open(&dir).with_context(|| format!("failed to open {}", dir.display()))?;
     Ok(Some(Arc::new(store)))
 }
 

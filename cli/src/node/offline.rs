@@ -1,5 +1,4 @@
-//! `bramble restore` and `bramble recover`: change the data of a node that does not run, or that is
-//! stopped for this.
+//! `bramble restore` and `bramble recover`, which modify the data of a stopped node.
 
 use super::down;
 use super::place::{self, Claim};
@@ -22,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const LOCK_FILE: &str = "lock";
-/// Longest time in which masters that still have a majority elect a leader, even when busy.
+/// Maximum time that masters with a quorum need to elect a leader, even under load.
 const ELECTION_MAX: Duration = Duration::from_secs(15);
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
@@ -33,7 +32,7 @@ pub struct Restore {
     pub yes: bool,
 }
 
-/// `bramble restore`: turns this node, alone, into the cluster of a backup.
+/// `bramble restore`: restores a backup with this node as the only master.
 pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Result<u8> {
     let data_dir = &config.data_dir;
     let damaged = damaged_master(data_dir)?;
@@ -49,15 +48,15 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
         (None, Some(identity)) => {
             let backup = AutomaticBackups::of(data_dir, &identity.key).newest();
             let backup =
-                backup.context("this master has no intact automatic backup: give a FILE")?;
+                backup.context("this master has no intact automatic backup. Specify a backup FILE")?;
             confirm(asked.yes, &backup.cluster_id, backup.made_at)?;
             backup
         }
-        (None, None) => bail!("give the FILE that `bramble backup` wrote"),
+        (None, None) => bail!("specify a FILE created by `bramble backup`"),
     };
     let (_claim, ran) = match &damaged {
         Some(identity) if cluster_id_of(&identity.ca)? != backup.cluster_id => {
-            bail!("the backup is of another cluster ({}) than this node", backup.cluster_id)
+            bail!("the backup belongs to a different cluster ({})", backup.cluster_id)
         }
         Some(identity) => claim_leaderless(&config, &identity.key.node_id()).await?,
         None => (place::claim_data(data_dir)?, false),
@@ -66,7 +65,7 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
     let restored = backup::restore(data_dir, &config.name, backup, clock).await;
     let restored = restored.with_context(|| match damaged {
         Some(_) => "nothing was restored".into(),
-        None => format!("{} is half made; empty it before another try", data_dir.display()),
+        None => format!("restore is incomplete; empty {} before retrying", data_dir.display()),
     })?;
     if as_json {
         print_json(&json!({
@@ -100,8 +99,8 @@ fn damaged_master(data_dir: &Path) -> Result<Option<Identity>> {
     match identity.filter(|identity| consensus::is_log_lost(&log(identity))) {
         Some(identity) => Ok(Some(identity)),
         None => bail!(
-            "{} is not empty: it holds {}. Restore into an empty directory, or move these away. \
-             Only a master that has reported a damaged log is restored in place",
+            "{} is not empty: it contains {}. Move these files or use an empty directory. \
+             Only a master that has reported a damaged log can be restored in place",
             data_dir.display(),
             found.join(", ")
         ),
@@ -111,8 +110,9 @@ fn damaged_master(data_dir: &Path) -> Result<Option<Identity>> {
 fn confirm(yes: bool, cluster_id: &str, made_at: Time) -> Result<()> {
     ensure!(
         yes,
-        "this makes this node the only master of cluster {cluster_id} as it was at {}. Later changes \
-         are lost, and the other masters are removed. Once they are stopped for good, say --yes",
+        "this makes this node the only master of cluster {cluster_id} as of {}. Later \
+         changes are lost and the other masters are removed. Stop them permanently, then \
+         rerun with --yes",
         timestamp::format(made_at)
     );
     Ok(())
@@ -120,8 +120,8 @@ fn confirm(yes: bool, cluster_id: &str, made_at: Time) -> Result<()> {
 
 fn how_to_start(ran: bool, data_dir: &Path) -> String {
     let start = match ran {
-        true => "it was stopped for this; start it again, unless something does by itself",
-        false => "start it",
+        true => "the node was stopped; start it again unless a service manager does",
+        false => "start the node",
     };
     format!("{start}: bramble up --data-dir {}\n", data_dir.display())
 }
@@ -130,26 +130,26 @@ fn how_to_start(ran: bool, data_dir: &Path) -> String {
 pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8> {
     let data_dir = &config.data_dir;
     let identity = Identity::load(&identity_dir(data_dir))?.with_context(|| {
-        format!("{} is no node of a cluster; give the --data-dir of a master", data_dir.display())
+        format!("{} does not belong to a cluster node. Pass the --data-dir of a master", data_dir.display())
     })?;
     let log = ConsensusConfig::of_node(data_dir, identity.key.node_id());
     if !log.dir.exists() {
-        bail!("{} is that of an agent; recover on a master", data_dir.display());
+        bail!("{} belongs to an agent. Run recover on a master", data_dir.display());
     }
     if !yes {
         bail!(
-            "this makes this node the only master of its cluster, without asking the others. \
-             Changes that only they had taken are lost, and they must never run again with their \
-             data: each could lead the same agents. If one of them can be brought back, do that \
-             instead; of several survivors, recover the one that knows most: whose \
-             bramble_raft_applied_index (GET /metrics/prometheus) is largest. Once all others are \
-             stopped for good, say --yes"
+            "this forces this node to become the only master. Changes that only the other \
+             masters stored are lost, and those masters must never run again with their \
+             data, or they could control the same agents. If possible, bring another master \
+             back instead. If several masters survive, recover the one with the highest \
+             bramble_raft_applied_index (GET /metrics/prometheus). Stop all others \
+             permanently, then rerun with --yes"
         );
     }
     let (_claim, ran) = claim_leaderless(&config, &log.node).await?;
     let recovered = consensus::recover(&log, WallClock::default().now()).await;
     let recovered = recovered.with_context(|| match ran {
-        true => "nothing was recovered, and this node was stopped for it: start it again",
+        true => "nothing was recovered; the node was stopped, so start it again",
         false => "nothing was recovered",
     })?;
     let last_change = timestamp::format(recovered.last_change);
@@ -161,8 +161,8 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
         return Ok(0);
     }
     print(&format!(
-        "this node is now the only master; it knows of everything up to {last_change} (index {})\n\
-         {}{}",
+        "this node is now the only master, with all changes up to {last_change} (index \
+         {})\n{}{}",
         recovered.last_index,
         gone(&recovered.removed),
         how_to_start(ran, data_dir)
@@ -170,9 +170,9 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
     Ok(0)
 }
 
-/// Claim a master's data. If the master runs but finds no leader, it is stopped, and its apps
-/// continue: systemd, for example, would otherwise start it again before the data can be changed.
-/// Gives whether it ran.
+/// Locks a master's data directory and returns whether the master was running. A running master
+/// without a leader is stopped here, while its apps continue; otherwise systemd could restart it
+/// before the data is changed.
 async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(Claim, bool)> {
     let claimed = place::claim_data(&config.data_dir);
     let (Err(_), Some(target)) = (&claimed, Target::socket(&config.run_dir)) else {
@@ -191,7 +191,7 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(Claim, b
             status => status?,
         };
         if let Some(leader) = status["leader"].as_str() {
-            bail!("{leader} leads this cluster: there is nothing to recover");
+            bail!("nothing to recover: {leader} is the cluster's leader");
         }
         if begun.elapsed() >= ELECTION_MAX {
             return Ok((down::end(config, false).await?, true));
@@ -204,22 +204,22 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(Claim, b
 /// the backup was made, the backup has an older one and cannot know of this.
 fn returning(agents: &[String]) -> String {
     format!(
-        "agents that may return as they are: {}\n\
-         unless a master was removed (rm-node) after the backup was made, which replaced the CA: then \
-         run `bramble reset-identity --yes` on each, and join it again with `bramble token`'s token\n",
+        "agents that can reconnect automatically: {}\nif a master was removed (rm-node) \
+         after the backup was taken, the CA was rotated: run `bramble reset-identity --yes` \
+         on each agent and rejoin it with the token from `bramble token`\n",
         agents.join(", ")
     )
 }
 
-/// What to do with masters that were removed.
+/// Returns instructions for the removed masters.
 fn gone(removed: &[(NodeId, String)]) -> String {
     if removed.is_empty() {
         return String::new();
     }
     let names: Vec<&str> = removed.iter().map(|(_, name)| name.as_str()).collect();
     format!(
-        "removed, to be wiped before they join again: {}\n\
-         never start one of them with its old data while this cluster lives\n",
+        "removed masters (wipe them before they rejoin): {}\nnever start them with their \
+         old data while this cluster exists\n",
         names.join(", ")
     )
 }
@@ -229,14 +229,14 @@ fn named(removed: &[(NodeId, String)]) -> serde_json::Value {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    let file = std::fs::File::open(path).with_context(|| format!("opening {}", path.display()))?;
+    let file = std::fs::File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
     let mut bytes = Vec::new();
     let limit = BACKUP_BYTES_MAX + 1;
     file.take(limit)
         .read_to_end(&mut bytes)
-        .with_context(|| format!("reading {}", path.display()))?;
+        .with_context(|| format!("failed to read {}", path.display()))?;
     if bytes.len() as u64 == limit {
-        bail!("{} is over {BACKUP_BYTES_MAX} bytes: no backup is", path.display());
+        bail!("{} is not a backup: it exceeds {BACKUP_BYTES_MAX} bytes", path.display());
     }
     Ok(bytes)
 }
@@ -248,12 +248,12 @@ fn contents(data_dir: &Path) -> Result<Vec<String>> {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => {
-            return Err(error).with_context(|| format!("looking into {}", data_dir.display()));
+            return Err(error).with_context(|| format!("failed to list {}", data_dir.display()));
         }
     };
     let mut names = Vec::new();
     for entry in entries {
-        let name = entry.context("looking into the data directory")?.file_name();
+        let name = entry.context("failed to list the data directory")?.file_name();
         let name = name.to_string_lossy().into_owned();
         // The root of every ext4 disk has `lost+found`.
         if name != LOCK_FILE && name != "lost+found" {

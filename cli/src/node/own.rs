@@ -1,5 +1,5 @@
-//! What an agent knows of its own tasks, in the form of the cluster's state, so that its API can
-//! show them when no master answers.
+//! Presents an agent's local tasks as cluster state, so its API can serve them when no master is
+//! reachable.
 
 use bramble_agent::usage::measure_machine;
 use bramble_agent::{AgentHandle, OwnTask};
@@ -21,7 +21,7 @@ pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -
         let (agent, id, host) = (agent.get().cloned(), id.clone(), host.clone());
         Box::pin(async move {
             let Some(agent) = agent else { return State::default() };
-            // An agent that is ending gives no tasks.
+            // An agent that is shutting down returns no tasks.
             let tasks = agent.tasks().await.unwrap_or_default();
             state(&tasks, &id, (&host, &agent.reach()), now())
         })

@@ -1,4 +1,4 @@
-//! Creates a node's directories and claims them.
+//! Creates and locks a node's directories.
 
 use crate::config::NodeConfig;
 use anyhow::{Context, Result, bail};
@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Reserves the data directory for this process.
+/// Exclusive lock on the data directory.
 pub struct Claim {
     file: Flock<File>,
 }
@@ -49,26 +49,26 @@ pub fn claim_data(data_dir: &Path) -> Result<Claim> {
     match try_claim(data_dir)? {
         Ok(claim) => Ok(claim),
         Err(pid) => bail!(
-            "the data directory {} is owned by a running bramble (pid {pid}); \
-             stop it, or give this one another --data-dir",
+            "data directory {} is in use by another bramble process (pid {pid}). Stop it or \
+             use another --data-dir",
             data_dir.display()
         ),
     }
 }
 
 fn make(dir: &Path) -> Result<()> {
-    std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))
+    std::fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))
 }
 
 /// Give only root access to a directory.
 fn close(dir: &Path) -> Result<()> {
     std::fs::set_permissions(dir, Permissions::from_mode(0o700))
-        .with_context(|| format!("closing {} to others", dir.display()))
+        .with_context(|| format!("failed to set permissions on {}", dir.display()))
 }
 
 fn is_empty(dir: &Path) -> Result<bool> {
     let mut entries =
-        std::fs::read_dir(dir).with_context(|| format!("looking into {}", dir.display()))?;
+        std::fs::read_dir(dir).with_context(|| format!("failed to list {}", dir.display()))?;
     Ok(entries.next().is_none())
 }
 
@@ -76,7 +76,7 @@ fn lock_path(data_dir: &Path) -> PathBuf {
     data_dir.join("lock")
 }
 
-/// Claim the directory, or give the pid of the process that has it.
+/// Locks the directory, or returns the pid of the lock holder.
 pub fn try_claim(data_dir: &Path) -> Result<Result<Claim, i32>> {
     let path = lock_path(data_dir);
     let file = OpenOptions::new()
@@ -85,30 +85,30 @@ pub fn try_claim(data_dir: &Path) -> Result<Result<Claim, i32>> {
         .read(true)
         .write(true)
         .open(&path)
-        .with_context(|| format!("opening {}", path.display()))?;
+        .with_context(|| format!("failed to open {}", path.display()))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(file) => {
-            write_pid(&file, std::process::id()).context("writing the lock")?;
+            write_pid(&file, std::process::id()).context("failed to write the lock file")?;
             Ok(Ok(Claim { file }))
         }
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
             let mut text = String::new();
-            file.read_to_string(&mut text).context("reading the lock")?;
+            file.read_to_string(&mut text).context("failed to read the lock file")?;
             Ok(Err(text.trim().parse().unwrap_or(0)))
         }
-        Err((_, error)) => Err(error).with_context(|| format!("locking {}", path.display())),
+        Err((_, error)) => Err(error).with_context(|| format!("failed to lock {}", path.display())),
     }
 }
 
-/// Whether the node was told to stop its apps too. Read once, when the node ends.
+/// Returns whether `bramble down` asked the node to stop its apps. Read once, at shutdown.
 pub fn take_down_order(run_dir: &Path) -> bool {
     std::fs::remove_file(down_order(run_dir)).is_ok()
 }
 
-/// Tell the running node to stop its apps too when it ends.
+/// Asks the running node to stop its apps when it shuts down.
 pub fn leave_down_order(run_dir: &Path) -> Result<()> {
     let path = down_order(run_dir);
-    std::fs::write(&path, b"").with_context(|| format!("writing {}", path.display()))
+    std::fs::write(&path, b"").with_context(|| format!("failed to write {}", path.display()))
 }
 
 fn down_order(run_dir: &Path) -> PathBuf {

@@ -1,5 +1,4 @@
-//! `bramble reset-identity`: removes this machine's identity as a node, for example after its disk
-//! was copied.
+//! `bramble reset-identity`: removes this node's identity, for example after its disk was cloned.
 
 use super::agent::stop_tasks;
 use super::place::try_claim;
@@ -21,16 +20,16 @@ pub struct ResetArgs {
     /// The node's data directory [default: /var/lib/bramble]
     #[command(flatten)]
     pub node: crate::config::NodeArgs,
-    /// Do it: the node leaves its cluster and its log is removed
+    /// Confirm leaving the cluster and deleting this node's Raft log
     #[arg(long)]
     pub yes: bool,
 }
 
-/// Record that another machine has this machine's key; gives the error with which the process ends.
+/// Records that another node uses this node's key, and returns the error to exit with.
 pub fn mark_cloned(data_dir: &Path) -> Error {
     let path = mark(data_dir);
     if let Err(error) = std::fs::write(&path, b"") {
-        tracing::error!(%error, path = %path.display(), "the mark of a clone was not written");
+        tracing::error!(%error, path = %path.display(), "failed to write clone marker");
     }
     refusal(&path)
 }
@@ -50,9 +49,9 @@ fn mark(data_dir: &Path) -> PathBuf {
 
 fn refusal(mark: &Path) -> Error {
     anyhow!(
-        "another machine runs with this node's key (a cloned disk?): give this one an identity of \
-         its own with `bramble reset-identity`, then join with a token; if it is the other one \
-         that should go, switch that off and remove {}",
+        "another node is using this node's key (cloned disk?). Run `bramble reset-identity` \
+         here, then join with a token. To keep this node instead, shut down the other one \
+         and delete {}",
         mark.display()
     )
 }
@@ -63,17 +62,17 @@ fn refusal(mark: &Path) -> Error {
 /// The node runs, or something cannot be removed.
 pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
     if !config.data_dir.exists() {
-        print(&format!("nothing to reset: there is no {}\n", config.data_dir.display()))?;
+        print(&format!("nothing to reset: {} does not exist\n", config.data_dir.display()))?;
         return Ok(0);
     }
     let claim = match try_claim(&config.data_dir)? {
         Ok(claim) => claim,
-        Err(pid) => bail!("bramble runs here (pid {pid}); `bramble down` stops it first"),
+        Err(pid) => bail!("bramble is running (pid {pid}). Stop it with `bramble down` first"),
     };
     if !yes {
         bail!(
-            "this machine would leave its cluster, and what it knows of it in {} would be \
-             removed; images and volumes stay. Say --yes",
+            "this removes the node from its cluster and deletes its cluster state in {}. \
+             Images and volumes are preserved. Rerun with --yes to confirm",
             config.data_dir.display()
         );
     }
@@ -82,14 +81,15 @@ pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
         let path = config.data_dir.join(name);
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(error).with_context(|| format!("removing {}", path.display()));
+                return Err(error).with_context(|| format!("failed to remove {}", path.display()));
             }
             _ => {}
         }
     }
     drop(claim);
     print(&format!(
-        "{stopped} tasks were stopped; this machine is nobody now: `bramble up --token` joins\n"
+        "stopped {stopped} tasks and reset the node's identity. Run `bramble up --token` to \
+         join a cluster\n"
     ))?;
     Ok(0)
 }

@@ -63,17 +63,17 @@ pub async fn run(config: NodeConfig, asked: Uninstall, as_json: bool) -> Result<
     }
     let cgroup = CgroupParent::of(&config.cgroup_parent);
     if config.data_dir.exists() {
-        let (claim, stopped) = down::stop(&config).await.context("stopping the node")?;
+        let (claim, stopped) = down::stop(&config).await.context("failed to stop the node")?;
         report.removed.push(match stopped {
-            0 => "apps and their containers, none of which ran any more".into(),
-            count => format!("apps and their containers ({count} were stopped now)"),
+            0 => "apps and their containers (none were running)".into(),
+            count => format!("apps and their containers ({count} stopped)"),
         });
         report.removed.push("the containers' bridge and its nftables table".into());
         drop(claim);
     }
-    // Other programs may count on it, and then it stays.
+    // Forwarding stays enabled if other programs may depend on it.
     if restore_forwarding(&config.run_dir).await.unwrap_or(false) {
-        report.removed.push("the kernel's setting ip_forward, which is 0 again".into());
+        report.removed.push("the ip_forward kernel setting (reset to 0)".into());
     }
     cgroup.report(&mut report)?;
     CgroupParent::of(&executors_cgroup(&config.cgroup_parent)).report(&mut report)?;
@@ -97,15 +97,15 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     let real = match directory.canonicalize() {
         Ok(real) => real,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error).with_context(|| format!("looking at {shown}")),
+        Err(error) => return Err(error).with_context(|| format!("failed to resolve {shown}")),
     };
-    let mut entries = std::fs::read_dir(&real).with_context(|| format!("looking into {shown}"))?;
+    let mut entries = std::fs::read_dir(&real).with_context(|| format!("failed to list {shown}"))?;
     let empty = entries.next().is_none();
     let ours = marks.iter().any(|mark| real.join(mark).exists());
     if NEVER.iter().any(|never| real == Path::new(never)) || !(empty || ours) {
-        bail!("{shown} is no directory of a node; nothing was removed");
+        bail!("{shown} is not a bramble directory; nothing was removed");
     }
-    let mounts = std::fs::read_to_string("/proc/self/mounts").context("reading the mounts")?;
+    let mounts = std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     // Mounts of running tasks are in their own namespaces and not in this list.
     match mounted_below(&mounts, &real) {
         Some(mount) => bail!(
@@ -127,34 +127,35 @@ fn mounted_below(mounts: &str, directory: &Path) -> Option<String> {
     })
 }
 
-/// Ask the user at the terminal.
+/// Prompts the user for confirmation.
 async fn agreed(config: &NodeConfig, asked: Uninstall) -> Result<bool> {
     let data = match asked.keep_data {
         true => format!(
-            "{} stays: `bramble up` makes this the same node again.",
+            "{} is preserved, so `bramble up` restarts the same node.",
             config.data_dir.display()
         ),
         false => format!(
-            "{} is removed: this node's log and keys, images, and the data of all volumes here. \
-             Without a backup and as the only master, the cluster's definitions and secrets are \
-             lost for ever.",
+            "{} will be deleted, including this node's log, keys, images and all volume \
+             data. If this is the only master and you have no backup, the cluster's \
+             definitions and secrets are permanently lost.",
             config.data_dir.display()
         ),
     };
     let question = format!(
-        "This stops bramble and every app on this machine, and removes what it made here.\n{data}\n"
+        "This stops bramble and all apps on this host, and removes everything bramble \
+         created.\n{data}\n"
     );
     if !stdin().is_terminal() {
-        bail!("{}Say --yes if that is meant.", question.replace('\n', " "));
+        bail!("{}Rerun with --yes to confirm.", question.replace('\n', " "));
     }
     let mut out = stderr();
-    write!(out, "{question}Go on? (yes/no) ").and_then(|()| out.flush()).context("asking")?;
+    write!(out, "{question}Continue? (yes/no) ").and_then(|()| out.flush()).context("failed to write the prompt")?;
     let typed = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         stdin().lock().read_line(&mut line).map(|_| line)
     });
     tokio::select! {
-        typed = typed => Ok(typed.context("asking")?.context("reading the answer")?.trim() == "yes"),
+        typed = typed => Ok(typed.context("failed to prompt")?.context("failed to read input")?.trim() == "yes"),
         _ = tokio::signal::ctrl_c() => Ok(false),
     }
 }
@@ -176,7 +177,7 @@ impl CgroupParent {
         Self { directories: points.filter(|directory| directory.exists()).collect() }
     }
 
-    /// Report whether it was removed, once every task has ended.
+    /// Removes the cgroup after all tasks have exited, and records the result.
     fn report(&self, report: &mut Report) -> Result<()> {
         for directory in &self.directories {
             match std::fs::remove_dir(directory) {
@@ -199,7 +200,7 @@ fn remove(directory: &Path, report: &mut Report) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         removed => removed,
     };
-    removed.with_context(|| format!("removing {shown}"))?;
+    removed.with_context(|| format!("failed to remove {shown}"))?;
     report.removed.push(shown.to_string());
     Ok(())
 }
@@ -207,7 +208,7 @@ fn remove(directory: &Path, report: &mut Report) -> Result<()> {
 fn systemctl(arguments: &[&str]) -> Result<bool> {
     let output = Command::new("systemctl").args(arguments).output();
     Ok(output
-        .with_context(|| format!("running systemctl {}", arguments.join(" ")))?
+        .with_context(|| format!("failed to run systemctl {}", arguments.join(" ")))?
         .status
         .success())
 }
@@ -218,7 +219,7 @@ fn disable_unit(report: &mut Report) -> Result<()> {
         if !systemctl(&["disable", "--now", UNIT])? {
             bail!("systemctl disable --now {UNIT} failed; see its status");
         }
-        report.removed.push(format!("{UNIT} from what is started"));
+        report.removed.push(format!("automatic start of {UNIT}"));
     }
     Ok(())
 }
@@ -239,18 +240,18 @@ fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
             Ok(()) => report.removed.push(path.display().to_string()),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
-                return Err(error).with_context(|| format!("removing {}", path.display()));
+                return Err(error).with_context(|| format!("failed to remove {}", path.display()));
             }
         }
     }
     systemctl(&["daemon-reload"])?;
     if systemctl(&["cat", UNIT])? {
-        report.kept.push(format!("{UNIT}, which a package brought: apt purge bramble"));
+        report.kept.push(format!("{UNIT} (installed by a package; remove it with `apt purge bramble`)"));
     }
     Ok(())
 }
 
-/// List what stays: the program, and files of the administrator.
+/// Lists the files that are not removed: the binary and the administrator's configuration.
 fn remains(report: &mut Report) {
     if let Ok(program) = std::env::current_exe() {
         report.kept.push(program.display().to_string());
@@ -292,7 +293,7 @@ mod tests {
         check(&path.join("absent"), &DATA_MARKS).expect("one that is not there, neither");
         std::fs::write(path.join("thesis.tex"), "").expect("written");
         let refused = check(path, &DATA_MARKS).expect_err("somebody's").to_string();
-        assert!(refused.contains("no directory of a node"), "{refused}");
+        assert!(refused.contains("not a bramble directory"), "{refused}");
         std::fs::write(path.join("lock"), "").expect("written");
         check(path, &DATA_MARKS).expect("a node's");
         for never in NEVER.iter().filter(|path| Path::new(path).exists()) {

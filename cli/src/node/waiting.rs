@@ -1,19 +1,20 @@
-//! What a node logs until a cluster has admitted it.
+//! Progress messages logged while a node waits to join a cluster.
 
 use std::time::{Duration, Instant};
 
-/// Time until the first hint how to continue, and the pause until it is repeated.
+/// Delay before the first hint, and the interval between repeats.
 const PATIENCE: Duration = Duration::from_secs(30);
 const SAY_AGAIN: Duration = Duration::from_secs(600);
 
-const ALONE: &str = "with a token alone, a node never founds. Another node of the cluster must run, at \
-    first the one that is given the founding file. If that one's disk is lost before any node has \
-    joined, give a copy of the file to another node, or make a new cluster (`bramble cluster new`)";
-const STRANGERS: &str = "the nodes that answer are not of this token's cluster. If they should be, the \
-    token is out of date, as after a master was removed: `bramble token` on one of them prints the \
-    one to give this node";
+const ALONE: &str = "a node with only a token never bootstraps a cluster. Start another node of the \
+     cluster; for a new cluster, start the node that has the bootstrap file. If its disk was \
+     lost before any node joined, use a copy of the file on another node, or create a new \
+     cluster with `bramble cluster new`";
+const STRANGERS: &str = "the responding nodes do not belong to this token's cluster. If they should, the token \
+     is out of date, for example because a master was removed. Run `bramble token` on one of \
+     them to get the current token";
 
-/// See the module.
+/// Rate-limits the progress messages.
 pub struct Waiting {
     next: Instant,
     said: bool,
@@ -26,14 +27,14 @@ impl Waiting {
         Waiting { next: Instant::now() + PATIENCE, said: false, warned: None }
     }
 
-    /// Log what the node waits for. `nobody`: no address is known that could be tried; `strangers`:
-    /// the nodes that answer have another CA than the token.
+    /// Logs why the node is waiting. `nobody`: no address is known. `strangers`: the responding
+    /// nodes have a different CA than the token.
     pub fn say(&mut self, nobody: bool, strangers: bool) {
         if nobody && !self.said {
             self.said = true;
             tracing::info!(
-                "waiting for a node of the cluster to be heard by mDNS; \
-                --join HOST:PORT names one"
+                "waiting to discover a cluster node over mDNS; use --join HOST:PORT to \
+                 specify one"
             );
         }
         let why = if strangers { STRANGERS } else { ALONE };

@@ -19,46 +19,49 @@ pub struct AgentsArgs {
 
 #[derive(Subcommand, Debug)]
 enum AgentsVerb {
-    /// Set attributes and roles: `bramble agents set pi-1 rack=r1 --role gpu`
+    /// Set an agent's attributes and roles
     ///
-    /// They stand above what the agent was started with, and stay when it restarts. Tasks whose
-    /// constraints do not hold any more move, one of each app at a time.
+    /// Example: `bramble agents set pi-1 rack=r1 --role gpu`
+    ///
+    /// These values override the agent's startup settings and persist across restarts. Tasks whose
+    /// constraints are no longer met are migrated, one per app at a time.
     Set(SetArgs),
-    /// List the devices that apps can ask for by the label BRAMBLE_DEVICES, and who has them
+    /// List devices and the tasks that use them
+    ///
+    /// Apps request devices with the BRAMBLE_DEVICES label.
     Devices(DevicesArgs),
-    /// Take attributes away, also those that the agent was started with
+    /// Remove attributes, including those set at agent startup
     Unset(UnsetArgs),
 }
 
 #[derive(Args, Debug)]
 struct SetArgs {
-    /// Name of the agent, its id, or how its id begins
+    /// Agent name, ID or ID prefix
     #[arg(value_parser = super::name)]
     agent: String,
-    /// NAME=VALUE
+    /// Attributes to set, as NAME=VALUE
     #[arg(value_parser = attribute)]
     attributes: Vec<(String, String)>,
-    /// Lend only to apps of this role, or that accept it; may be given several times. `*` lends
-    /// to anybody
+    /// Only run apps that have or accept this role (repeatable). `*` allows all apps
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 struct UnsetArgs {
-    /// Name of the agent, its id, or how its id begins
+    /// Agent name, ID or ID prefix
     #[arg(value_parser = super::name)]
     agent: String,
-    /// Names of attributes
+    /// Names of the attributes to remove
     attributes: Vec<String>,
-    /// Lend to anybody again
+    /// Remove all role restrictions
     #[arg(long)]
     roles: bool,
 }
 
 #[derive(Args, Debug)]
 struct DevicesArgs {
-    /// Name of the agent, its id, or how its id begins; default: all
+    /// Agent name, ID or ID prefix [default: all agents]
     #[arg(value_parser = super::name)]
     agent: Option<String>,
 }
@@ -66,7 +69,7 @@ struct DevicesArgs {
 fn attribute(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
-        _ => Err("write NAME=VALUE".into()),
+        _ => Err("expected NAME=VALUE".into()),
     }
 }
 
@@ -86,10 +89,10 @@ pub async fn run(client: &Client, common: &Common, args: AgentsArgs) -> Result<u
         }
     };
     if patch == AgentPatch::default() {
-        bail!("nothing to change: name attributes or roles");
+        bail!("nothing to change: specify attributes or roles");
     }
     let path = format!("/v1/bramble/agents/{}", encode(&agent));
-    let body = serde_json::to_vec(&patch).context("writing the change")?;
+    let body = serde_json::to_vec(&patch).context("failed to encode the request")?;
     let answer = client.call(Method::PATCH, &path, Some(&body)).await?;
     show(common, Value::Array(vec![answer]))
 }
@@ -110,8 +113,8 @@ async fn devices(client: &Client, common: &Common, agent: Option<String>) -> Res
         print_json(&answer)?;
         return Ok(0);
     }
-    let agents: Vec<AgentView> = serde_json::from_value(answer).context("reading the answer")?;
-    let mut table = Table::new(&["AGENT", "DEVICE", "ALSO", "TASKS"]);
+    let agents: Vec<AgentView> = serde_json::from_value(answer).context("failed to parse the response")?;
+    let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);
     for (agent, device) in agents.iter().flat_map(|a| a.devices.iter().map(move |d| (a, d))) {
         let (first, also) =
             device.ids.split_first().map_or(("", &[][..]), |(f, a)| (f.as_str(), a));
@@ -127,7 +130,7 @@ fn show(common: &Common, answer: Value) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let agents: Vec<AgentView> = serde_json::from_value(answer).context("reading the answer")?;
+    let agents: Vec<AgentView> = serde_json::from_value(answer).context("failed to parse the response")?;
     print(&told(&agents))?;
     Ok(0)
 }
@@ -142,7 +145,7 @@ fn told(agents: &[AgentView]) -> String {
         "DISK MIB",
         "TASKS",
         "ROLES",
-        "HEAT",
+        "TEMP",
         "ATTRIBUTES",
     ];
     let mut table = Table::new(&head);
@@ -175,8 +178,8 @@ pub(super) fn state(agent: &AgentView) -> String {
     match (agent.connected, agent.drain.as_deref()) {
         (true, None) => "connected".into(),
         (true, Some(drain)) => drain.to_uppercase(),
-        (false, None) => "away".into(),
-        (false, Some(drain)) => format!("away,{}", drain.to_uppercase()),
+        (false, None) => "unreachable".into(),
+        (false, Some(drain)) => format!("unreachable,{}", drain.to_uppercase()),
     }
 }
 
@@ -219,8 +222,8 @@ mod tests {
             (true, None, "connected"),
             (true, Some("draining"), "DRAINING"),
             (true, Some("drained"), "DRAINED"),
-            (false, None, "away"),
-            (false, Some("drained"), "away,DRAINED"),
+            (false, None, "unreachable"),
+            (false, Some("drained"), "unreachable,DRAINED"),
         ] {
             let drain = drain.map(str::to_string);
             assert_eq!(state(&AgentView { connected, drain, ..agent.clone() }), expected);

@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
 pub struct AppArgs {
-    /// App id, with or without its leading slash
+    /// App ID (the leading slash is optional)
     #[arg(value_parser = super::name)]
     app: String,
-    /// Override a deployment that holds the app
+    /// Override a deployment in progress
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -28,20 +28,20 @@ pub struct AppArgs {
 pub struct RemoveArgs {
     #[command(flatten)]
     pub(super) app: AppArgs,
-    /// Remove the data of its persistent volumes at once, instead of keeping it for 7 days
+    /// Delete persistent volume data now instead of retaining it for 7 days
     #[arg(long)]
     volumes: bool,
-    /// Remove a group, with all that is in it
+    /// Remove a group and everything in it
     #[arg(long)]
     group: bool,
 }
 
 #[derive(Args, Debug)]
 pub struct ScaleArgs {
-    /// APP=N
+    /// App ID and instance count, as APP=N
     #[arg(value_parser = parse_scale)]
     app: Scale,
-    /// Override a deployment that holds the app
+    /// Override a deployment in progress
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -67,10 +67,10 @@ struct Scale {
 }
 
 fn parse_scale(text: &str) -> Result<Scale, String> {
-    let (app, count) = text.rsplit_once('=').ok_or("write APP=N, for example web=3")?;
-    let instances = count.parse().map_err(|_| format!("{count:?} is no number of instances"))?;
+    let (app, count) = text.rsplit_once('=').ok_or("expected APP=N, for example web=3")?;
+    let instances = count.parse().map_err(|_| format!("invalid instance count {count:?}"))?;
     if app.is_empty() {
-        return Err("write APP=N, for example web=3".into());
+        return Err("expected APP=N, for example web=3".into());
     }
     Ok(Scale { app: app.into(), instances })
 }
@@ -116,7 +116,7 @@ pub async fn list(client: &Client, common: &Common) -> Result<u8> {
     Ok(0)
 }
 
-/// Where programs reach the app on every node: the API gives them with each port's definition.
+/// Returns the app's service ports from its port mappings and port definitions.
 fn service_ports(app: &Value) -> String {
     let mapped = app.get("container").into_iter().flat_map(|c| items(c, "portMappings"));
     let mapped = mapped.filter_map(|mapping| mapping.get("servicePort"));
@@ -135,7 +135,7 @@ pub async fn scale(client: &Client, common: &Common, args: ScaleArgs) -> Result<
         app => app?,
     };
     if app.get("app").is_none() {
-        bail!("{} is no app", args.app.app);
+        bail!("{} is not an app", args.app.app);
     }
     let path = with_force(app_path(&args.app.app), args.force);
     let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
@@ -153,7 +153,7 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
     // The same default as in Marathon: users often remove an app because its deployment hangs.
     let query = format!("?force=true&wipe={volumes}");
     if group && app.trim_matches('/').is_empty() {
-        bail!("the root group is the whole cluster: name a group in it");
+        bail!("cannot remove the root group. Specify a subgroup");
     }
     let group_path = format!("/v2/groups/{}", encode(app.trim_matches('/')));
     let path = if group { group_path.clone() } else { app_path(&app) };
@@ -164,7 +164,8 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
             match removed {
                 Some(code) => code,
                 None if client.get(&group_path).await.is_ok() => {
-                    bail!("{app} is a group: `bramble rm --group {app}` removes all that is in it")
+                    bail!("{app} is a group. Use `bramble rm --group {app}` to remove it and \
+                         everything in it")
                 }
                 None => return Err(error.into()),
             }
@@ -174,7 +175,7 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
     if !common.json && !volumes && !group {
         match volumes::left_by(client, &app).await {
             Ok(left) => print(&left)?,
-            // Who may remove the app may not see the volumes of all others.
+            // A user who may remove the app may lack permission to list volumes.
             Err(error) if is_forbidden(&error) => {}
             Err(error) => return Err(error),
         }

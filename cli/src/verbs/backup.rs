@@ -14,12 +14,12 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct BackupArgs {
-    /// File to write, mode 0600; one that is there is replaced
+    /// Output file (mode 0600); overwritten if it exists
     file: PathBuf,
-    /// File with the passphrase that seals the backup; without, it is asked for
+    /// Read the encryption passphrase from a file instead of prompting
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Write every key of the cluster into the file in the clear
+    /// Do not encrypt the backup, which contains all cluster keys
     #[arg(long, conflicts_with = "passphrase_file")]
     unencrypted: bool,
 }
@@ -27,7 +27,7 @@ pub struct BackupArgs {
 pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u8> {
     let beside = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
     if let Some(dir) = beside.filter(|dir| !dir.is_dir()) {
-        bail!("{} is no directory: make it, or name another file", dir.display());
+        bail!("{} is not a directory. Create it or choose another path", dir.display());
     }
     // Before anything is fetched, which is useless without a passphrase.
     let passphrase = if args.unencrypted {
@@ -35,8 +35,8 @@ pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u
     } else {
         let Some(given) = passphrase::read(args.passphrase_file.as_deref(), true).await? else {
             bail!(
-                "a backup holds every key of the cluster: give a passphrase with \
-                 --passphrase-file FILE, or say --unencrypted"
+                "a backup contains all cluster keys. Provide a passphrase with \
+                 --passphrase-file FILE, or use --unencrypted"
             );
         };
         Some(given)
@@ -47,14 +47,14 @@ pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u
     }
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let body = Limited::new(answer.into_body(), limit).collect().await;
-    let plain = body.map_err(|error| anyhow::anyhow!("reading the backup: {error}"))?.to_bytes();
+    let plain = body.map_err(|error| anyhow::anyhow!("failed to download the backup: {error}"))?.to_bytes();
     let bytes = match &passphrase {
         Some(passphrase) => seal(&plain, passphrase)?,
         None => plain.to_vec(),
     };
     let (header, sealed) = is_sealed(&bytes)?;
     write_private(&args.file, &bytes)
-        .with_context(|| format!("writing {}", args.file.display()))?;
+        .with_context(|| format!("failed to write {}", args.file.display()))?;
     told(common, &args, &header, sealed, bytes.len())?;
     Ok(0)
 }
@@ -74,15 +74,15 @@ fn told(
         }));
     }
     print(&format!(
-        "{} holds cluster {} as of {made_at} (index {}), {bytes} bytes\n",
+        "wrote {}: cluster {} as of {made_at} (index {}), {bytes} bytes\n",
         args.file.display(),
         header.cluster_id,
         header.index
     ))?;
     if !sealed {
         note!(
-            "bramble: warning: whoever reads this file owns the cluster and all its secrets: it is \
-             not encrypted"
+            "bramble: warning: the backup is not encrypted. Anyone who can read it has full \
+             access to the cluster and its secrets"
         );
     }
     Ok(())

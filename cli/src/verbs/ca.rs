@@ -1,4 +1,4 @@
-//! `ca`: prints the certificate that machines have to trust for HTTPS to apps.
+//! `ca`: prints the CA certificate that clients must trust for HTTPS to apps.
 
 use super::Common;
 use crate::client::{Client, fingerprint};
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct CaArgs {
-    /// Only its SHA-256, to compare it at a login
+    /// Print only the SHA-256 fingerprint, for verifying a login
     #[arg(long)]
     fingerprint: bool,
 }
@@ -21,12 +21,13 @@ pub async fn run(client: &Client, common: &Common, args: CaArgs) -> Result<u8> {
     let answer: Value = client
         .get("/v1/bramble/https-authority")
         .await
-        .context("there is no authority until an app has a host name (label HAPROXY_0_VHOST), or the cluster a user")?;
+        .context("the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
+             the cluster has a user")?;
     if common.json {
         print_json(&answer)?;
         return Ok(0);
     }
-    let authority: HttpsAuthority = serde_json::from_value(answer).context("reading the answer")?;
+    let authority: HttpsAuthority = serde_json::from_value(answer).context("failed to parse the response")?;
     match args.fingerprint {
         true => print(&format!("{}\n", fingerprint(&certificate_der(&authority.certificate)?)))?,
         false => print(&authority.certificate)?,
@@ -35,5 +36,5 @@ pub async fn run(client: &Client, common: &Common, args: CaArgs) -> Result<u8> {
 }
 
 fn certificate_der(pem: &str) -> Result<CertificateDer<'static>> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).context("reading the certificate")
+    CertificateDer::from_pem_slice(pem.as_bytes()).context("failed to parse the certificate")
 }

@@ -1,4 +1,4 @@
-//! `certificates`: lists what browsers see for the hosts of apps.
+//! `certificates`: lists the TLS certificates served for app hostnames.
 
 use super::Common;
 use crate::client::Client;
@@ -14,15 +14,15 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let answer: HostCertificates = serde_json::from_value(answer).context("reading the answer")?;
+    let answer: HostCertificates = serde_json::from_value(answer).context("failed to parse the response")?;
     if answer.certificates.is_empty() {
-        print("No app has a host name; the label HAPROXY_0_VHOST gives it one.\n")?;
+        print("No app has a hostname. Set one with the HAPROXY_0_VHOST label.\n")?;
         return Ok(0);
     }
-    let mut table = Table::new(&["HOST", "FROM", "VALID UNTIL", "PROBLEM"]);
+    let mut table = Table::new(&["HOST", "SOURCE", "VALID UNTIL", "PROBLEM"]);
     for one in answer.certificates {
         let from = origin(&one);
-        let until = one.valid_until.unwrap_or_else(|| "it cannot be read".into());
+        let until = one.valid_until.unwrap_or_else(|| "unreadable".into());
         table.row(vec![one.host, from, until, one.problem.unwrap_or_default()]);
     }
     print(&table.render())?;

@@ -35,9 +35,9 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
     let shown = if file == "-" { "standard input" } else { file };
     let mut bytes = Vec::new();
     if file == "-" {
-        std::io::stdin().read_to_end(&mut bytes).context("reading standard input")?;
+        std::io::stdin().read_to_end(&mut bytes).context("failed to read standard input")?;
     } else {
-        bytes = std::fs::read(file).with_context(|| format!("reading {file}"))?;
+        bytes = std::fs::read(file).with_context(|| format!("failed to read {file}"))?;
     }
     if bytes.iter().all(u8::is_ascii_whitespace) {
         bail!("{shown} is empty");
@@ -52,7 +52,7 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
     };
     let mut definition = understand(unwrapped(value)).with_context(|| shown.to_string())?;
     for key in definition.unread() {
-        note!("warning: {shown}: {key} is no key that bramble knows; it does nothing");
+        note!("warning: {shown}: ignoring unknown key {key}");
     }
     for (id, app) in definition.apps() {
         let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
@@ -65,7 +65,7 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
     Ok(definition)
 }
 
-/// Remove the outer `{"app": ...}` or `{"apps": [...]}` of an answer of the API.
+/// Removes the `{"app": ...}` or `{"apps": [...]}` envelope of an API response.
 fn unwrapped(mut value: Value) -> Value {
     let only = value.as_object().filter(|all| all.len() == 1).and_then(|all| all.keys().next());
     match only.map(String::as_str) {
@@ -89,12 +89,12 @@ fn understand(value: Value) -> Result<Definition> {
         Value::Array(jobs) if !jobs.is_empty() && jobs.iter().all(is_job) => {
             let names: Vec<&Value> = jobs.iter().filter_map(|job| job.get("name")).collect();
             if let Some(at) = (1..names.len()).find(|at| names[..*at].contains(&names[*at])) {
-                bail!("two jobs have the name {}; each needs one of its own", names[at]);
+                bail!("duplicate job name {}", names[at]);
             }
             return Ok(Definition::Jobs(jobs));
         }
         Value::Array(items) if items.iter().any(is_job) => {
-            bail!("it has jobs and something else; give the jobs a file of their own")
+            bail!("jobs cannot be mixed with other definitions; move them to a separate file")
         }
         job if is_job(&job) => return Ok(Definition::Jobs(vec![job])),
         _ => {}
@@ -103,16 +103,16 @@ fn understand(value: Value) -> Result<Definition> {
         Value::Array(items) => {
             for (i, item) in items.iter().enumerate() {
                 if kind_of(item) != Kind::App {
-                    bail!("item {} of the array is no app; give it a file of its own", i + 1);
+                    bail!("array item {} is not an app; move it to a separate file", i + 1);
                 }
                 if item.get("id").and_then(Value::as_str).is_none() {
-                    bail!("item {} of the array has no \"id\"; give the app one", i + 1);
+                    bail!("array item {} has no \"id\"", i + 1);
                 }
             }
             return Ok(Definition::Apps(value));
         }
         Value::Object(_) => kind_of(&value),
-        _ => bail!("it is no app, pod, group or array of apps"),
+        _ => bail!("expected an app, pod, group or array of apps"),
     };
     let Some(id) = value.get("id").and_then(Value::as_str).map(str::to_string) else {
         let what = match kind {
@@ -120,7 +120,7 @@ fn understand(value: Value) -> Result<Definition> {
             Kind::Pod => "pod",
             Kind::Group => "group",
         };
-        bail!("it has no \"id\"; give the {what} one");
+        bail!("the {what} has no \"id\"");
     };
     Ok(Definition::One { kind, id, body: value })
 }
@@ -160,11 +160,11 @@ impl Definition {
         }
     }
 
-    /// For apps without `instances`, set the number that they have now: it may have been changed by
-    /// `scale` after the file was written.
+    /// Fills in the current instance count for apps without `instances`, because `scale` may have
+    /// changed it after the file was written.
     ///
     /// # Errors
-    /// The API does not answer.
+    /// The API request fails.
     pub async fn keep_counts(&mut self, client: &Client) -> Result<(), ClientError> {
         for (id, app) in self.apps() {
             if app.get("instances").is_some_and(|count| !count.is_null()) {
@@ -245,13 +245,13 @@ mod tests {
                 "jobs c b a",
             ),
             (json!({"apps": [{"id": "a"}]}), "1"),
-            (json!({"cmd": "x"}), "it has no \"id\"; give the app one"),
-            (json!([{"id": "a"}, {}]), "item 2 of the array has no \"id\"; give the app one"),
+            (json!({"cmd": "x"}), "the app has no \"id\""),
+            (json!([{"id": "a"}, {}]), "array item 2 has no \"id\""),
             (
                 json!([{"id": "p", "containers": []}]),
-                "item 1 of the array is no app; give it a file of its own",
+                "array item 1 is not an app; move it to a separate file",
             ),
-            (json!(3), "it is no app, pod, group or array of apps"),
+            (json!(3), "expected an app, pod, group or array of apps"),
         ] {
             assert_eq!(kind(value.clone()), expected, "{value}");
         }

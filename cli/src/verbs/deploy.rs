@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 /// Milliseconds between two checks of a running deployment.
 pub(super) const LOOK_EVERY_MS: u64 = 200;
-/// Seconds for which no machine may have room before `--wait` reports that: after a change, offers
-/// need a moment to arrive.
+/// Seconds that instances may be unschedulable before `--wait` fails. Offers take a moment to
+/// arrive after a change.
 pub(super) const NO_ROOM_S: u64 = 5;
 /// Milliseconds for which new tasks without health checks are watched after their deployment: most
 /// commands that cannot work fail in the first second.
@@ -25,10 +25,10 @@ pub(super) const SETTLE_MS: u128 = 1_000;
 
 #[derive(Args, Debug)]
 pub struct DeployArgs {
-    /// File with an app, a pod, a group or an array of apps in Marathon's JSON, jobs in Chronos' JSON, a compose
-    /// file, or `docker run` lines; `-` = standard input
+    /// Marathon JSON (app, pod, group or array of apps), Chronos JSON, a Compose file or `docker
+    /// run` commands. Use `-` for standard input
     file: String,
-    /// Override a deployment that holds the app
+    /// Override a deployment in progress
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -39,11 +39,11 @@ pub struct DeployArgs {
 
 #[derive(Args, Debug)]
 pub struct WaitArgs {
-    /// Wait until the deployment is done (tasks running, and healthy where they have checks); a
-    /// canary or a second set that works and waits for `promote` or `withdraw` ends it with 5
+    /// Wait until all tasks are running and healthy. Exits with 5 if a canary or blue/green
+    /// deployment is waiting for `promote` or `withdraw`
     #[arg(long)]
     pub(super) wait: bool,
-    /// Seconds to wait at most
+    /// Maximum time to wait, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     pub(super) timeout: u64,
 }
@@ -110,7 +110,7 @@ pub async fn report(
 ) -> Result<u8> {
     let mut deployment = deployment_of(answer);
     if deployment.is_empty() && wait.wait {
-        // In its form of 2015, the answer has no deployment id in its body.
+        // The 2015 response format has no deployment ID in its body.
         deployment = running_deployment(client, apps).await?;
     }
     if wait.wait {
@@ -142,11 +142,10 @@ async fn running_deployment(client: &Client, apps: &[&str]) -> Result<String> {
     Ok(answer.get("app").map(deployment_of).unwrap_or_default())
 }
 
-/// Wait for the end of a deployment, and for the first moments of the tasks that it started.
+/// Waits for a deployment to finish and briefly watches the tasks that it started.
 ///
 /// # Errors
-/// A task of the new version failed, no machine has room, or the time is over: each with its
-/// reason.
+/// A task of the new version failed, no node has capacity, or the timeout expired.
 async fn until_done(
     client: &Client,
     deployment: &str,
@@ -166,7 +165,7 @@ async fn until_done(
             return Err(ClientError::Waits(waiting.join("\n")).into());
         }
         if let Some(back) = all.iter().find_map(|d| d.undoes.as_ref().filter(undone)) {
-            bail!("{}; it is being rolled back", back.reason);
+            bail!("{}; rolling back", back.reason);
         }
         let over = deployment.is_empty() || own.is_none();
         let just_over = over && over_since.is_none();
@@ -176,13 +175,13 @@ async fn until_done(
         for app in apps {
             let Some(seen) = look(client, app).await? else { continue };
             let lacks = missing(&seen, app);
-            // Nothing was changed: what the app has done before counts, too.
+            // If nothing changed, earlier failures of the current version count too.
             let since = if over && lacks.is_some() { text(&seen, "version") } else { version };
             if let Some(failure) = failed(&seen, app, since) {
                 bail!("{failure}");
             }
             if just_over && is_later(&seen, version) {
-                bail!("{app}: the deployment was taken back or replaced by another one");
+                bail!("{app}: the deployment was rolled back or superseded");
             }
             young |= is_young(&seen, version);
             reasons.extend(lacks);
@@ -242,13 +241,13 @@ fn is_young(app: &Value, version: &str) -> bool {
 fn missing(app: &Value, id: &str) -> Option<String> {
     let (wanted, running) = (number(app, "instances"), number(app, "tasksRunning"));
     if running < wanted {
-        return Some(format!("{id}: {running} of {wanted} running"));
+        return Some(format!("{id}: {running}/{wanted} running"));
     }
     let healthy = number(app, "tasksHealthy");
     if list(app, "healthChecks").is_empty() || healthy >= wanted {
         return None;
     }
-    Some(format!("{id}: {running} of {wanted} running, {healthy} healthy"))
+    Some(format!("{id}: {running}/{wanted} running, {healthy} healthy"))
 }
 
 /// The reason why a task of this version failed, if one did.
@@ -262,7 +261,7 @@ fn failed(app: &Value, id: &str, version: &str) -> Option<String> {
     Some(format!("{id}: {state} on {host}: {}", text(failure, "message")))
 }
 
-/// Why no machine has room for the apps that wait.
+/// Returns the reasons why pending instances of the apps cannot be scheduled.
 pub(super) async fn refused(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for app in apps {
@@ -271,7 +270,7 @@ pub(super) async fn refused(client: &Client, apps: &[&str]) -> Result<Vec<String
             // The app was removed meanwhile, so nothing waits.
             Err(_) => continue,
         };
-        let why: Why = serde_json::from_value(answer).context("reading why an app waits")?;
+        let why: Why = serde_json::from_value(answer).context("failed to parse the scheduling status")?;
         let outlook = &why.outlook;
         if why.waiting == 0 || outlook.unplaced == 0 {
             continue;
@@ -283,7 +282,7 @@ pub(super) async fn refused(client: &Client, apps: &[&str]) -> Result<Vec<String
         let reasons: Vec<String> = outlook.agents.iter().filter_map(missing).collect();
         if !reasons.is_empty() {
             let (count, reasons) = (outlook.unplaced, reasons.join("; "));
-            all.push(format!("{}: {count} waiting for room ({reasons})", why.app));
+            all.push(format!("{}: {count} unschedulable ({reasons})", why.app));
         }
     }
     Ok(all)
@@ -320,9 +319,9 @@ mod tests {
                 "tasksHealthy": healthy})
         };
         for (app, missing_of_it) in [
-            (app(json!([]), 1, 0), Some("a: 1 of 2 running")),
+            (app(json!([]), 1, 0), Some("a: 1/2 running")),
             (app(json!([]), 2, 0), None),
-            (app(json!([{}]), 2, 1), Some("a: 2 of 2 running, 1 healthy")),
+            (app(json!([{}]), 2, 1), Some("a: 2/2 running, 1 healthy")),
             (app(json!([{}]), 2, 2), None),
         ] {
             assert_eq!(missing(&app, "a").as_deref(), missing_of_it, "{app}");

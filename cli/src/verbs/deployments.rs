@@ -1,4 +1,4 @@
-//! `deployments`: lists running deployments, and ends them.
+//! `deployments`: lists and cancels deployments in progress.
 
 use super::{Common, rollouts};
 use crate::client::Client;
@@ -17,16 +17,16 @@ pub struct DeploymentsArgs {
 
 #[derive(Subcommand, Debug)]
 enum DeploymentsVerb {
-    /// Take a deployment back: its apps become what they were before
+    /// Cancel a deployment and roll back its changes
     Rm(RemoveArgs),
 }
 
 #[derive(Args, Debug)]
 struct RemoveArgs {
-    /// Id of the deployment, or one of its apps
+    /// Deployment ID, or the ID of one of its apps
     #[arg(value_name = "ID|APP", value_parser = super::name)]
     name: String,
-    /// End it where it is, and leave what it has done
+    /// Cancel without rolling back
     #[arg(long)]
     force: bool,
 }
@@ -70,10 +70,10 @@ async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Result<u8
     if common.json {
         print_json(&answer)?;
     } else if args.force {
-        print(&format!("deployment {id} was ended where it was\n"))?;
+        print(&format!("deployment {id} canceled without rollback\n"))?;
     } else {
         let back = super::text(&answer, "deploymentId");
-        print(&format!("deployment {id} is taken back by {back}\n"))?;
+        print(&format!("deployment {id} is being rolled back by {back}\n"))?;
     }
     Ok(0)
 }

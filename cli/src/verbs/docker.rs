@@ -1,4 +1,4 @@
-//! Reads what people have for Docker: compose files, for `deploy`, and the words of `docker run`, for `run`.
+//! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
 use super::project::{self, ProjectArgs};
 use super::{Common, app_path, deploy, list, runs, text};
@@ -15,12 +15,12 @@ use std::path::Path;
 
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
-    /// The words of `docker run`: options, image, command
+    /// `docker run` arguments: options, image and command
     #[arg(
         required = true,
         trailing_var_arg = true,
         allow_hyphen_values = true,
-        value_name = "WORDS"
+        value_name = "ARGS"
     )]
     words: Vec<String>,
 }
@@ -34,14 +34,15 @@ pub fn is_of_docker(file: &str, content: &str) -> bool {
         || (!first.starts_with(['{', '[']) && (translate::looks_like_run(content) || is_compose()))
 }
 
-/// The definition of a compose file or of `docker run` lines; what is different here goes to standard error.
+/// Translates a Compose file or `docker run` commands. Prints differences from Docker to standard
+/// error.
 ///
 /// # Errors
 /// The text cannot be translated.
 pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs) -> Result<Value> {
     if translate::looks_like_run(content) {
         return Ok(
-            definition(client, translate::run_line(content).context("translating it")?).await
+            definition(client, translate::run_line(content).context("translation failed")?).await
         );
     }
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
@@ -54,7 +55,7 @@ pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs
     Ok(definition)
 }
 
-/// The variables of a file as Docker reads it beside a compose file.
+/// Parses a Compose `.env` file.
 fn variables(text: &str) -> BTreeMap<String, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     let pairs = lines.filter_map(|line| line.trim_start_matches("export ").split_once('='));
@@ -74,7 +75,7 @@ async fn definition(client: &Client, made: Translation) -> Value {
 
 async fn print_notes(client: &Client, made: &Translation) {
     let mut taken = BTreeMap::new();
-    // Without an answer, the deployment says why.
+    // If this request fails, the deployment reports the error.
     if let Ok(apps) = client.get("/v2/apps").await {
         for app in list(&apps, "apps") {
             let ports = translate::service_ports(app).into_iter();
@@ -99,7 +100,8 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
     if !has("detach") {
         if has("interactive") || has("tty") {
             note!(
-                "note: a run has no keyboard: for a shell, start it with -d, then `bramble exec -t`"
+                "note: one-off runs are not interactive. For a shell, start the container \
+                 with -d, then use `bramble exec -t`"
             );
         }
         return once(client, common, &words, has("rm")).await.or_else(|error| {
@@ -115,7 +117,8 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
     let answer = match client.call(Method::POST, "/v2/apps", Some(&body)).await {
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             bail!(
-                "there is an app {id} already: give --name NAME, or remove it with `bramble rm {id}`"
+                "app {id} already exists. Use --name NAME, or remove it with `bramble rm \
+                 {id}`"
             )
         }
         answer => answer?,
@@ -131,7 +134,7 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
                 .map(|port| format!("{}:{port}", text(task, "host")))
                 .collect();
             crate::output::print(&format!(
-                "{id} runs on {} {}\n",
+                "{id} is running on {} {}\n",
                 text(task, "host"),
                 ports.join(" ")
             ))?;
@@ -140,15 +143,15 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
     Ok(code)
 }
 
-/// Run a command to its end, and give its exit code.
+/// Runs a command to completion and returns its exit code.
 async fn once(client: &Client, common: &Common, words: &[String], forget: bool) -> Result<u8> {
-    // What differs between an app and a container does not concern it.
+    // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let words: Vec<String> = ["-d".to_string()].iter().chain(words).cloned().collect();
     let app = definition(client, translate::run_words(&words)?).await;
     let body = app.to_string().into_bytes();
     let answer = client.call(Method::POST, "/v1/bramble/runs", Some(&body)).await?;
     let started: RunStarted =
-        serde_json::from_value(answer.clone()).context("reading the answer")?;
+        serde_json::from_value(answer.clone()).context("failed to parse the response")?;
     if common.json {
         print_json(&answer)?;
     }

@@ -1,4 +1,4 @@
-//! `doctor`: reports problems of the cluster's machines, and what to do about them.
+//! `doctor`: reports node problems and how to fix them.
 
 use super::Common;
 use crate::client::{Client, ClientError};
@@ -13,7 +13,7 @@ use serde_json::json;
 
 /// Temperature in degrees from which a machine is reported as hot: a Raspberry Pi slows down at 80.
 const HOT_C: i32 = 75;
-/// Percent of its life from which a card is reported as worn.
+/// Wear percentage at which an SD card is reported as worn.
 const WORN_PERCENT: u8 = 80;
 /// Exit code when a problem was found.
 const EXIT_FOUND: u8 = 1;
@@ -32,7 +32,7 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
             (Vec::new(), vec![AttentionView::no_quorum(&message)])
         }
         answer => {
-            let status: Status = serde_json::from_value(answer?).context("reading the status")?;
+            let status: Status = serde_json::from_value(answer?).context("failed to parse the status")?;
             // Only the leader knows which nodes are connected.
             (if status.elected { status.agents } else { Vec::new() }, status.attention)
         }
@@ -67,8 +67,8 @@ fn local_findings(common: &Common) -> impl Iterator<Item = Finding> {
 fn told(found: &[Finding], agents: usize) -> String {
     if found.is_empty() {
         return match agents {
-            1 => "nothing is wrong with this machine\n".into(),
-            _ => format!("nothing is wrong with {agents} machines\n"),
+            1 => "no problems found on 1 node\n".into(),
+            _ => format!("no problems found on {agents} nodes\n"),
         };
     }
     let line = |f: &Finding| format!("{}: {}\n  {}\n", f.host, f.what, f.advice);
@@ -85,12 +85,12 @@ fn examine(agent: &AgentView) -> Vec<Finding> {
     let found = match (&agent.hardware, agent.connected) {
         (Some(hardware), _) => of_hardware(hardware),
         (None, true) => Vec::new(),
-        (None, false) => vec![("it is away".into(), "is it switched on, and in the network?")],
+        (None, false) => vec![("node is unreachable".into(), "check its power and network connection")],
     };
     let ports = agent.occupied_ports.iter().map(|port| {
         let what =
-            format!("another program or task has port {port}, at which an app should answer");
-        (what, "give the app another service port, or let its clients use other machines")
+            format!("service port {port} is in use by another process or task");
+        (what, "choose another service port for the app, or connect through other nodes")
     });
     let alerts = agent.hardware.iter().flat_map(|hardware| &hardware.alerts);
     let alerts = alerts.map(|alert| finding((alert.describe(), &alert.remedy())));
@@ -101,33 +101,34 @@ fn of_hardware(hardware: &HardwareView) -> Vec<(String, &'static str)> {
     let mut found: Vec<(String, &'static str)> = Vec::new();
     let when = |word: &Option<String>| match word.as_deref() {
         Some("now") => Some("now"),
-        Some("earlier") => Some("at some time since it started"),
+        Some("earlier") => Some("since boot"),
         _ => None,
     };
     if let Some(when) = when(&hardware.undervoltage) {
-        let advice = "use a stronger power supply and a short, thick cable; files may be damaged";
-        found.push((format!("its supply voltage was too low {when}"), advice));
+        let advice = "use a stronger power supply and a short, thick cable; undervoltage can corrupt \
+             files";
+        found.push((format!("undervoltage detected {when}"), advice));
     }
     if let Some(when) = when(&hardware.throttled) {
-        let advice = "cool it better, or give it more power: it runs slower than it could";
-        found.push((format!("it was slowed down {when}"), advice));
+        let advice = "improve cooling or use a stronger power supply; performance is reduced";
+        found.push((format!("CPU throttling detected {when}"), advice));
     }
     if let Some(degrees) = hardware.temperature.filter(|degrees| *degrees >= HOT_C) {
-        found.push((format!("it is at {degrees} degrees Celsius"), "cool it better"));
+        found.push((format!("temperature is {degrees} degrees Celsius"), "improve cooling"));
     }
     if let Some(percent) = hardware.disk_wear.filter(|percent| *percent >= WORN_PERCENT) {
-        let what = format!("{percent} % of its card's life is used, by the card's own estimate");
-        found.push((what, "drain it and replace the card before it drops writes"));
+        let what = format!("SD card reports {percent}% of its lifetime used");
+        found.push((what, "drain the node and replace the SD card before it loses writes"));
     }
     if let Some(left) = hardware.disk_left {
-        let advice = "`bramble images prune` removes images that no app names, `bramble volume ls` \
-                      shows data of removed apps; files of others may take the rest";
-        found.push((format!("its disk is nearly full: {left} MiB are left"), advice));
+        let advice = "run `bramble images prune` to remove unused images and `bramble volume ls` to \
+             find data of removed apps; files outside bramble may also use space";
+        found.push((format!("disk is nearly full: {left} MiB free"), advice));
     }
     if !hardware.memory_limits {
-        let advice = "add cgroup_enable=memory cgroup_memory=1 to the kernel's command line \
-                      (cmdline.txt on a Raspberry Pi) and restart it";
-        found.push(("its kernel enforces no memory limits".into(), advice));
+        let advice = "add cgroup_enable=memory cgroup_memory=1 to the kernel command line \
+             (cmdline.txt on a Raspberry Pi) and reboot";
+        found.push(("kernel does not enforce memory limits".into(), advice));
     }
     found
 }
@@ -164,16 +165,16 @@ mod tests {
         assert_eq!(
             words(ill),
             [
-                "its supply voltage was too low now",
-                "it was slowed down at some time since it started",
-                "it is at 83 degrees Celsius",
-                "90 % of its card's life is used, by the card's own estimate",
-                "its disk is nearly full: 96 MiB are left",
-                "its kernel enforces no memory limits",
+                "undervoltage detected now",
+                "CPU throttling detected since boot",
+                "temperature is 83 degrees Celsius",
+                "SD card reports 90% of its lifetime used",
+                "disk is nearly full: 96 MiB free",
+                "kernel does not enforce memory limits",
             ]
         );
         let finding = Finding { host: "pi-1".into(), what: "hot".into(), advice: "cool it".into() };
         assert_eq!(told(&[finding], 2), "pi-1: hot\n  cool it\n");
-        assert_eq!(told(&[], 2), "nothing is wrong with 2 machines\n");
+        assert_eq!(told(&[], 2), "no problems found on 2 nodes\n");
     }
 }

@@ -1,5 +1,4 @@
-//! `drain` and `undrain`: move tasks away from a machine before it is switched off, and use it
-//! again.
+//! `drain` and `undrain`: migrate tasks off a node for maintenance, and resume scheduling on it.
 
 use super::deploy::LOOK_EVERY_MS;
 use super::{Common, encode};
@@ -15,20 +14,20 @@ use std::time::{Duration, Instant};
 
 #[derive(Args, Debug)]
 pub struct DrainArgs {
-    /// Name of the agent, its id, or how its id begins
+    /// Agent name, ID or ID prefix
     #[arg(value_parser = super::name)]
     agent: String,
-    /// Wait until no task is left; ends with 4 when time is up, and says what stays
+    /// Wait until no tasks remain. On timeout, list the remaining tasks and exit with 4
     #[arg(long)]
     wait: bool,
-    /// Seconds to wait at most
+    /// Maximum time to wait, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "wait")]
     timeout: u64,
 }
 
 #[derive(Args, Debug)]
 pub struct UndrainArgs {
-    /// Name of the agent, its id, or how its id begins
+    /// Agent name, ID or ID prefix
     #[arg(value_parser = super::name)]
     agent: String,
 }
@@ -75,7 +74,7 @@ fn path(agent: &str) -> String {
 }
 
 fn read(answer: Value) -> Result<DrainView> {
-    serde_json::from_value(answer).context("reading the answer")
+    serde_json::from_value(answer).context("failed to parse the response")
 }
 
 fn show(common: &Common, answer: Value) -> Result<u8> {
@@ -89,13 +88,13 @@ fn show(common: &Common, answer: Value) -> Result<u8> {
 
 fn told(view: &DrainView) -> String {
     let head = match view.state.as_str() {
-        "open" => format!("{} is open: tasks may come to it\n", view.host),
+        "open" => format!("{} is schedulable\n", view.host),
         _ => format!("{} is {}, {} left\n", view.host, view.state, tasks(view.tasks.len())),
     };
     if view.state == "open" || view.tasks.is_empty() {
         return head;
     }
-    let mut table = Table::new(&["TASK", "APP", "WHAT"]);
+    let mut table = Table::new(&["TASK", "APP", "STATUS"]);
     for task in &view.tasks {
         table.row(vec![task.id.clone(), task.app.clone(), task.message.clone()]);
     }
@@ -105,7 +104,7 @@ fn told(view: &DrainView) -> String {
 /// The progress of draining, printed only when it changes.
 fn progress(view: &DrainView) -> String {
     if view.state == "open" {
-        return format!("{} was opened again\n", view.host);
+        return format!("{} was undrained\n", view.host);
     }
     let mut text = format!("{}: {} left\n", view.host, tasks(view.tasks.len()));
     let stays = view.tasks.iter().filter(|task| !task.goes);
@@ -160,7 +159,7 @@ mod tests {
         let error = parse("drain pi-1 --timeout 5").expect_err("nobody waits").to_string();
         assert!(error.contains("--wait"), "{error}");
         let error = parse("drain ").expect_err("no name").to_string();
-        assert!(error.contains("it is empty"), "{error}");
+        assert!(error.contains("must not be empty"), "{error}");
     }
 
     #[test]
@@ -176,8 +175,8 @@ mod tests {
         assert_eq!(told(&view("drained", &[])), "pi-1 is drained, 0 tasks left\n");
         assert_eq!(
             told(&view("open", &[("t1", true, "x")])),
-            "pi-1 is open: tasks may come to it\n"
+            "pi-1 is schedulable\n"
         );
-        assert_eq!(progress(&view("open", &[])), "pi-1 was opened again\n");
+        assert_eq!(progress(&view("open", &[])), "pi-1 was undrained\n");
     }
 }

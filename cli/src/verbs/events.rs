@@ -1,4 +1,4 @@
-//! `events`: prints what happens in the cluster, a line each.
+//! `events`: streams cluster events, one per line.
 
 use super::{Common, text};
 use crate::client::{Client, ClientError, again, refusal, whole};
@@ -10,13 +10,13 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
 
-/// Where the events of different types name what they are about.
+/// JSON pointers to the subject of each event type.
 const SUBJECTS: [&str; 7] =
     ["/job", "/appId", "/appDefinition/id", "/groupId", "/id", "/plan/id", "/clientIp"];
 
 #[derive(Args, Clone, Debug)]
 pub struct EventsArgs {
-    /// Only those that name this app
+    /// Only show events for this app
     app: Option<String>,
 }
 
@@ -26,8 +26,8 @@ pub async fn run(client: &Client, common: &Common, args: EventsArgs) -> Result<u
         if !copy(answer, common, &args).await? {
             return Ok(0);
         }
-        // The leader has changed, or the node starts anew.
-        note!("the connection broke off: events may be missing here");
+        // The leader changed or the node is restarting.
+        note!("connection lost; some events may be missing");
         answer = again(|| open(client)).await?;
     }
 }
@@ -41,7 +41,7 @@ async fn open(client: &Client) -> Result<Response<Incoming>, ClientError> {
     Ok(answer)
 }
 
-/// Print events until the connection breaks off. `false`: standard output is closed.
+/// Prints events until the connection is lost. Returns `false` if standard output is closed.
 async fn copy(answer: Response<Incoming>, common: &Common, args: &EventsArgs) -> Result<bool> {
     let (mut body, mut open) = (answer.into_body(), Vec::new());
     while let Some(Ok(frame)) = body.frame().await {
@@ -59,7 +59,7 @@ async fn copy(answer: Response<Incoming>, common: &Common, args: &EventsArgs) ->
     Ok(true)
 }
 
-/// The event of a line of the stream, if it has one that is wanted.
+/// Parses a line of the stream and returns its event if it matches the filter.
 fn event(line: &[u8], app: Option<&str>) -> Option<Value> {
     let event: Value = serde_json::from_slice(line.strip_prefix(b"data:")?).ok()?;
     let names = |app: &str| {

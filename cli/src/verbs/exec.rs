@@ -21,10 +21,10 @@ const EXIT_UNREAD: u8 = 128 + 13;
 
 #[derive(Args, Debug)]
 pub struct ExecArgs {
-    /// Give the command a terminal
+    /// Allocate a pseudo-terminal
     #[arg(short, long)]
     tty: bool,
-    /// Task id, its beginning, or an app id
+    /// Task ID, task ID prefix or app ID
     task: String,
     /// The command and its arguments
     #[arg(
@@ -51,7 +51,7 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(refusal(answer).await.into());
     }
-    let upgraded = hyper::upgrade::on(answer).await.context("taking over the connection")?;
+    let upgraded = hyper::upgrade::on(answer).await.context("failed to upgrade the connection")?;
     let (mut down, up) = tokio::io::split(TokioIo::new(upgraded));
     let raw = if args.tty { terminal::RawTerminal::enter()? } else { None };
     let input = tokio::spawn(send_input(up, args.tty));
@@ -73,7 +73,7 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
         {
             bail!(CLOSED);
         }
-        match said.context("the connection broke off")? {
+        match said.context("connection lost")? {
             Some(ExecOutput::Stdout(bytes)) => {
                 if !write(&bytes)? {
                     return Ok(EXIT_UNREAD);
@@ -91,12 +91,12 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
 /// Send what the user types, and the terminal's size when that changes.
 async fn send_input(mut up: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
     let mut stdin = tokio::io::stdin();
-    let mut resized = signal(SignalKind::window_change()).context("watching the window")?;
+    let mut resized = signal(SignalKind::window_change()).context("failed to install the SIGWINCH handler")?;
     let mut buffer = vec![0; INPUT_BYTES];
     let mut open = true;
     loop {
         tokio::select! {
-            read = stdin.read(&mut buffer), if open => match read.context("reading the input")? {
+            read = stdin.read(&mut buffer), if open => match read.context("failed to read standard input")? {
                 0 => {
                     open = false;
                     frame::write_frame(&mut up, &ExecInput::StdinClosed).await?;

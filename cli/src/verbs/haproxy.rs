@@ -1,4 +1,4 @@
-//! `haproxy`: the apps as a configuration for HAProxy, for those who keep it.
+//! `haproxy`: generates a configuration for an external HAProxy.
 
 use super::Common;
 use crate::client::Client;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// As Marathon's `haproxy-marathon-bridge` begins it.
+/// The same preamble as in Marathon's `haproxy-marathon-bridge`.
 const HEAD: &str = "\
 global
   daemon
@@ -39,10 +39,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Args, Clone, Debug)]
 pub struct HaproxyArgs {
-    /// Write the file whenever tasks come or go, and let HAProxy read it again
+    /// Rewrite the config file and reload HAProxy whenever tasks change
     #[arg(long)]
     watch: bool,
-    /// The file, with --watch
+    /// Config file to write (with --watch)
     #[arg(
         long,
         value_name = "FILE",
@@ -50,7 +50,7 @@ pub struct HaproxyArgs {
         requires = "watch"
     )]
     file: PathBuf,
-    /// The command after each change, with --watch
+    /// Command to run after each change (with --watch)
     #[arg(
         long,
         value_name = "COMMAND",
@@ -75,13 +75,13 @@ pub async fn run(client: &Client, _: &Common, args: HaproxyArgs) -> Result<u8> {
                 if written.as_ref() != Some(&now) {
                     write(&args.file, &now)?;
                     reload(&args.reload)?;
-                    tell(&format!("{}: written, and read again", args.file.display()));
+                    tell(&format!("updated {} and reloaded HAProxy", args.file.display()));
                     written = Some(now);
                 }
             }
-            // HAProxy goes on with what it has.
+            // HAProxy keeps its current configuration.
             Err(error) if !silent => {
-                tell(&format!("no answer from the cluster: {error}"));
+                tell(&format!("failed to list tasks: {error}"));
                 silent = true;
             }
             Err(_) => {}
@@ -93,22 +93,22 @@ pub async fn run(client: &Client, _: &Common, args: HaproxyArgs) -> Result<u8> {
 /// Replace the file if HAProxy can read the new one.
 fn write(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
-    fs::write(&new, text).with_context(|| format!("writing {}", new.display()))?;
+    fs::write(&new, text).with_context(|| format!("failed to write {}", new.display()))?;
     let checked = Command::new("haproxy").args(["-c", "-q", "-f"]).arg(&new).output();
     let checked =
-        checked.context("running haproxy, which should check the file: is it installed?")?;
+        checked.context("failed to run haproxy to validate the config (is it installed?)")?;
     if !checked.status.success() {
         let said = String::from_utf8_lossy(&checked.stderr).into_owned();
-        bail!("haproxy refuses {}: {}", new.display(), said.trim());
+        bail!("haproxy rejected {}: {}", new.display(), said.trim());
     }
-    fs::rename(&new, path).with_context(|| format!("replacing {}", path.display()))
+    fs::rename(&new, path).with_context(|| format!("failed to replace {}", path.display()))
 }
 
 fn reload(command: &str) -> Result<()> {
     let status = Command::new("sh").args(["-c", command]).status();
-    match status.with_context(|| format!("running {command:?}"))? {
+    match status.with_context(|| format!("failed to run {command:?}"))? {
         status if status.success() => Ok(()),
-        status => bail!("{command:?} ended with {status}; --reload sets another command"),
+        status => bail!("{command:?} failed with {status}. Use --reload to set another command"),
     }
 }
 

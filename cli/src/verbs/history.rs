@@ -1,4 +1,4 @@
-//! `history`: shows who changed an app, and what.
+//! `history`: shows an app's change history.
 
 use super::{Common, encode};
 use crate::client::Client;
@@ -10,7 +10,7 @@ use clap::Args;
 
 #[derive(Args, Debug)]
 pub struct HistoryArgs {
-    /// App id, with or without its leading slash
+    /// App ID (the leading slash is optional)
     #[arg(value_parser = super::name)]
     app: String,
 }
@@ -22,8 +22,8 @@ pub async fn run(client: &Client, common: &Common, args: HistoryArgs) -> Result<
         print_json(&answer)?;
         return Ok(0);
     }
-    let history: AppHistory = serde_json::from_value(answer).context("reading the answer")?;
-    let mut table = Table::new(&["WHEN", "WHO", "FROM", "WHAT"]);
+    let history: AppHistory = serde_json::from_value(answer).context("failed to parse the response")?;
+    let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);
     for change in history.changes {
         let what = match change.differs.is_empty() {
             true => change.what,

@@ -20,25 +20,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 use tokio_util::io::ReaderStream;
 
-/// Most bytes of a line of progress; the API sends no longer ones.
+/// Maximum length of a progress line; the API never sends longer lines.
 const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes read from the archive at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Prefix of progress lines that remain visible afterwards.
 const WARNING: &str = "warning: ";
-/// Tries of a load whose connection to the node broke, and the pause between two.
+/// Maximum upload attempts after a lost connection, and the delay between them.
 const TRIES_MAX: u32 = 4;
 const TRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub struct LoadArgs {
-    /// The archive (plain, gzip, zstd, bzip2 or xz); `-` = standard input
+    /// Image archive (plain, gzip, zstd, bzip2 or xz). Use `-` for standard input
     file: PathBuf,
-    /// Name and tag for the image, beside those that it has in the archive
+    /// Additional name and tag for the image
     #[arg(long, value_name = "NAME[:TAG]", value_parser = super::name)]
     name: Option<String>,
-    /// Only onto this agent, by name or id; others fetch from it what they run
+    /// Load onto this agent only (name or ID); other nodes fetch the image from it on demand
     #[arg(long, value_parser = super::name)]
     agent: Option<String>,
 }
@@ -51,16 +51,16 @@ pub struct ImagesArgs {
 
 #[derive(Subcommand, Debug)]
 enum ImagesVerb {
-    /// Remove an image from all machines
+    /// Remove an image from all nodes
     Rm {
-        /// Its name, as `bramble images` shows it or as apps write it
+        /// Image name, as shown by `bramble images` or used in an app
         #[arg(value_parser = super::name)]
         name: String,
-        /// Also an image that apps run; their next tasks will need it from a registry
+        /// Remove the image even if apps use it; their next tasks must pull it from a registry
         #[arg(long)]
         force: bool,
     },
-    /// Remove all images that no version of any app runs
+    /// Remove images that no app version uses
     Prune,
 }
 
@@ -68,7 +68,7 @@ pub async fn load(client: &Client, common: &Common, args: LoadArgs) -> Result<u8
     for turn in 1.. {
         match load_once(client, common, &args).await {
             Err(error) if error.is::<Lost>() && turn < TRIES_MAX && args.file.is_file() => {
-                note!("bramble: {error}; trying again");
+                note!("bramble: {error}; retrying");
                 tokio::time::sleep(TRY_PAUSE).await;
             }
             done => return done,
@@ -84,10 +84,10 @@ async fn load_once(client: &Client, common: &Common, args: &LoadArgs) -> Result<
     } else {
         let file = tokio::fs::File::open(&args.file)
             .await
-            .with_context(|| format!("opening {}", args.file.display()))?;
-        let kind = file.metadata().await.context("reading the archive's size")?;
+            .with_context(|| format!("failed to open {}", args.file.display()))?;
+        let kind = file.metadata().await.context("failed to read the archive size")?;
         if kind.is_dir() {
-            bail!("{} is a directory; give an archive of it", args.file.display());
+            bail!("{} is a directory; expected an archive", args.file.display());
         }
         // A pipe has no known size.
         (streamed(file), kind.is_file().then_some(kind.len()))
@@ -138,7 +138,7 @@ pub(super) fn progress_bar(bytes: Option<u64>) -> ProgressBar {
     }
 }
 
-/// The node's answer to an upload that it cannot use.
+/// The node rejected the upload.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{0}")]
 pub(super) struct Verdict(String);
@@ -159,15 +159,15 @@ pub(super) async fn follow(
     let mut pending = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame
-            .map_err(|error| Lost(format!("the upload broke off; nothing was kept: {error}")))?;
+            .map_err(|error| Lost(format!("upload interrupted, nothing was stored: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
         pending.extend_from_slice(&data);
         if pending.len() > LINE_BYTES_MAX {
-            bail!("the answer is not one of bramble's");
+            bail!("unexpected response: progress line is too long");
         }
         while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
             let line: Bytes = pending.split_to(end + 1).freeze();
-            match serde_json::from_slice(&line).context("reading a line of progress")? {
+            match serde_json::from_slice(&line).context("failed to parse upload progress")? {
                 LoadLine::Read(bytes) => bar.set_position(bytes),
                 LoadLine::Note(note) if note.starts_with(WARNING) => {
                     bar.suspend(|| note!("bramble: {note}"));
@@ -179,7 +179,7 @@ pub(super) async fn follow(
             }
         }
     }
-    bail!("the upload broke off before it was done; nothing was kept")
+    bail!("upload interrupted, nothing was stored")
 }
 
 pub async fn run(client: &Client, common: &Common, args: ImagesArgs) -> Result<u8> {
@@ -196,12 +196,12 @@ pub async fn run(client: &Client, common: &Common, args: ImagesArgs) -> Result<u
         return Ok(0);
     }
     let removed: BTreeMap<String, Vec<String>> =
-        serde_json::from_value(answer).context("reading what was removed")?;
+        serde_json::from_value(answer).context("failed to parse the response")?;
     if removed.is_empty() {
-        print("every image is one that some app runs\n")?;
+        print("no unused images\n")?;
     }
     for (image, agents) in removed {
-        let machines = if agents.len() == 1 { "machine" } else { "machines" };
+        let machines = if agents.len() == 1 { "node" } else { "nodes" };
         print(&format!("removed {image} from {} {machines}\n", agents.len()))?;
     }
     Ok(0)
@@ -213,7 +213,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let images: Vec<ImageView> = serde_json::from_value(answer).context("reading the images")?;
+    let images: Vec<ImageView> = serde_json::from_value(answer).context("failed to parse the image list")?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut table = Table::new(&["IMAGE", "DIGEST", "PLATFORM", "SIZE", "AGE", "AGENTS"]);
     for image in images {

@@ -1,4 +1,4 @@
-//! Deploys the jobs of a file: parents first, and none if one has a mistake.
+//! Deploys the jobs in a file, parents first. Deploys nothing if any job is invalid.
 
 use super::{Common, runs, text};
 use crate::client::Client;
@@ -23,7 +23,7 @@ pub async fn deploy(client: &Client, common: &Common, jobs: &[Value]) -> Result<
             put(job, "?dryRun=true").await?;
         }
         let known = client.get("/v1/bramble/jobs").await?;
-        ordered = in_order(jobs, known.as_array().context("reading the list of jobs")?)?;
+        ordered = in_order(jobs, known.as_array().context("failed to parse the job list")?)?;
     }
     for job in ordered {
         let answer = put(job, "").await?;
@@ -32,7 +32,7 @@ pub async fn deploy(client: &Client, common: &Common, jobs: &[Value]) -> Result<
             && answer["disabled"] != true
         {
             note!(
-                "warning: job {} has no starts left in its schedule, so it runs only on request",
+                "warning: job {} has no scheduled runs left and only runs on demand",
                 text(job, "name")
             );
         }
@@ -44,14 +44,14 @@ pub async fn deploy(client: &Client, common: &Common, jobs: &[Value]) -> Result<
     Ok(0)
 }
 
-/// Each job after all that it waits for, also by way of the `known` jobs of the cluster.
+/// Sorts jobs after their dependencies, including indirect ones through the cluster's `known` jobs.
 fn in_order<'a>(jobs: &'a [Value], known: &[Value]) -> Result<Vec<&'a Value>> {
     let parents = |job: &Value| job.get("parents").and_then(words).unwrap_or_default();
     let mut open: BTreeMap<&str, Vec<String>> =
         known.iter().chain(jobs).map(|job| (text(job, "name"), parents(job))).collect();
     for (name, parents) in &open {
         if let Some(parent) = parents.iter().find(|parent| !open.contains_key(parent.as_str())) {
-            bail!("job {name}: /parents: neither the file nor the cluster has a job {parent}");
+            bail!("job {name}: /parents: unknown job {parent}");
         }
     }
     let mut depths = BTreeMap::new();
@@ -67,7 +67,7 @@ fn in_order<'a>(jobs: &'a [Value], known: &[Value]) -> Result<Vec<&'a Value>> {
     }
     if !open.is_empty() {
         let names = open.into_keys().collect::<Vec<_>>().join(", ");
-        bail!("/parents: a cycle keeps these jobs from ever starting: {names}; remove a parent");
+        bail!("/parents: a dependency cycle blocks these jobs: {names}; remove a parent");
     }
     let mut ordered: Vec<&Value> = jobs.iter().collect();
     ordered.sort_by_key(|job| depths.get(text(job, "name")));
@@ -86,7 +86,7 @@ mod tests {
         let turned = [job("a", &["c"]), job("b", &[])];
         assert_eq!(in_order(&turned, &known).unwrap(), [&turned[1], &turned[0]]);
         let refused = |job| in_order(&[job], &known).unwrap_err().to_string();
-        assert!(refused(job("a", &["c"])).contains("ever starting: a, b, c;"));
-        assert!(refused(job("d", &["x"])).ends_with("has a job x"));
+        assert!(refused(job("a", &["c"])).contains("blocks these jobs: a, b, c;"));
+        assert!(refused(job("d", &["x"])).ends_with("unknown job x"));
     }
 }

@@ -1,4 +1,4 @@
-//! `jobs` and `job`: what runs at certain times, and how it went.
+//! `jobs` and `job`: manage scheduled jobs and inspect their runs.
 
 use super::{Common, encode, logs, runs};
 use crate::client::Client;
@@ -16,66 +16,70 @@ const COMMAND_CHARS: usize = 40;
 
 #[derive(Args, Debug)]
 pub struct JobsArgs {
-    /// Also what `bramble run` started once
+    /// Include one-off runs started by `bramble run`
     #[arg(short, long)]
     all: bool,
 }
 
 #[derive(Subcommand, Debug)]
 pub enum JobVerb {
-    /// Start a job now, print its output, and end with its exit code
+    /// Run a job now and stream its output
+    ///
+    /// Exits with the job's exit code.
     Run {
         #[arg(value_parser = super::name)]
         job: String,
-        /// Do not wait for its end
+        /// Do not wait for the run to finish
         #[arg(short, long)]
         detach: bool,
-        /// Arguments in place of the job's own
+        /// Override the job's arguments
         #[arg(last = true, value_name = "ARGUMENTS")]
         arguments: Vec<String>,
     },
-    /// List the runs of a job, the latest first
+    /// List a job's runs, newest first
     History {
         #[arg(value_parser = super::name)]
         job: String,
-        /// Only runs with this word: a state, a machine, a part of the message or the time
+        /// Only show runs whose state, node, message or time contains this text
         word: Option<String>,
     },
-    /// Print what the last run wrote
+    /// Print the output of a job's latest run
     Logs {
         #[arg(value_parser = super::name)]
         job: String,
-        /// An earlier run: its id, or its number in the history
+        /// Show an earlier run, by ID or by its number in the history
         #[arg(long, value_name = "RUN")]
         run: Option<String>,
-        /// Go on as it writes
+        /// Follow the output
         #[arg(short, long)]
         follow: bool,
-        /// Only the last N lines
+        /// Show only the last N lines
         #[arg(short = 'n', long, value_name = "N")]
         tail: Option<u32>,
     },
-    /// Print a job's definition, in the form that `deploy` accepts
+    /// Print a job's definition in the format that `deploy` accepts
     Show {
         #[arg(value_parser = super::name)]
         job: String,
     },
-    /// Stop starting a job by its schedule or its parents; a run in progress continues
+    /// Disable a job
+    ///
+    /// The job is no longer started by its schedule or its parents. A run in progress continues.
     Disable {
         #[arg(value_parser = super::name)]
         job: String,
     },
-    /// Start a disabled job by its schedule or its parents again
+    /// Enable a disabled job
     Enable {
         #[arg(value_parser = super::name)]
         job: String,
     },
-    /// End the runs that are under way
+    /// Kill a job's active runs
     Kill {
         #[arg(value_parser = super::name)]
         job: String,
     },
-    /// Remove a job; its runs end
+    /// Remove a job and kill its active runs
     Rm {
         #[arg(value_parser = super::name)]
         job: String,
@@ -86,13 +90,13 @@ pub enum JobVerb {
 pub async fn list(client: &Client, common: &Common, args: JobsArgs) -> Result<u8> {
     let answer = client.get("/v1/bramble/jobs").await?;
     let jobs: Vec<JobSummary> =
-        serde_json::from_value(answer.clone()).context("reading the answer")?;
+        serde_json::from_value(answer.clone()).context("failed to parse the response")?;
     let shown = jobs.iter().filter(|job| args.all || !job.single);
     if common.json {
         print_json(&serde_json::to_value(shown.collect::<Vec<_>>())?)?;
         return Ok(0);
     }
-    let mut table = Table::new(&["JOB", "STARTS", "NEXT", "LAST", "NOW", "COMMAND"]);
+    let mut table = Table::new(&["JOB", "SCHEDULE", "NEXT", "LAST", "ACTIVE", "COMMAND"]);
     for job in shown {
         table.row(vec![
             job.name.clone(),
@@ -107,19 +111,19 @@ pub async fn list(client: &Client, common: &Common, args: JobsArgs) -> Result<u8
     Ok(0)
 }
 
-/// Words as a shell reads them.
+/// Joins arguments with shell quoting.
 fn quoted(words: &[String]) -> Result<String> {
-    shlex::try_join(words.iter().map(String::as_str)).context("an argument has a zero byte")
+    shlex::try_join(words.iter().map(String::as_str)).context("an argument contains a NUL byte")
 }
 
 async fn all(client: &Client) -> Result<Vec<JobSummary>> {
-    serde_json::from_value(client.get("/v1/bramble/jobs").await?).context("reading the answer")
+    serde_json::from_value(client.get("/v1/bramble/jobs").await?).context("failed to parse the response")
 }
 
 fn starts(job: &JobSummary) -> String {
     let when = match (job.schedule.as_str(), job.parents.is_empty()) {
         ("", false) => format!("after {}", job.parents.join(", ")),
-        ("", true) => "on request".into(),
+        ("", true) => "on demand".into(),
         (schedule, _) if job.time_zone.is_empty() => schedule.into(),
         (schedule, _) => format!("{schedule} {}", job.time_zone),
     };
@@ -175,10 +179,10 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
                 print_json(&answer)?;
             }
             let started: RunStarted =
-                serde_json::from_value(answer).context("reading the answer")?;
+                serde_json::from_value(answer).context("failed to parse the response")?;
             if detach {
                 if !common.json {
-                    print(&format!("{job} is started: bramble job logs {job} -f\n"))?;
+                    print(&format!("started {job}. Follow its output with `bramble job logs {job} -f`\n"))?;
                 }
                 return Ok(0);
             }
@@ -211,7 +215,7 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
             };
             for other in all(client).await?.iter().filter(waited) {
                 print(&format!(
-                    "{} waited for it; from now on it starts {}\n",
+                    "{} depended on this job and now starts {}\n",
                     other.name,
                     starts(other)
                 ))?;
@@ -251,7 +255,7 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
         print_json(&serde_json::to_value(&details)?)?;
         return Ok(0);
     }
-    let head = ["RUN", "DUE", "BY", "STATE", "TOOK", "TRIES", "EXIT", "NODE", "MESSAGE"];
+    let head = ["RUN", "DUE", "TRIGGER", "STATE", "DURATION", "ATTEMPTS", "EXIT", "NODE", "MESSAGE"];
     let mut table = Table::new(&head);
     let skipped =
         details.skips.into_iter().filter(|due| "skipped".contains(&word) || due.contains(&word));
@@ -285,7 +289,7 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
     Ok(0)
 }
 
-/// Print why a job runs or not, if there is one of this name.
+/// Prints a job's scheduling status. Returns `false` if the job does not exist.
 pub(super) async fn explained(client: &Client, common: &Common, job: &str) -> Result<bool> {
     let answer = match client.get(&runs::path(job)).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(false),
@@ -294,7 +298,7 @@ pub(super) async fn explained(client: &Client, common: &Common, job: &str) -> Re
     if common.json {
         print_json(&answer)?;
     } else {
-        print(&why(&serde_json::from_value(answer).context("reading the answer")?))?;
+        print(&why(&serde_json::from_value(answer).context("failed to parse the response")?))?;
     }
     Ok(true)
 }
@@ -306,10 +310,10 @@ fn why(details: &JobDetails) -> String {
     let mut text = format!("{}: starts {}{}\n", job.name, starts(job), next.collect::<String>());
     if !job.waits_for.is_empty() {
         let missing = job.waits_for.join(", ");
-        text += &format!("it waits for the next success of {missing}\n");
+        text += &format!("waiting for the next successful run of {missing}\n");
     }
     if job.next.is_none() && !job.schedule.is_empty() && !job.disabled {
-        text += "all its starts are past\n";
+        text += "no scheduled runs left\n";
     }
     let past = details.runs.iter().position(|run| run.ended.is_some());
     let present = past.unwrap_or(details.runs.len());
@@ -320,7 +324,7 @@ fn why(details: &JobDetails) -> String {
         text += &format!("run of {}: {}{when}{host}{message}{}\n", run.due, run.state, run.message);
     }
     if details.runs.iter().any(|run| run.task.is_some()) {
-        text += &format!("`bramble job logs {}` shows more\n", job.name);
+        text += &format!("run `bramble job logs {}` for details\n", job.name);
     }
     text
 }
@@ -334,13 +338,13 @@ fn took(run: &RunView) -> String {
     }
 }
 
-/// The task whose output a run has.
+/// Returns the task that holds a run's output.
 async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String> {
     let details = runs::details(client, job).await?;
     let first = details.runs.first().filter(|run| run.task.is_none());
     let waits = first.map(|run| run.message.clone()).unwrap_or_default();
     let found = match run {
-        // One that still waits has written nothing.
+        // A pending run has no output.
         None => details.runs.into_iter().find(|run| run.task.is_some()),
         Some(run) => match run.parse::<usize>() {
             Ok(number) => details.runs.into_iter().nth(number.saturating_sub(1)),
@@ -349,10 +353,10 @@ async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String
     };
     match (found.and_then(|run| run.task), run) {
         (Some(task), _) => Ok(task),
-        (None, None) if waits.is_empty() => bail!("{job} has not run yet: bramble job run {job}"),
+        (None, None) if waits.is_empty() => bail!("{job} has not run yet. Start it with `bramble job run {job}`"),
         (None, None) => bail!("{job} has no output yet: {waits}"),
         (None, Some(run)) => {
-            bail!("{job} has no run {run} with an output: bramble job history {job}")
+            bail!("{job} has no output for run {run}. See `bramble job history {job}`")
         }
     }
 }

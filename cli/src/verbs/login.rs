@@ -1,5 +1,5 @@
-//! `login`, `logout`: lets a user work with a cluster from another machine. The authority of the cluster's HTTPS is
-//! shown once, and known from then on.
+//! `login` and `logout`: remote access to a cluster. The user confirms the cluster's HTTPS CA once,
+//! and it is pinned from then on.
 
 use super::Common;
 use super::terminal::ask_hidden;
@@ -21,21 +21,21 @@ const DAYS: u32 = 90;
 
 #[derive(Args, Debug)]
 pub struct LoginArgs {
-    /// Any node: `https://HOST:8080`
+    /// URL of any node, e.g. `https://HOST:8080`
     #[arg(value_name = "URL")]
     node: String,
-    /// Name of the user [default: asked for]
+    /// User name [default: prompt]
     #[arg(long)]
     user: Option<String>,
-    /// Fingerprint of the cluster's authority, as `bramble ca --fingerprint` shows it on a node; without it you
-    /// are asked whether it is right
+    /// Expected CA fingerprint, from `bramble ca --fingerprint` on a node [default: prompt for
+    /// confirmation]
     #[arg(long, value_name = "SHA256")]
     fingerprint: Option<String>,
 }
 
 #[derive(Args, Debug)]
 pub struct LogoutArgs {
-    /// The node of the login [default: the latest one]
+    /// URL used to log in [default: the most recent login]
     #[arg(value_name = "URL")]
     node: Option<String>,
 }
@@ -44,16 +44,17 @@ pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
     let (_, address) = address(&args.node)?;
     let stream = bramble_net::connect(&address)
         .await
-        .with_context(|| format!("no bramble answers at {address}"))?;
+        .with_context(|| format!("cannot connect to bramble at {address}"))?;
     let authority = authority_of(stream).await.with_context(|| {
         format!(
-            "{address} speaks no HTTPS: it does once the cluster has a user (`bramble user add`)"
+            "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
+             (`bramble user add`)"
         )
     })?;
     let shown = fingerprint(&authority);
     match &args.fingerprint {
         Some(given) if is_fingerprint(&authority, given) => {}
-        Some(_) => bail!("the authority there has the fingerprint {shown}: that is another one"),
+        Some(_) => bail!("CA fingerprint mismatch: the server presented {shown}"),
         None => confirm(&address, &shown)?,
     }
     let user = match args.user {
@@ -61,10 +62,10 @@ pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
         None => ask("user: ")?,
     };
     let password = match stdin().is_terminal() {
-        true => ask_hidden(&format!("password of {user}: ")).await?,
+        true => ask_hidden(&format!("password for {user}: ")).await?,
         false => {
             let mut text = String::new();
-            stdin().take(4096).read_to_string(&mut text).context("reading the password")?;
+            stdin().take(4096).read_to_string(&mut text).context("failed to read the password")?;
             text.trim_end_matches(['\r', '\n']).to_string()
         }
     };
@@ -85,11 +86,11 @@ pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
     let path = format!("/v1/bramble/whoami/tokens/{token_name}");
     let body = format!(r#"{{"days": {DAYS}}}"#);
     let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    let token: NewToken = serde_json::from_value(answer).context("reading the answer")?;
+    let token: NewToken = serde_json::from_value(answer).context("failed to parse the response")?;
     login.token = token.token;
     let mut logins = Logins::read()?;
     if let Some(before) = logins.at(&address) {
-        // Nobody uses it any more. If it cannot be removed, it ends by itself.
+        // Revoke the previous token. If that fails, it expires eventually.
         let path = format!("/v1/bramble/whoami/tokens/{}", before.token_name);
         let client = Client::new(Target::Https(before.clone().into()));
         let _ = client.call(Method::DELETE, &path, None).await;
@@ -98,7 +99,7 @@ pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
     logins.write()?;
     if !common.json {
         let who = Client::new(Target::Https(login.into())).get("/v1/bramble/whoami").await?;
-        let who: WhoAmI = serde_json::from_value(who).context("reading the answer")?;
+        let who: WhoAmI = serde_json::from_value(who).context("failed to parse the response")?;
         let who = who.user.unwrap_or(user);
         print(&format!(
             "{who} is logged in to https://{address} for {DAYS} days; try `bramble status`\n"
@@ -113,14 +114,14 @@ pub async fn logout(common: &Common, args: LogoutArgs) -> Result<u8> {
         Some(url) => logins.at(&address(url)?.1),
         None => logins.logins.first(),
     };
-    let Some(login) = known.cloned() else { bail!("there is no such login") };
+    let Some(login) = known.cloned() else { bail!("no matching login") };
     logins.logins.retain(|other| *other != login);
     logins.write()?;
     let path = format!("/v1/bramble/whoami/tokens/{}", login.token_name);
     let address = login.address.clone();
     let removed = Client::new(Target::Https(login.into())).call(Method::DELETE, &path, None).await;
     removed.with_context(|| {
-        format!("the login is forgotten here, but its token at {address} could not be removed")
+        format!("removed the local login, but failed to revoke its token at {address}")
     })?;
     if !common.json {
         print(&format!("logged out of https://{address}\n"))?;
@@ -130,11 +131,12 @@ pub async fn logout(common: &Common, args: LogoutArgs) -> Result<u8> {
 
 fn confirm(address: &str, shown: &str) -> Result<()> {
     if !stdin().is_terminal() {
-        bail!("give --fingerprint: `bramble ca --fingerprint` shows it on a node of the cluster");
+        bail!("--fingerprint is required without a terminal. Run `bramble ca --fingerprint` \
+             on a node to get it");
     }
     let question = format!(
-        "The authority of {address} has the fingerprint\n  {shown}\n`bramble ca --fingerprint` on a node of the \
-         cluster must show the same. Does it? [y/N] "
+        "The CA of {address} has the fingerprint\n  {shown}\nDoes it match the output of \
+         `bramble ca --fingerprint` on a cluster node? [y/N] "
     );
     match ask(&question)?.to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
@@ -144,9 +146,9 @@ fn confirm(address: &str, shown: &str) -> Result<()> {
 
 fn ask(question: &str) -> Result<String> {
     let mut prompt = stderr();
-    write!(prompt, "{question}").and_then(|()| prompt.flush()).context("asking")?;
+    write!(prompt, "{question}").and_then(|()| prompt.flush()).context("failed to write the prompt")?;
     let mut line = String::new();
-    stdin().lock().read_line(&mut line).context("reading the answer")?;
+    stdin().lock().read_line(&mut line).context("failed to read input")?;
     Ok(line.trim().to_string())
 }
 

@@ -14,25 +14,25 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Interval of looking for new tasks of an app while its output is followed.
+/// Poll interval for new tasks while following an app's output.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Characters of an instance's id that are shown.
 const INSTANCE_CHARS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
 pub struct LogsArgs {
-    /// Task id, its beginning, or an app id, which means all its tasks
+    /// Task ID, task ID prefix, or app ID for all of its tasks
     pub(super) task: String,
-    /// Go on as the tasks write, and with those that take their place
+    /// Follow the output, including that of replacement tasks
     #[arg(short, long)]
     follow: bool,
-    /// Standard error alone
+    /// Show only standard error
     #[arg(long)]
     stderr: bool,
-    /// Standard output alone
+    /// Show only standard output
     #[arg(long, conflicts_with = "stderr")]
     stdout: bool,
-    /// Only the last N lines of each
+    /// Show only the last N lines of each stream
     #[arg(short = 'n', long, value_name = "N")]
     tail: Option<u32>,
 }
@@ -79,7 +79,7 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
             ended = reading.join_next() => {
                 // All logs have been read, or standard output is closed.
                 let Some(ended) = ended else { return Ok(0) };
-                if !ended.context("reading a log")?? {
+                if !ended.context("failed to read a log")?? {
                     return Ok(0);
                 }
             }
@@ -140,20 +140,20 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
         args.follow
     );
     let first = args.tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
-    // Where a part was left out, it is not known how much.
+    // With --tail the byte offset is unknown, so a reconnect resumes at the end.
     let later = if args.tail.is_some() { format!("{path}&tail=0") } else { path };
     let mut body = open(&client, &first).await?;
     let mut lines = Lines::new(source.prefix);
-    // Bytes that were printed, and those that come a second time.
+    // Bytes printed so far, and bytes to skip after a reconnect.
     let (mut printed, mut known) = (0, 0);
     while let Some(frame) = body.frame().await {
         let data = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
-            Err(error) if !args.follow => return Err(error).context("the log broke off"),
-            // The leader has changed, or the node starts anew.
+            Err(error) if !args.follow => return Err(error).context("log stream interrupted"),
+            // The leader changed or the node is restarting.
             Err(_) => {
                 if args.tail.is_some() {
-                    note!("the log of {} broke off: lines may be missing here", source.task);
+                    note!("log stream of {} interrupted; some lines may be missing", source.task);
                 }
                 body = again(|| open(&client, &later)).await?;
                 known = if args.tail.is_some() { 0 } else { printed };

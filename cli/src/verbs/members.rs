@@ -16,10 +16,10 @@ const ID_CHARS: usize = 12;
 
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
-    /// The node's name, its id, or the start of its id
+    /// Node name, ID or ID prefix
     #[arg(value_parser = super::name)]
     node: String,
-    /// Do not ask
+    /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -32,7 +32,7 @@ pub struct TokenArgs {
 
 #[derive(Subcommand, Debug)]
 enum TokenVerb {
-    /// Make a new token; the old one admits nobody any more
+    /// Generate a new join token and invalidate the old one
     Rotate,
 }
 
@@ -42,17 +42,17 @@ pub async fn masters(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let masters: Vec<MasterView> = serde_json::from_value(answer).context("reading the masters")?;
+    let masters: Vec<MasterView> = serde_json::from_value(answer).context("failed to parse the master list")?;
     print(&told(&masters))?;
     Ok(0)
 }
 
 fn told(masters: &[MasterView]) -> String {
-    let head = ["MASTER", "ID", "STANDING", "LEADER", "HEARD", "BEHIND", "SEEN AT"];
+    let head = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
     let mut table = Table::new(&head);
     for master in masters {
         let heard = match (master.answers, master.heard_seconds_ago) {
-            (true, _) => "here".into(),
+            (true, _) => "now".into(),
             (false, Some(seconds)) => format!("{} ago", age(seconds)),
             (false, None) => "never".into(),
         };
@@ -60,7 +60,7 @@ fn told(masters: &[MasterView]) -> String {
             master.name.clone(),
             master.id.chars().take(ID_CHARS).collect(),
             master.standing.clone(),
-            if master.leader { "leads" } else { "-" }.into(),
+            if master.leader { "yes" } else { "-" }.into(),
             heard,
             master.lag.map_or_else(|| "-".into(), |entries| entries.to_string()),
             master.addresses.join(" "),
@@ -70,8 +70,8 @@ fn told(masters: &[MasterView]) -> String {
     for master in masters.iter().filter(|master| !master.same_name.is_empty()) {
         let own: String = master.id.chars().take(ID_CHARS).collect();
         text.push_str(&format!(
-            "\n{own}: another node is named {} too; one that was set up anew leaves its old self \
-             behind: `bramble rm-node` removes it by its id\n",
+            "\n{own}: another node is also named {}. Reinstalling a node leaves its old \
+             entry behind; remove that by ID with `bramble rm-node`\n",
             master.name
         ));
     }
@@ -89,7 +89,7 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
         );
     }
     if !args.yes && !agreed(&args.node)? {
-        bail!("nothing was removed; --yes says so without a question");
+        bail!("nothing was removed. Use --yes to skip the confirmation");
     }
     let path = format!("/v1/bramble/nodes/{}", encode(&args.node));
     let answer = client.call(Method::DELETE, &path, None).await?;
@@ -97,36 +97,37 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
         print_json(&answer)?;
         return Ok(0);
     }
-    let removed: RemovedNode = serde_json::from_value(answer).context("reading the answer")?;
+    let removed: RemovedNode = serde_json::from_value(answer).context("failed to parse the response")?;
     print(&said(&removed))?;
     Ok(0)
 }
 
 fn said(removed: &RemovedNode) -> String {
     let id: String = removed.id.chars().take(ID_CHARS).collect();
-    let mut text = format!("{} ({id}) is removed", removed.name);
+    let mut text = format!("removed {} ({id})", removed.name);
     match removed.tasks {
         0 => {}
-        1 => text.push_str("; its task is replaced on another node"),
-        more => text.push_str(&format!("; its {more} tasks are replaced on other nodes")),
+        1 => text.push_str("; its task will be replaced on another node"),
+        more => text.push_str(&format!("; its {more} tasks will be replaced on other nodes")),
     }
     text.push_str(
-        "\nthe join token is another one now: `bramble token` prints it, also for the NAME.token that \
-         `bramble-image flash --cluster NAME` gives to new cards\n",
+        "\nthe join token was rotated. Get the new one with `bramble token`, and update the \
+         NAME.token file used by `bramble-image flash --cluster NAME`\n",
     );
     if removed.master {
-        text.push_str("it was a master: the CA and the data key are being replaced\n");
+        text.push_str("the node was a master, so the CA and the data key are being rotated\n");
     }
     text
 }
 
-/// Ask the user at the terminal; an error without one.
+/// Prompts for confirmation. Fails without a terminal.
 fn agreed(node: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
-        bail!("removing {node} stops its tasks and gives up its volumes: say --yes");
+        bail!("removing {node} stops its tasks and abandons its volumes. Rerun with --yes to \
+             confirm");
     }
     let mut out = std::io::stdout();
-    write!(out, "remove {node}, stop its tasks, give up its volumes? [y/N] ")?;
+    write!(out, "Remove {node}, stop its tasks and abandon its volumes? [y/N] ")?;
     out.flush()?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
@@ -144,7 +145,7 @@ pub async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<
         print_json(&answer)?;
         return Ok(0);
     }
-    let token: Token = serde_json::from_value(answer).context("reading the token")?;
+    let token: Token = serde_json::from_value(answer).context("failed to parse the token")?;
     print(&format!("{}\n", token.token))?;
     Ok(0)
 }
@@ -169,9 +170,9 @@ mod tests {
         let text = told(&[view("0123456789abcdef", true), view("fedcba9876543210", false)]);
         let row = |n: usize| text.lines().nth(n).expect("a row").split_whitespace();
         let first: Vec<&str> = row(1).collect();
-        assert_eq!(first, ["pi-1", "0123456789ab", "voter", "leads", "here", "0", "10.0.0.1:7443"]);
+        assert_eq!(first, ["pi-1", "0123456789ab", "voter", "yes", "now", "0", "10.0.0.1:7443"]);
         assert_eq!(row(2).nth(3), Some("-"));
-        assert!(text.contains("fedcba987654: another node is named pi-1 too"), "{text}");
+        assert!(text.contains("fedcba987654: another node is also named pi-1"), "{text}");
 
         let removed =
             |master, tasks| RemovedNode { id: "x".into(), name: "a".into(), master, tasks };

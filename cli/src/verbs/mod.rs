@@ -1,5 +1,4 @@
-//! The client verbs: each sends requests to the API and prints a short result, or JSON with
-//! `--json`.
+//! Client commands. Each sends API requests and prints a short result, or JSON with `--json`.
 
 mod agents;
 mod apps;
@@ -51,17 +50,18 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 use std::path::PathBuf;
 
-/// Where the API is, and how to print. The same for every verb.
+/// Global flags shared by all commands.
 #[derive(Args, Clone, Debug)]
 pub struct Common {
-    /// API of any node; default: this node's own socket, else http://127.0.0.1:8080
+    /// API URL of any node [default: the local socket, then the latest login, then
+    /// http://127.0.0.1:8080]
     #[arg(long, global = true, env = "BRAMBLE_URL", value_name = "URL")]
     pub url: Option<String>,
-    /// Where this node's socket is [env: BRAMBLE_RUN_DIR] [default: /run/bramble]
+    /// Directory of the local node's socket [env: BRAMBLE_RUN_DIR] [default: /run/bramble]
     // Not read from the environment here: a node must know where the value came from.
     #[arg(long, global = true, value_name = "DIR")]
     pub run_dir: Option<PathBuf>,
-    /// Print the API's JSON instead of a table
+    /// Print JSON instead of a table
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -71,7 +71,7 @@ impl Common {
         Ok(Client::new(Target::choose(self.url.as_deref(), &self.run_dir())?))
     }
 
-    /// A client for this machine's own node, if there is one, whichever node the verb uses.
+    /// Returns a client for the local node, if any, regardless of `--url`.
     fn own_client(&self) -> Option<Client> {
         let socket = Target::socket(&self.run_dir());
         socket.map(Client::new)
@@ -85,23 +85,26 @@ impl Common {
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {
-    /// Make apps, a pod or a group what a file with their Marathon definition says
+    /// Create or update apps from a Marathon or Compose file
     ///
-    /// What the file no longer has goes from the app, too. Without `instances` in the file, an app
-    /// keeps the number it has.
+    /// Also deploys pods, groups and Chronos jobs. The file replaces the current definition, so
+    /// fields removed from the file are removed from the app. If the file omits `instances`, an app
+    /// keeps its current count.
     #[command(
         after_help = "Examples:\n  bramble deploy web.json --wait\n  curl -s HOST:8080/v2/apps/web | bramble deploy -\n  bramble deploy compose.yaml --wait"
     )]
     Deploy(deploy::DeployArgs),
-    /// Run a command in an image once, print its output, and end with its exit code; with -d, start an
-    /// app that goes on
+    /// Run a container, like `docker run`
     ///
-    /// The options are those of `docker run`.
+    /// Runs the command once, prints its output and exits with its exit code. With -d, starts a
+    /// long-running app instead. Accepts the options of `docker run`.
     #[command(
         after_help = "Examples:\n  bramble run alpine -- uname -a\n  bramble run -e WORD=hello debian sh -c 'echo $WORD'\n  bramble run -d -p 8000:80 --name web nginx\n  bramble run -d -e POSTGRES_PASSWORD=hidden -v data:/var/lib/postgresql/data postgres:16"
     )]
     Run(docker::RunArgs),
-    /// List jobs: what starts at certain times, after other jobs, or on request
+    /// List jobs
+    ///
+    /// Jobs run on a schedule, after other jobs, or on demand.
     Jobs(jobs::JobsArgs),
     /// Run, inspect, disable or remove a job
     #[command(
@@ -109,91 +112,103 @@ pub enum Verb {
         after_help = "Examples:\n  bramble job run backup\n  bramble job history backup failed\n  bramble job logs backup"
     )]
     Job(jobs::JobVerb),
-    /// List apps, and pods if there are any
+    /// List apps and pods
     Apps,
     /// List pods
     Pods,
     /// List tasks
     Ps(ps::PsArgs),
-    /// Print the output of a task, or of all tasks of an app
+    /// Print the logs of a task or app
     #[command(after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100")]
     Logs(logs::LogsArgs),
-    /// Run a command inside a task
+    /// Run a command in a running task
     #[command(
         after_help = "Examples:\n  bramble exec -t web sh\n  bramble exec web -- cat /etc/hosts"
     )]
     Exec(exec::ExecArgs),
-    /// Set the number of instances: `bramble scale web=3`
+    /// Set the instance count of an app or pod
     #[command(after_help = "Examples:\n  bramble scale web=3 --wait")]
     Scale(apps::ScaleArgs),
-    /// Restart an app's tasks as its upgrade strategy says
+    /// Restart an app's tasks using its upgrade strategy
     Restart(apps::AppArgs),
     /// List an app's versions
     Versions(versions::VersionsArgs),
-    /// Show who changed an app, and what
+    /// Show an app's change history
     History(history::HistoryArgs),
-    /// List deployments under way, or end one
+    /// List or cancel deployments in progress
     Deployments(deployments::DeploymentsArgs),
-    /// Go back to the last version of an app that worked, or to any other
+    /// Roll back an app to its last working or a given version
     Rollback(rollback::RollbackArgs),
-    /// Let a canary or a second set that waits take the place of the old version
+    /// Promote a canary or blue/green deployment
     Promote(rollouts::WordArgs),
-    /// Stop a canary or a second set; the old version stays
+    /// Abort a canary or blue/green deployment
+    ///
+    /// The old version keeps running.
     Withdraw(rollouts::WordArgs),
-    /// Say why an app or a job is not running, and what would make it fit
+    /// Explain why an app or job is not running
+    ///
+    /// Also shows what would have to change for it to be scheduled.
     #[command(after_help = "Examples:\n  bramble why web\n  bramble why nightly")]
     Why(why::WhyArgs),
-    /// Remove an app; data of its persistent volumes is kept for 7 days
+    /// Remove an app, pod or group
+    ///
+    /// Persistent volume data is retained for 7 days.
     Rm(apps::RemoveArgs),
-    /// Load a `docker save` tar or an OCI layout tar
+    /// Load an image from a `docker save` or OCI archive
     #[command(after_help = "Examples:\n  docker save web | bramble load -\n  bramble load web.tar")]
     Load(images::LoadArgs),
-    /// List images, or remove some
+    /// List or remove images
     Images(images::ImagesArgs),
     /// List agents, or set their attributes and roles
     #[command(after_help = "Examples:\n  bramble agents\n  bramble agents set pi-1 rack=r1")]
     Agents(agents::AgentsArgs),
-    /// Give an agent no tasks any more, and move those it has to others as their apps allow
+    /// Stop scheduling on a node and migrate its tasks
+    ///
+    /// Tasks are migrated as fast as their apps allow.
     #[command(after_help = "Examples:\n  bramble drain pi-2 --wait; bramble undrain pi-2")]
     Drain(drain::DrainArgs),
-    /// Open a drained agent again
+    /// Resume scheduling on a drained node
     Undrain(drain::UndrainArgs),
-    /// Show the cluster on one screen: masters, machines, apps, and what needs you
+    /// Show an overview of masters, nodes, apps and alerts
     Status,
-    /// Show what machines and apps use right now
+    /// Show live resource usage of nodes and apps
     Top(top::TopArgs),
-    /// Print what happens in the cluster, a line each, until Ctrl-C
+    /// Stream cluster events
     Events(events::EventsArgs),
-    /// Check nodes for power, heat, disk, kernel and network problems; exits with 1 if there are any
+    /// Check nodes for hardware and configuration problems
+    ///
+    /// Checks power, temperature, disk, kernel and network. Exits with 1 if a problem is found.
     Doctor,
-    /// Show and update the images that nodes were flashed with
+    /// Show or update the OS image of nodes
     Os(os::OsArgs),
-    /// Put, list and remove secrets
+    /// Manage secrets
     #[command(
         after_help = "Examples:\n  printf %s hidden | bramble secret put shop/password\n  bramble secret ls"
     )]
     Secret(secret::SecretArgs),
-    /// Count the HTTP requests that this node has led to apps, or list the last ones
+    /// Show HTTP requests proxied by this node
     Traffic(traffic::TrafficArgs),
-    /// Print the apps as a configuration for HAProxy, or keep its file up to date
+    /// Generate an HAProxy configuration for all apps
     Haproxy(haproxy::HaproxyArgs),
-    /// Print the certificate that machines have to trust for HTTPS to apps
+    /// Print the CA certificate for HTTPS to apps
     Ca(ca::CaArgs),
-    /// Log in to a cluster from another machine; then commands that ask its API work from here
+    /// Log in to a remote cluster
+    ///
+    /// Later commands use this login to access the cluster's API.
     #[command(after_help = "Examples:\n  bramble login https://pi-1.local:8080")]
     Login(login::LoginArgs),
-    /// Forget a login, and remove its token from the cluster
+    /// Log out and revoke the login token
     Logout(login::LogoutArgs),
-    /// Let people and programs use the API from other machines, with a password or a token
+    /// Manage users, permissions and API tokens
     #[command(
         after_help = "Examples:\n  bramble user add ann admin\n  bramble user add joe operate:/shop\n  bramble user token joe ci --days 90"
     )]
     User(user::UserArgs),
-    /// List the certificates for HTTPS to apps: where they are from, and until when they are valid
+    /// List the TLS certificates of apps
     Certificates,
     /// List and remove persistent volumes
     Volume(volumes::VolumeArgs),
-    /// Show or change the settings of the whole cluster
+    /// Show or change cluster-wide settings
     ///
     /// dropout-tolerance: how long a node may be unreachable before its tasks are replaced. With
     /// `auto`, that is about 3 seconds, or 20 for nodes on Wi-Fi and nodes that dropped out in the
@@ -202,24 +217,26 @@ pub enum Verb {
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s"
     )]
     Settings(settings::SettingsArgs),
-    /// List masters: who votes, who leads, when each was last heard
+    /// List masters and their Raft status
     Masters,
-    /// Remove a node from the cluster: it is refused from now on, its tasks run elsewhere
+    /// Remove a node from the cluster
+    ///
+    /// The node can no longer connect, and its tasks are rescheduled on other nodes.
     RmNode(members::RemoveArgs),
-    /// Print the token other machines join with, or make a new one
+    /// Print or rotate the join token
     Token(members::TokenArgs),
-    /// Collect what others need to find a fault into one archive, without secrets
+    /// Collect diagnostics into an archive, excluding secrets
     #[command(name = "support-bundle")]
     Support(support::SupportArgs),
-    /// Write all that makes this cluster into one file, sealed with a passphrase
+    /// Back up the cluster state to an encrypted file
     ///
-    /// Definitions, versions, deployments, secrets, and the keys of the cluster. Not images, not the
-    /// data of volumes, not what tasks wrote. `bramble restore` makes a node of it.
+    /// Includes definitions, versions, deployments, secrets and cluster keys. Excludes images,
+    /// volume data and task logs. Restore it with `bramble restore`.
     #[command(after_help = "Examples:\n  bramble backup home.backup")]
     Backup(backup::BackupArgs),
 }
 
-/// Run one verb. Gives the process's exit code.
+/// Runs a client command and returns the process exit code.
 pub async fn run(common: &Common, verb: Verb) -> Result<u8> {
     let client = common.client()?;
     let looks = matches!(verb, Verb::Apps | Verb::Status | Verb::Logs(_) | Verb::Exec(_));
@@ -241,7 +258,7 @@ pub async fn run(common: &Common, verb: Verb) -> Result<u8> {
 }
 
 impl Verb {
-    /// The app of the verb, for verbs that work only with apps, not with groups and pods.
+    /// Returns the target app of commands that do not support groups and pods.
     fn app(&self) -> Option<&str> {
         match self {
             Verb::Scale(args) => Some(args.app()),
@@ -307,7 +324,7 @@ async fn carry_out(client: &Client, common: &Common, verb: Verb) -> Result<u8> {
 /// in the API.
 fn name(text: &str) -> Result<String, String> {
     match text.trim() {
-        "" => Err("it is empty: give a name or an id".into()),
+        "" => Err("name or ID must not be empty".into()),
         _ => Ok(text.into()),
     }
 }

@@ -1,4 +1,4 @@
-//! Explains errors of verbs for apps when the name is that of a group, a pod or a job.
+//! Improves "app not found" errors when the name belongs to a group, pod or job.
 
 use super::{encode, list, runs, text};
 use crate::client::{Client, ClientError};
@@ -6,7 +6,7 @@ use anyhow::Error;
 use http::StatusCode;
 use serde_json::Value;
 
-/// If a verb failed because there is no such app, add what `name` is.
+/// Replaces an "app not found" error with a hint if `name` is another kind of object.
 pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
     if status != Some(StatusCode::NOT_FOUND) {
@@ -19,7 +19,8 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     }
     if client.get(&format!("/v2/pods/{path}")).await.is_ok() {
         let message = format!(
-            "{name} is a pod: pods know `deploy`, `scale`, `why`, `ps`, `logs`, `exec` and `rm`"
+            "{name} is a pod. Pods support `deploy`, `scale`, `why`, `ps`, `logs`, `exec` \
+             and `rm`"
         );
         return ClientError::Refused { status, message }.into();
     }
@@ -44,7 +45,7 @@ fn of_group(name: &str, group: &Value) -> String {
     collect(group, &mut apps);
     match apps.is_empty() {
         true => format!("{name} is a group without apps"),
-        false => format!("{name} is a group; name one of its apps: {}", apps.join(", ")),
+        false => format!("{name} is a group. Specify one of its apps: {}", apps.join(", ")),
     }
 }
 
@@ -63,7 +64,7 @@ mod tests {
         let group = json!({"id": "/shop", "apps": [{"id": "/shop/web"}],
             "groups": [{"apps": [{"id": "/shop/db/main"}]}]});
         let said = of_group("shop", &group);
-        assert_eq!(said, "shop is a group; name one of its apps: /shop/web, /shop/db/main");
+        assert_eq!(said, "shop is a group. Specify one of its apps: /shop/web, /shop/db/main");
         assert_eq!(of_group("shop", &json!({"apps": []})), "shop is a group without apps");
     }
 }

@@ -17,27 +17,27 @@ const PASSPHRASE_BYTES_MAX: u64 = 4096;
 pub async fn read(file: Option<&Path>, new: bool) -> Result<Option<Secret>> {
     if let Some(file) = file {
         let opened = std::fs::File::open(file)
-            .with_context(|| format!("opening the passphrase file {}", file.display()))?;
+            .with_context(|| format!("failed to open the passphrase file {}", file.display()))?;
         let mut bytes = Vec::new();
         opened
             .take(PASSPHRASE_BYTES_MAX)
             .read_to_end(&mut bytes)
-            .with_context(|| format!("reading the passphrase file {}", file.display()))?;
+            .with_context(|| format!("failed to read the passphrase file {}", file.display()))?;
         return some(trimmed(bytes)).map(Some);
     }
     if !stdin().is_terminal() {
         return Ok(None);
     }
     let typed = some(asked("passphrase: ").await?)?;
-    if new && asked("again: ").await? != typed.expose() {
-        bail!("the two passphrases differ; nothing was done");
+    if new && asked("confirm passphrase: ").await? != typed.expose() {
+        bail!("the passphrases do not match");
     }
     Ok(Some(typed))
 }
 
 fn some(bytes: Vec<u8>) -> Result<Secret> {
     if bytes.is_empty() {
-        bail!("the passphrase is empty; nothing was done");
+        bail!("the passphrase must not be empty");
     }
     Ok(Secret::new(bytes))
 }

@@ -1,4 +1,4 @@
-//! Pods: the verb `pods`, and what `apps`, `ps`, `deploy`, `scale` and `rm` do with them.
+//! The `pods` command, and pod support for `apps`, `ps`, `deploy`, `scale` and `rm`.
 
 use super::deploy::{self, LOOK_EVERY_MS, NO_ROOM_S, SETTLE_MS, WaitArgs};
 use super::{Common, encode, list as items, number, text};

@@ -20,7 +20,8 @@ pub struct ProjectArgs {
     /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
-    /// Remove the project's apps that are not in the Compose file; their data is kept for 7 days
+    /// Remove the project's apps that are not in the Compose file; their data is retained for 7
+    /// days
     #[arg(long)]
     remove_orphans: bool,
 }
@@ -36,10 +37,10 @@ pub(super) async fn translate(
     args: &ProjectArgs,
 ) -> Result<(Value, Translation)> {
     let named = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
-        None => translate::project_name(content, variable).context("translating it")?,
+        None => translate::project_name(content, variable).context("translation failed")?,
         named => named,
     };
-    let into = |group: &str| translate::compose(content, group, variable).context("translating it");
+    let into = |group: &str| translate::compose(content, group, variable).context("translation failed");
     // A file in the root directory has always been deployed under its own name.
     let directory = Some(directory).filter(|name| !name.is_empty()).or(named.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));
@@ -127,8 +128,9 @@ impl Cluster {
         }
         let ambiguous = |other: &str| -> Result<String> {
             bail!(
-                "/{directory} has other services than this file, and may be another project. To update it, \
-                 add `--project-name {directory}`; to deploy separately, `--project-name {other}`"
+                "/{directory} has different services than this file and may be another \
+                 project. To update it, add `--project-name {directory}`; to deploy \
+                 separately, add `--project-name {other}`"
             )
         };
         if name == directory {

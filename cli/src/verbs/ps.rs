@@ -1,4 +1,4 @@
-//! `ps`: lists tasks and their machines, and with `--all` how earlier ones ended.
+//! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
 
 use super::{Common, list as items, pods, stale, text};
 use crate::client::Client;
@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(Args, Debug)]
 pub struct PsArgs {
-    /// Also tasks that ended though they should have gone on, with exit code and restarts
+    /// Also show tasks that exited unexpectedly, with exit codes and restart counts
     #[arg(short, long)]
     all: bool,
 }
@@ -78,12 +78,12 @@ pub async fn run(client: &Client, common: &Common, args: PsArgs) -> Result<u8> {
 
 async fn ended(client: &Client) -> Result<Vec<EndView>> {
     let answer = client.get("/v1/bramble/ended").await?;
-    serde_json::from_value(answer).context("reading the tasks that ended")
+    serde_json::from_value(answer).context("failed to parse the list of exited tasks")
 }
 
 fn ends(ended: &[EndView]) -> Table {
     let mut table =
-        Table::new(&["ENDED TASK", "APP", "STATE", "EXIT", "RESTARTS", "NODE", "AGO", "MESSAGE"]);
+        Table::new(&["EXITED TASK", "APP", "STATE", "EXIT", "RESTARTS", "NODE", "AGO", "MESSAGE"]);
     for end in ended.iter().rev() {
         table.row(vec![
             end.task_id.clone(),

@@ -1,4 +1,4 @@
-//! `rollback`: returns to a version that worked.
+//! `rollback`: rolls an app back to an earlier version.
 
 use super::deploy::{self, WaitArgs};
 use super::{Common, app_path, list, why};
@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 #[derive(Args, Debug)]
 pub struct RollbackArgs {
-    /// App id, with or without its leading slash
+    /// App ID (the leading slash is optional)
     pub(super) app: String,
-    /// Version to go back to; default: the last other one that worked
+    /// Version to roll back to [default: the previous working version]
     version: Option<String>,
-    /// Override a deployment that holds the app
+    /// Override a deployment in progress
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -38,8 +38,8 @@ pub async fn run(client: &Client, common: &Common, args: RollbackArgs) -> Result
 fn told(app: &str, back: &WayBackView) -> String {
     let app = app.trim_matches('/');
     match &back.image {
-        Some(image) => format!("{app} goes back to {image} (version {})", back.version),
-        None => format!("{app} goes back to version {}", back.version),
+        Some(image) => format!("rolling back {app} to {image} (version {})", back.version),
+        None => format!("rolling back {app} to version {}", back.version),
     }
 }
 
@@ -48,10 +48,10 @@ async fn way_back(client: &Client, app: &str) -> Result<WayBackView> {
     if answer.get("wayBack").is_none() {
         return before(client, app).await;
     }
-    let why: Why = serde_json::from_value(answer).context("reading the answer")?;
+    let why: Why = serde_json::from_value(answer).context("failed to parse the response")?;
     match why.way_back {
         Some(back) => Ok(back),
-        None => bail!("{app} has no earlier version that worked; to go to another, name it"),
+        None => bail!("{app} has no earlier working version. Specify a version to roll back to"),
     }
 }
 

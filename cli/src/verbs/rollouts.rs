@@ -1,4 +1,4 @@
-//! `promote` and `withdraw` end the trial of a new version; also shows the state of trials.
+//! `promote` and `withdraw` for canary and blue/green deployments, and their status messages.
 
 use super::Common;
 use super::deploy::{self, WaitArgs};
@@ -10,7 +10,7 @@ use http::Method;
 
 #[derive(Args, Debug)]
 pub struct WordArgs {
-    /// App id, with or without its leading slash, or the id of a deployment
+    /// App ID (the leading slash is optional) or deployment ID
     #[arg(value_name = "APP|ID")]
     name: String,
     #[command(flatten)]
@@ -37,10 +37,10 @@ async fn say(client: &Client, common: &Common, args: WordArgs, word: &str) -> Re
     deploy::report(client, common, &answer, &apps, &args.wait).await
 }
 
-/// Running deployments, with the versions on trial.
+/// Returns the deployments in progress.
 pub async fn under_way(client: &Client) -> Result<Vec<DeploymentView>> {
     let answer = client.get("/v1/bramble/deployments").await?;
-    serde_json::from_value(answer).context("reading the deployments")
+    serde_json::from_value(answer).context("failed to parse the deployment list")
 }
 
 /// The deployment with this id, or the one that changes this app.
@@ -51,36 +51,37 @@ pub fn named<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a Deployment
     let found = all.iter().find(|d| d.id == name).or_else(|| all.iter().find(touches));
     match found {
         Some(deployment) => Ok(deployment),
-        None => bail!("no deployment of {name} is under way"),
+        None => bail!("no deployment of {name} is in progress"),
     }
 }
 
-/// Refuse to promote an app that does not wait for it, although another app of its deployment does.
+/// Refuses to promote an app that is not awaiting promotion, even if another app in its deployment
+/// is.
 fn can_be_promoted(deployment: &DeploymentView, name: &str) -> Result<()> {
     let named = |app: &&RolloutView| app.app.trim_matches('/') == name.trim_matches('/');
     match deployment.apps.iter().find(named) {
         Some(app) if !app.phase.ends_with("-waiting") => {
-            bail!("{} does not wait for a word: its phase is {}", app.app, app.phase)
+            bail!("{} is not waiting for promotion: its phase is {}", app.app, app.phase)
         }
         _ => Ok(()),
     }
 }
 
-/// Lists what waits for a decision, and the possible commands; empty if nothing waits.
+/// Returns a line with the available commands for each app that awaits promotion.
 pub fn told(deployment: &DeploymentView) -> Vec<String> {
     if !deployment.waiting {
         return Vec::new();
     }
     let what = |app: &RolloutView| match app.phase.as_str() {
         "canary-waiting" => Some("canary"),
-        "green-waiting" => Some("second set"),
+        "green-waiting" => Some("blue/green deployment"),
         _ => None,
     };
     let line = |app: &RolloutView| {
         let (new, old) = (&app.new, &app.old);
         Some(format!(
-            "{}: {} waits, {} of {} new and {} of {} old instances ready; go on with `bramble \
-             promote {}`, go back with `bramble withdraw {}`",
+            "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
+             `bramble promote {}` to continue or `bramble withdraw {}` to roll back",
             app.app,
             what(app)?,
             new.ready,
@@ -127,7 +128,7 @@ mod tests {
             assert_eq!(named(&all, name).map(|d| d.id.as_str()).ok(), Some(id), "{name}");
         }
         let error = named(&all, "b").expect_err("there is none").to_string();
-        assert_eq!(error, "no deployment of b is under way");
+        assert_eq!(error, "no deployment of b is in progress");
     }
 
     #[test]
@@ -149,9 +150,9 @@ mod tests {
         let lines = told(&view("d", "/g/a", "canary-waiting"));
         assert_eq!(
             lines,
-            ["/g/a: canary waits, 1 of 1 new and 8 of 9 old instances ready; go on with `bramble \
-              promote g/a`, go back with `bramble withdraw g/a`"]
+            ["/g/a: canary awaiting promotion, 1/1 new and 8/9 old instances ready. Run \
+                 `bramble promote g/a` to continue or `bramble withdraw g/a` to roll back"]
         );
-        assert!(told(&view("d", "/a", "green-waiting"))[0].contains("second set waits"));
+        assert!(told(&view("d", "/a", "green-waiting"))[0].contains("blue/green deployment awaiting promotion"));
     }
 }

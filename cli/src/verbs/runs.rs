@@ -1,4 +1,4 @@
-//! Follows a run of a job: its output, and how it ended.
+//! Follows a job run: streams its output and reports its result.
 
 use super::{encode, logs};
 use crate::client::{Client, again};
@@ -10,9 +10,9 @@ use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
 use std::time::Duration;
 
-/// Pause between two looks at a run.
+/// Interval between status checks of a run.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Exit code of a run that has none of its own, as Docker's for a container that did not start.
+/// Exit code for a run without its own, like Docker's for a container that failed to start.
 pub const EXIT_NO_RUN: u8 = 125;
 /// The code after SIGKILL, and after Ctrl-C.
 const EXIT_KILLED: u8 = 128 + 9;
@@ -26,10 +26,10 @@ pub fn path(job: &str) -> String {
 /// A job with its runs.
 pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
     let answer = client.get(&path(job)).await?;
-    serde_json::from_value(answer).context("reading the answer")
+    serde_json::from_value(answer).context("failed to parse the response")
 }
 
-/// Print what a run writes until it ends; gives its exit code. Ctrl-C ends the run.
+/// Streams a run's output and returns its exit code. Ctrl-C stops the run.
 pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
     let mut ends = EndSignals::listen()?;
     tokio::select! {
@@ -37,7 +37,7 @@ pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
         () = ends.received() => {
             let own = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
             client.call(Method::DELETE, &own, None).await?;
-            note!("the run is stopped");
+            note!("run stopped");
             Ok(EXIT_INTERRUPTED)
         }
     }
@@ -50,13 +50,13 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     loop {
         // The run goes on while a leader is elected.
         let answer = again(|| client.get(&path)).await?;
-        let details: JobDetails = serde_json::from_value(answer).context("reading the answer")?;
+        let details: JobDetails = serde_json::from_value(answer).context("failed to parse the response")?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
-            note!("the run is not known any more");
+            note!("the run no longer exists");
             return Ok(EXIT_NO_RUN);
         };
         let ended = run.ended.is_some();
-        // One that waits to be tried again has that of its last try.
+        // A run that is waiting for a retry has the output of its last attempt.
         let has_output = run.state != "starting";
         if let Some(task) =
             run.task.clone().filter(|task| has_output && printed.as_ref() != Some(task))
@@ -71,7 +71,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         if ended {
             return Ok(code(&run));
         }
-        // The seconds until the next try, or what is free on a machine, would be news each time.
+        // Ignore digits, or the retry countdown and free resources would repeat the message.
         let news = waits(&run);
         let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
         if fact != told && !news.is_empty() {
@@ -101,7 +101,7 @@ fn code(run: &RunView) -> u8 {
         }
         _ => match own.filter(|code| *code != 0) {
             Some(code) => {
-                // The command has said the rest itself.
+                // A plain nonzero exit needs no message besides the command's own output.
                 if !run.message.starts_with(EXITED_WITH) {
                     note!("{}", run.message);
                 }

@@ -1,5 +1,5 @@
-//! `secret`: puts, lists and removes secrets. A value is read from a file, a pipe or the terminal,
-//! never from the command line, where every user of the machine could see it.
+//! `secret`: manages secrets. Values come from a file, a pipe or the terminal, never from the
+//! command line, where every user of the host could see them.
 
 use super::terminal::ask_hidden;
 use super::{Common, encode};
@@ -23,22 +23,25 @@ pub struct SecretArgs {
 
 #[derive(Subcommand, Debug)]
 enum SecretVerb {
-    /// Create or replace a secret; asks for the value, or reads it from a file or pipe
+    /// Create or replace a secret
     ///
-    /// Every byte counts, also a newline at the end: `printf %s VALUE | bramble secret put NAME`
-    /// has none. Running tasks keep the value they started with; new ones get the new one.
+    /// Reads the value from a file or pipe, or prompts for it. The value is stored as is, including
+    /// a trailing newline; use `printf %s VALUE | bramble secret put NAME` to avoid one. Running
+    /// tasks keep their current value, and new tasks get the new one.
     Put(PutArgs),
-    /// List secrets by name, never their values
+    /// List secrets (without their values)
     Ls,
-    /// Remove a secret; running tasks keep their value, new ones wait until it is put again
+    /// Remove a secret
+    ///
+    /// Running tasks keep their value. New tasks wait until the secret is created again.
     Rm(RemoveArgs),
 }
 
 #[derive(Args, Debug)]
 struct PutArgs {
-    /// Name: letters, digits and `._-`, in parts between `/`
+    /// Secret name: `/`-separated segments of letters, digits and `._-`
     name: String,
-    /// File with the value; `-` = standard input
+    /// File that contains the value. Use `-` for standard input
     file: Option<PathBuf>,
 }
 
@@ -46,7 +49,7 @@ struct PutArgs {
 struct RemoveArgs {
     /// Name of the secret
     name: String,
-    /// Also remove the cluster's CA for HTTPS, which ends all logins
+    /// Allow removing the cluster's HTTPS CA, which invalidates all logins
     #[arg(long)]
     force: bool,
 }
@@ -72,7 +75,7 @@ async fn put(client: &Client, common: &Common, args: PutArgs) -> Result<u8> {
         print(&format!("{} is now at version {}\n", view.name, view.version))?;
         if view.version > 1 && !view.apps.is_empty() {
             let apps = view.apps.join(", ");
-            print(&format!("running tasks keep the old value until a restart of {apps}\n"))?;
+            print(&format!("running tasks keep the old value until you restart {apps}\n"))?;
         }
     }
     Ok(0)
@@ -84,14 +87,15 @@ async fn value(name: &str, file: Option<&Path>) -> Result<Secret> {
         Some(file) if file.as_os_str() != "-" => {
             let opened = std::fs::File::open(file).with_context(|| {
                 format!(
-                    "opening {} (the value is read from a file, not given here)",
+                    "failed to open {} (the value is read from a file, not from the command \
+                     line)",
                     file.display()
                 )
             })?;
             bounded(opened)?
         }
         None if stdin().is_terminal() => {
-            ask_hidden(&format!("value of {name}: ")).await?.into_bytes()
+            ask_hidden(&format!("value for {name}: ")).await?.into_bytes()
         }
         _ => bounded(stdin())?,
     };
@@ -104,9 +108,9 @@ async fn value(name: &str, file: Option<&Path>) -> Result<Secret> {
 fn bounded(from: impl Read) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let limit = SECRET_BYTES_MAX as u64 + 1;
-    from.take(limit).read_to_end(&mut bytes).context("reading the value")?;
+    from.take(limit).read_to_end(&mut bytes).context("failed to read the value")?;
     if bytes.len() > SECRET_BYTES_MAX {
-        bail!("the value is over {SECRET_BYTES_MAX} bytes; mount larger files as a volume");
+        bail!("the value exceeds {SECRET_BYTES_MAX} bytes; mount larger files as a volume");
     }
     Ok(bytes)
 }
@@ -117,7 +121,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let all: Secrets = serde_json::from_value(answer).context("reading the secrets")?;
+    let all: Secrets = serde_json::from_value(answer).context("failed to parse the secret list")?;
     let mut table = Table::new(&["NAME", "VERSION", "CHANGED", "APPS"]);
     for view in all.secrets {
         let jobs = view.jobs.iter().map(|job| format!("job:{job}"));
@@ -133,10 +137,11 @@ async fn remove(client: &Client, common: &Common, args: &RemoveArgs) -> Result<u
     let path = path(&args.name) + if args.force { "?force=true" } else { "" };
     let answer = client.call(Method::DELETE, &path, None).await?;
     if let Some(view) = shown(common, answer)? {
-        print(&format!("{} is removed\n", view.name))?;
+        print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {
             let apps = view.apps.join(", ");
-            print(&format!("running tasks of {apps} keep it; new ones wait for it\n"))?;
+            print(&format!("running tasks of {apps} keep their value; new tasks wait until the secret \
+                 exists again\n"))?;
         }
         if !view.jobs.is_empty() {
             print(&format!(
@@ -148,13 +153,13 @@ async fn remove(client: &Client, common: &Common, args: &RemoveArgs) -> Result<u
     Ok(0)
 }
 
-/// Print the answer if the user wants JSON; else return it, to be printed as text.
+/// Prints the response with `--json`; otherwise returns it for text output.
 fn shown(common: &Common, answer: Value) -> Result<Option<SecretView>> {
     if common.json {
         print_json(&answer)?;
         return Ok(None);
     }
-    Ok(Some(serde_json::from_value(answer).context("reading the answer")?))
+    Ok(Some(serde_json::from_value(answer).context("failed to parse the response")?))
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ pub struct SettingsArgs {
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) =
-        text.split_once('=').ok_or("write NAME=VALUE, such as dropout-tolerance=30s")?;
+        text.split_once('=').ok_or("expected NAME=VALUE, for example dropout-tolerance=30s")?;
     Ok((name.into(), value.into()))
 }
 

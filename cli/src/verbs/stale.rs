@@ -1,4 +1,4 @@
-//! Handles answers of a node that reaches no master: they are marked as its own, not the cluster's.
+//! Handles stale responses, which a node serves from local data when it cannot reach a master.
 
 use crate::client::{Client, ClientError};
 use crate::output::note;
@@ -7,15 +7,15 @@ use bramble_protocol::native::AttentionView;
 use http::header::WARNING;
 use http::{HeaderMap, Method, StatusCode};
 
-/// Set by a node on answers from its own data.
+/// Marks a response served from the node's local data.
 const STALE_HEADER: &str = "x-bramble-stale";
 
-/// Why an answer may be out of date; `None` if it comes from the cluster.
+/// Returns why a response may be out of date, or `None` if it comes from the cluster.
 pub fn reason(headers: &HeaderMap) -> Option<String> {
     headers.get(STALE_HEADER)?;
     let warning = headers.get(WARNING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     // `110 - "text"`, the form of RFC 7234.
-    let words = warning.split('"').nth(1).unwrap_or("no master answers this node");
+    let words = warning.split('"').nth(1).unwrap_or("this node cannot reach a master");
     Some(format!("{words}; this may be out of date"))
 }
 
@@ -24,7 +24,7 @@ pub fn warn(reason: &str) {
     note!("bramble: warning: {reason}");
 }
 
-/// If a verb failed because no master answers, add what this node can still show.
+/// Adds a hint about locally available data if a command failed because no master is reachable.
 pub async fn with_hint(client: &Client, error: Error) -> Error {
     let (status, message) = match error.downcast_ref::<ClientError>() {
         Some(ClientError::Refused { status, message })
@@ -38,8 +38,8 @@ pub async fn with_hint(client: &Client, error: Error) -> Error {
         Ok((headers, _)) if reason(&headers).is_some() => {
             let ways_out = AttentionView::no_quorum(&message).remedy;
             let message = format!(
-                "{message}; `bramble ps` shows the tasks that this node knows of\n\
-                 If the cluster has no quorum, {ways_out}"
+                "{message}; `bramble ps` shows this node's local tasks\nIf the cluster has \
+                 no quorum, {ways_out}"
             );
             ClientError::Refused { status, message }.into()
         }
@@ -63,6 +63,6 @@ mod tests {
         assert!(said.starts_with("no master answers: these are the tasks of this node"), "{said}");
         assert!(said.ends_with("out of date"), "{said}");
         headers.remove(WARNING);
-        assert!(reason(&headers).is_some_and(|said| said.contains("no master answers")));
+        assert!(reason(&headers).is_some_and(|said| said.contains("cannot reach a master")));
     }
 }

@@ -1,4 +1,4 @@
-//! `status`: the cluster on one screen.
+//! `status`: prints an overview of the cluster.
 
 use super::agents::{state, used};
 use super::{Common, list, number, rollouts, text};
@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use bramble_protocol::native::{MasterView, OwnNode, Status};
 use serde_json::Value;
 
-/// Apps that are listed: first those that are not as they should be.
+/// Maximum number of apps listed; degraded apps come first.
 const APPS_SHOWN: usize = 15;
-/// Seconds after which a master that says nothing counts as away.
+/// Seconds without contact after which a master counts as unreachable.
 const SILENT_S: u64 = 5;
 
 pub async fn run(client: &Client, common: &Common) -> Result<u8> {
@@ -30,12 +30,12 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let status: Status = serde_json::from_value(answer).context("reading the status")?;
+    let status: Status = serde_json::from_value(answer).context("failed to parse the status")?;
     let masters = client.get("/v1/bramble/masters").await.ok();
     let masters = masters.and_then(|all| serde_json::from_value::<Vec<MasterView>>(all).ok());
     let mut out = format!(
         "cluster  {}\nnode     {} (bramble {}, up {})\nleader   {}\n",
-        status.cluster.as_deref().unwrap_or("not founded yet"),
+        status.cluster.as_deref().unwrap_or("not bootstrapped yet"),
         status.node,
         status.version,
         age(status.uptime_seconds),
@@ -68,20 +68,20 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
     }
     for clone in &status.clones {
         out += &format!(
-            "\na second machine runs with the key of {} ({}): the one at {} is refused; give it a \
-             new identity with `bramble reset-identity`\n",
+            "\nanother host is using the key of {} ({}); connections from {} are rejected. \
+             Run `bramble reset-identity` on that host\n",
             clone.name, clone.address, clone.refused
         );
     }
     let waiting: Vec<String> =
         rollouts::under_way(client).await?.iter().flat_map(rollouts::told).collect();
     if !waiting.is_empty() {
-        out += &format!("\nwaiting for you\n  {}\n", waiting.join("\n  "));
+        out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));
     }
-    // What waits for a decision is told above, with more.
+    // Deployments that await promotion are listed above in more detail.
     let mut needs = status.attention.iter().filter(|one| one.kind != "waits-for-you").peekable();
     if needs.peek().is_some() {
-        out += "\nneeds you\n";
+        out += "\nalerts\n";
         needs.for_each(|one| {
             out += &format!("  {}: {}\n    {}\n", one.subject, one.what, one.remedy)
         });
@@ -93,15 +93,15 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
 fn master(master: &MasterView) -> String {
     let away = !master.answers && master.heard_seconds_ago.is_none_or(|ago| ago > SILENT_S);
     let note = match (master.leader, away, master.standing.as_str()) {
-        (true, ..) => " (leads)",
-        (false, true, _) => " (away)",
+        (true, ..) => " (leader)",
+        (false, true, _) => " (unreachable)",
         (false, false, "voter") => "",
-        _ => " (does not vote)",
+        _ => " (non-voter)",
     };
     format!("{}{note}", master.name)
 }
 
-/// The apps that are not as they should be, then the others, as many as fit.
+/// Renders the app table, degraded apps first.
 fn told_apps(apps: &[Value]) -> String {
     if apps.is_empty() {
         return String::new();

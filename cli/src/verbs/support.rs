@@ -1,4 +1,4 @@
-//! `support-bundle`: collects what others need to find a fault into one archive, without anything secret.
+//! `support-bundle`: collects diagnostics into an archive, with secrets redacted.
 
 use super::{Common, encode};
 use crate::client::Client;
@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tar::{Builder, Header};
 
-/// What the API tells: name of the file, and path.
+/// API responses to collect: file name and route.
 const ANSWERS: [(&str, &str); 12] = [
     ("status.json", "/v1/bramble/status"),
     ("agents.json", "/v1/bramble/agents"),
@@ -30,7 +30,7 @@ const ANSWERS: [(&str, &str); 12] = [
     ("volumes.json", "/v1/bramble/volumes"),
     ("config.json", "/config"),
 ];
-/// What this machine tells: name of the file, and command.
+/// Host diagnostics to collect: file name and command.
 const COMMANDS: [(&str, &[&str]); 6] = [
     ("machine/kernel.txt", &["uname", "-a"]),
     ("machine/memory.txt", &["cat", "/proc/meminfo"]),
@@ -39,7 +39,7 @@ const COMMANDS: [(&str, &[&str]); 6] = [
     ("machine/log.txt", &["journalctl", "--no-pager", "-u", "bramble", "-n", "5000"]),
     ("machine/image-log.txt", &["tail", "-n", "5000", "/run/log/bramble.log"]),
 ];
-/// Keys whose values may hold secrets: how long they are is told instead.
+/// Keys whose values may contain secrets. Only their length is recorded.
 const HIDDEN: [&str; 12] = [
     "env",
     "environment",
@@ -54,22 +54,22 @@ const HIDDEN: [&str; 12] = [
     "lastWords",
     "labels",
 ];
-/// Apps about which is asked why they do not run.
+/// Maximum number of apps for which `why` is collected.
 const APPS_ASKED: usize = 100;
 
 #[derive(Args, Clone, Debug)]
 pub struct SupportArgs {
-    /// File to write [default: bramble-support-TIME.tar.gz]
+    /// Output file [default: bramble-support-TIME.tar.gz]
     file: Option<PathBuf>,
 }
 
 pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
-    // Nobody is helped by a file about nothing.
+    // Fail early if the node is unreachable, instead of writing an empty bundle.
     client.get("/v1/bramble/node").await?;
     let file =
-        std::fs::File::create(&path).with_context(|| format!("writing {}", path.display()))?;
+        std::fs::File::create(&path).with_context(|| format!("failed to write {}", path.display()))?;
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
     let mut add = |name: &str, content: &[u8]| {
         let mut header = Header::new_gnu();
@@ -82,7 +82,7 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
     for (name, path) in ANSWERS {
         let answer = match client.get(path).await {
             Ok(answer) => answer,
-            // What does not answer is a finding, too.
+            // A failed request is useful diagnostic information too.
             Err(error) => Value::String(format!("{error}")),
         };
         if name == "apps.json" {
@@ -105,16 +105,16 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
         add("metrics.txt", &body.to_bytes())?;
     }
     for (name, words) in COMMANDS {
-        // A machine without such a command tells less.
+        // Skip commands that this host does not have.
         if let Ok(output) = Command::new(words[0]).args(&words[1..]).output() {
             add(name, without_url_paths(&String::from_utf8_lossy(&output.stdout)).as_bytes())?;
         }
     }
-    archive.into_inner()?.finish().with_context(|| format!("writing {}", path.display()))?;
+    archive.into_inner()?.finish().with_context(|| format!("failed to write {}", path.display()))?;
     if !common.json {
         print(&format!(
-            "{} is written. Commands, environment and labels of apps are left out; names of machines, apps and \
-             images, addresses, and the log of bramble are in it\n",
+            "wrote {}. It excludes app commands, environment variables and labels. It \
+             includes node, app and image names, addresses and bramble's log\n",
             path.display()
         ))?;
     }
@@ -127,7 +127,7 @@ fn without_secrets(value: Value) -> Value {
         Value::Object(fields) => {
             let fields = fields.into_iter().map(|(key, value)| match hidden(&key, &value) {
                 true => {
-                    let told = format!("left out, {} characters", value.to_string().len());
+                    let told = format!("redacted, {} characters", value.to_string().len());
                     (key, Value::String(told))
                 }
                 false => (key, without_secrets(value)),
@@ -140,7 +140,7 @@ fn without_secrets(value: Value) -> Value {
     }
 }
 
-/// The text, where addresses have neither user nor what follows `?`: both may hold keys.
+/// Redacts the user info and query string of URLs, because both may contain credentials.
 fn without_queries(text: &str) -> String {
     let parts = text.split_inclusive([' ', '\n', '"', '\'', ',']).map(|part| {
         let (address, end) = match part.rfind([' ', '\n', '"', '\'', ',']) {

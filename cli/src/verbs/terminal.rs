@@ -16,10 +16,10 @@ impl RawTerminal {
         if !stdin().is_terminal() {
             return Ok(None);
         }
-        let before = termios::tcgetattr(stdin()).context("reading the terminal's mode")?;
+        let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
         let mut raw = before.clone();
         termios::cfmakeraw(&mut raw);
-        termios::tcsetattr(stdin(), SetArg::TCSANOW, &raw).context("setting the terminal raw")?;
+        termios::tcsetattr(stdin(), SetArg::TCSANOW, &raw).context("failed to set the terminal to raw mode")?;
         Ok(Some(Self { before }))
     }
 }
@@ -39,11 +39,11 @@ pub struct Silence {
 impl Silence {
     /// Turn off the echo of standard input.
     pub fn begin() -> Result<Self> {
-        let before = termios::tcgetattr(stdin()).context("reading the terminal's mode")?;
+        let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
         let mut silent = before.clone();
         silent.local_flags.remove(LocalFlags::ECHO);
         termios::tcsetattr(stdin(), SetArg::TCSAFLUSH, &silent)
-            .context("switching the terminal's echo off")?;
+            .context("failed to disable terminal echo")?;
         Ok(Self { before })
     }
 }
@@ -59,7 +59,7 @@ impl Drop for Silence {
 pub async fn ask_hidden(question: &str) -> Result<String> {
     let _silent = Silence::begin()?;
     let mut prompt = stderr();
-    write!(prompt, "{question}").and_then(|()| prompt.flush()).context("asking")?;
+    write!(prompt, "{question}").and_then(|()| prompt.flush()).context("failed to write the prompt")?;
     let typed = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         stdin().lock().read_line(&mut line).map(|_| line)
@@ -69,9 +69,9 @@ pub async fn ask_hidden(question: &str) -> Result<String> {
         _ = tokio::signal::ctrl_c() => None,
     };
     // The newline that the user typed was not shown either.
-    writeln!(prompt).context("asking")?;
-    let Some(typed) = typed else { bail!("stopped; nothing was changed") };
-    let mut line = typed.context("reading what was typed")?.context("reading what was typed")?;
+    writeln!(prompt).context("failed to write the prompt")?;
+    let Some(typed) = typed else { bail!("canceled; nothing was changed") };
+    let mut line = typed.context("failed to read input")?.context("failed to read input")?;
     let kept = line.trim_end_matches(['\r', '\n']).len();
     line.truncate(kept);
     Ok(line)

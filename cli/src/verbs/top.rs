@@ -1,4 +1,4 @@
-//! `top`: shows what machines and apps use right now.
+//! `top`: shows live resource usage of nodes and apps.
 
 use super::Common;
 use crate::client::Client;
@@ -20,16 +20,16 @@ const APPS_SHOWN: usize = 30;
 
 #[derive(Args, Clone, Debug)]
 pub struct TopArgs {
-    /// Seconds between two looks
+    /// Refresh interval in seconds
     #[arg(short, long, value_name = "SECONDS", default_value_t = 2,
         value_parser = clap::value_parser!(u64).range(1..=3600))]
     delay: u64,
-    /// Print it once, as is done without a terminal
+    /// Print once and exit (the default without a terminal)
     #[arg(long)]
     once: bool,
 }
 
-/// What an app used since the last look.
+/// An app's usage since the previous sample.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct AppRow {
     tasks: usize,
@@ -64,7 +64,7 @@ pub async fn run(client: &Client, common: &Common, args: TopArgs) -> Result<u8> 
 
 async fn look(client: &Client) -> Result<Vec<MachineUsage>> {
     let answer = client.get("/v1/bramble/usage").await?;
-    serde_json::from_value(answer).context("reading the answer")
+    serde_json::from_value(answer).context("failed to parse the response")
 }
 
 /// Cores that were busy.
@@ -89,7 +89,7 @@ fn apps(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> BTreeMap
             let row = rows.entry(task.app.to_string()).or_default();
             row.tasks += 1;
             row.memory += task.memory_bytes;
-            // One that began meanwhile has used all of it since.
+            // A task that started after the previous sample used all its CPU time since then.
             row.cpus += busy(known.map_or(0, |known| known.busy_ms), task.busy_ms, seconds);
         }
         for (app, traffic) in &machine.measured.traffic {
@@ -106,7 +106,7 @@ fn apps(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> BTreeMap
 }
 
 fn told(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> String {
-    let mut table = Table::new(&["MACHINE", "CPUS", "MEMORY", "DISK FREE", "HEAT"]);
+    let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
     for ((name, cpus), machine) in machines(before, now, seconds).into_iter().zip(now) {
         let whole = &machine.measured.machine;
         let memory = whole.memory_bytes.saturating_sub(whole.memory_available_bytes);

@@ -1,4 +1,4 @@
-//! `traffic`: shows the HTTP requests that this node's gateway has answered.
+//! `traffic`: shows the HTTP requests that this node's gateway has served.
 
 use super::Common;
 use crate::output::{print, print_json};
@@ -16,7 +16,7 @@ use tokio::net::UnixStream;
 
 #[derive(Args, Clone, Debug)]
 pub struct TrafficArgs {
-    /// The last 1,000 requests, a line each
+    /// Print the access log of the last 1,000 requests
     #[arg(long)]
     log: bool,
 }
@@ -41,17 +41,17 @@ pub async fn run(common: &Common, args: TrafficArgs) -> Result<u8> {
 
 async fn ask(common: &Common) -> Result<Traffic> {
     let socket = common.run_dir().join(GATEWAY_SOCKET);
-    let hint = || format!("asking the gateway at {}: is a node running here?", socket.display());
+    let hint = || format!("failed to query the gateway at {} (is a node running on this host?)", socket.display());
     let mut stream = UnixStream::connect(&socket).await.with_context(hint)?;
     write_frame(&mut stream, &ToGateway::Traffic).await.with_context(hint)?;
     match read_frame(&mut stream).await.with_context(hint)? {
         Some(FromGateway::Traffic(traffic)) => Ok(*traffic),
-        _ => bail!("the gateway gave no answer: it is of an older version"),
+        _ => bail!("no response from the gateway: it runs an older version"),
     }
 }
 
 fn summary(traffic: &Traffic) -> String {
-    let mut table = Table::new(&["APP", "REQUESTS", "PER SECOND", "ERRORS", "MEDIAN", "99 %"]);
+    let mut table = Table::new(&["APP", "REQUESTS", "PER SECOND", "ERRORS", "MEDIAN", "P99"]);
     for (id, app) in &traffic.apps {
         let within = |percent| match app.within_ms(percent) {
             Some(ms) => format!("<= {ms} ms"),

@@ -1,5 +1,5 @@
-//! `user`: adds, lists and removes users of the API, their passwords and tokens. A password is typed or read from a
-//! pipe, never given on the command line, where every user of the machine could see it.
+//! `user`: manages API users, passwords and tokens. Passwords are typed or piped, never passed on
+//! the command line, where every user of the host could see them.
 
 use super::terminal::ask_hidden;
 use super::{Common, encode};
@@ -27,41 +27,48 @@ pub struct UserArgs {
 
 #[derive(Subcommand, Debug)]
 enum UserVerb {
-    /// Add a user, or change what an existing one may do; asks for a password, or reads it from a pipe
+    /// Add a user or change a user's permissions
     ///
-    /// After `bramble user add ann`, ann may see everything; after `bramble user add joe operate:/shop view`, joe may
-    /// change the apps below /shop, and see the others.
+    /// Prompts for a new user's password, or reads it from a pipe.
+    ///
+    /// `bramble user add ann` gives ann read access to everything. `bramble user add joe
+    /// operate:/shop view` lets joe change apps under /shop and view all others.
     Add(AddArgs),
-    /// List users with their roles and tokens; without the admin role, only yourself
-    Ls,
-    /// Change a password, which ends the user's logins
+    /// List users with their roles and tokens
     ///
-    /// Changing your own requires the current one. From a pipe, the first line is the new password and the
-    /// second the current one.
+    /// Without the admin role, only your own user is listed.
+    Ls,
+    /// Change a password and revoke the user's logins
+    ///
+    /// Changing your own password requires the current one. With piped input, the first line is the
+    /// new password and the second is the current one.
     Passwd(PasswdArgs),
-    /// Remove a user with all tokens
+    /// Remove a user and all of their tokens
     Rm(NameArgs),
-    /// Make a token for a program, which it sends instead of a password; it is shown only once
+    /// Create an API token
+    ///
+    /// Programs send the token instead of a password. It is shown only once.
     Token(TokenArgs),
-    /// Remove a token
+    /// Revoke an API token
     RmToken(TokenNameArgs),
 }
 
 #[derive(Args, Debug)]
 struct AddArgs {
-    /// Name: letters, digits and `._-@`
+    /// User name: letters, digits and `._-@`
     #[arg(value_parser = user_name)]
     name: String,
-    /// `view`, `operate` or `admin`; for a group only: `operate:/shop` [default for a new user: view]
+    /// Roles: `view`, `operate` or `admin`, optionally limited to a group, e.g. `operate:/shop`
+    /// [default for a new user: view]
     rights: Vec<String>,
-    /// No password, also if there was one: the user has tokens only
+    /// Allow token authentication only, and remove any existing password
     #[arg(long)]
     no_password: bool,
 }
 
 #[derive(Args, Debug)]
 struct PasswdArgs {
-    /// Name of the user [default: oneself, after a login]
+    /// User name [default: the logged-in user]
     #[arg(value_parser = user_name)]
     name: Option<String>,
 }
@@ -75,16 +82,16 @@ struct NameArgs {
 
 #[derive(Args, Debug)]
 struct TokenArgs {
-    /// Name of the user, whose rights the token has
+    /// User whose permissions the token has
     #[arg(value_parser = user_name)]
     user: String,
-    /// Name of the token, for example of the program
+    /// Token name, e.g. the program that uses it
     #[arg(value_parser = user_name)]
     name: String,
-    /// Days for which it is valid [default: until it is removed]
+    /// Lifetime in days [default: no expiry]
     #[arg(long)]
     days: Option<u32>,
-    /// Ask for your password, so that the token can outlast your login
+    /// Prompt for your password, so that the token can outlive your login
     #[arg(long)]
     confirm_password: bool,
 }
@@ -106,13 +113,13 @@ pub async fn run(client: &Client, common: &Common, args: UserArgs) -> Result<u8>
         UserVerb::Passwd(args) => passwd(client, common, args.name).await,
         UserVerb::Rm(args) => {
             client.call(Method::DELETE, &path(&args.name), None).await?;
-            done(common, &format!("{} is removed\n", args.name))
+            done(common, &format!("removed user {}\n", args.name))
         }
         UserVerb::Token(args) => token(client, common, args).await,
         UserVerb::RmToken(args) => {
             let path = token_path(client, &args.user, &args.name).await?;
             client.call(Method::DELETE, &path, None).await?;
-            done(common, &format!("the token {} of {} is removed\n", args.name, args.user))
+            done(common, &format!("revoked token {} of user {}\n", args.name, args.user))
         }
     }
 }
@@ -122,7 +129,7 @@ fn path(name: &str) -> String {
 }
 
 async fn whoami(client: &Client) -> Result<WhoAmI> {
-    serde_json::from_value(client.get("/v1/bramble/whoami").await?).context("reading the response")
+    serde_json::from_value(client.get("/v1/bramble/whoami").await?).context("failed to parse the response")
 }
 
 /// Users manage their own tokens without the admin role.
@@ -152,7 +159,7 @@ async fn add(client: &Client, common: &Common, args: AddArgs) -> Result<u8> {
     let known = user(client, &args.name).await?.is_some();
     if known && args.rights.is_empty() && !args.no_password {
         bail!(
-            "{0} is a user already: name the rights that {0} should have from now on, or change the password with \
+            "user {0} already exists. Specify new roles, or change the password with \
              `bramble user passwd {0}`",
             args.name
         );
@@ -174,17 +181,17 @@ async fn add(client: &Client, common: &Common, args: AddArgs) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let user: UserView = serde_json::from_value(answer).context("reading the answer")?;
-    done(common, &format!("{} has the rights {}\n", user.name, told(&user)))
+    let user: UserView = serde_json::from_value(answer).context("failed to parse the response")?;
+    done(common, &format!("{} has roles: {}\n", user.name, told(&user)))
 }
 
 async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
     let users = users(client).await?;
-    let users: Users = serde_json::from_value(users).context("reading the users")?;
+    let users: Users = serde_json::from_value(users).context("failed to parse the user list")?;
     Ok(users.users.into_iter().find(|user| user.name == name))
 }
 
-/// `operate:/shop` and the like, as JSON. Of several for one group, the highest counts.
+/// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
 fn rights(words: &[String]) -> Result<Value> {
     const GRADES: [&str; 3] = ["view", "operate", "admin"];
     let mut rights: BTreeMap<String, usize> = BTreeMap::new();
@@ -192,7 +199,8 @@ fn rights(words: &[String]) -> Result<Value> {
         let (grade, group) = word.split_once(':').unwrap_or((word, "/"));
         let Some(grade) = GRADES.iter().position(|known| *known == grade) else {
             bail!(
-                "{word:?} is no right: write view, operate or admin, or for example operate:/shop"
+                "invalid role {word:?}: expected view, operate or admin, optionally with a \
+                 group, such as operate:/shop"
             );
         };
         let known = rights.entry(format!("/{}", group.trim_matches('/'))).or_default();
@@ -205,7 +213,7 @@ fn rights(words: &[String]) -> Result<Value> {
 fn user_name(text: &str) -> Result<String, &'static str> {
     match is_user_name(text) {
         true => Ok(text.to_string()),
-        false => Err("use letters, digits and '._-@', at most 64"),
+        false => Err("use at most 64 letters, digits and '._-@'"),
     }
 }
 
@@ -220,18 +228,18 @@ fn told(user: &UserView) -> String {
 async fn passwd(client: &Client, common: &Common, name: Option<String>) -> Result<u8> {
     let own = whoami(client).await?.user;
     let Some(name) = name.filter(|name| Some(name) != own.as_ref()) else {
-        let Some(own) = own else { bail!("you are not logged in; name the user") };
+        let Some(own) = own else { bail!("not logged in; specify a user name") };
         let mut change = json!({ "password": password(&own).await? });
         change["currentPassword"] = current_password().await?.into();
         client.call(Method::PUT, "/v1/bramble/whoami", Some(&serde_json::to_vec(&change)?)).await?;
         return done(common, "password changed; run `bramble login` again\n");
     };
     if user(client, &name).await?.is_none() {
-        bail!("user '{name}' does not exist; `bramble user add` makes one");
+        bail!("user '{name}' does not exist. Create it with `bramble user add`");
     }
     let body = serde_json::to_vec(&json!({ "password": password(&name).await? }))?;
     client.call(Method::PUT, &path(&name), Some(&body)).await?;
-    done(common, &format!("{name} has a new password\n"))
+    done(common, &format!("changed the password of {name}\n"))
 }
 
 /// Ask for a new password twice, or read one line from a pipe.
@@ -239,9 +247,9 @@ async fn password(name: &str) -> Result<String> {
     if !stdin().is_terminal() {
         return piped_line();
     }
-    let typed = ask_hidden(&format!("password of {name}: ")).await?;
-    if ask_hidden("once more: ").await? != typed {
-        bail!("the two differ; nothing was changed");
+    let typed = ask_hidden(&format!("password for {name}: ")).await?;
+    if ask_hidden("confirm password: ").await? != typed {
+        bail!("the passwords do not match; nothing was changed");
     }
     Ok(typed)
 }
@@ -252,7 +260,7 @@ async fn current_password() -> Result<String> {
 
 fn piped_line() -> Result<String> {
     let mut line = String::new();
-    stdin().lock().take(4096).read_line(&mut line).context("reading the password")?;
+    stdin().lock().take(4096).read_line(&mut line).context("failed to read the password")?;
     Ok(line.trim_end_matches(['\r', '\n']).to_string())
 }
 
@@ -260,7 +268,8 @@ async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> 
     let tokens = user(client, &args.user).await?.map(|user| user.tokens).unwrap_or_default();
     if tokens.iter().any(|token| token.name == args.name) {
         bail!(
-            "{0} has a token {1} already, which a program may use: `bramble user rm-token {0} {1}` removes it",
+            "{0} already has a token named {1}, which may be in use. Revoke it first with \
+             `bramble user rm-token {0} {1}`",
             args.user,
             args.name
         );
@@ -283,7 +292,7 @@ async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> 
         print_json(&answer)?;
         return Ok(0);
     }
-    let token: NewToken = serde_json::from_value(answer).context("reading the answer")?;
+    let token: NewToken = serde_json::from_value(answer).context("failed to parse the response")?;
     print(&format!("{}\n", token.token))?;
     Ok(0)
 }
@@ -300,8 +309,8 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let all: Users = serde_json::from_value(answer).context("reading the users")?;
-    let mut table = Table::new(&["NAME", "RIGHTS", "PASSWORD", "TOKENS"]);
+    let all: Users = serde_json::from_value(answer).context("failed to parse the user list")?;
+    let mut table = Table::new(&["NAME", "ROLES", "PASSWORD", "TOKENS"]);
     for user in &all.users {
         let tokens = user.tokens.iter().map(|token| match &token.expires_at {
             Some(end) => format!("{} (until {end})", token.name),

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 #[derive(Args, Debug)]
 pub struct VersionsArgs {
-    /// App id, with or without its leading slash
+    /// App ID (the leading slash is optional)
     #[arg(value_parser = super::name)]
     pub(super) app: String,
 }
@@ -24,12 +24,12 @@ pub async fn run(client: &Client, common: &Common, args: VersionsArgs) -> Result
     }
     let back = why::ask(client, &args.app).await?;
     let back = back.get("wayBack").map(|back| text(back, "version")).unwrap_or_default();
-    let mut table = Table::new(&["VERSION", "INSTANCES", "RUNS", ""]);
+    let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", ""]);
     for (at, version) in list(&answer, "versions").iter().filter_map(Value::as_str).enumerate() {
         let app = client.get(&format!("{path}/{version}")).await?;
         let note = match at {
-            0 => "now",
-            _ if version == back => "`rollback` leads here",
+            0 => "current",
+            _ if version == back => "rollback target",
             _ => "",
         };
         let instances = number(&app, "instances").to_string();

@@ -22,16 +22,17 @@ pub struct VolumeArgs {
 
 #[derive(Subcommand, Debug)]
 enum VolumeVerb {
-    /// List persistent volumes: whose they are, what is reserved and what is used
+    /// List persistent volumes with their apps and disk usage
     Ls,
-    /// Remove a volume that no task uses, with its data; one of a resting instance takes the
-    /// instance's other volumes along
+    /// Remove an unused volume and its data
+    ///
+    /// If the volume belongs to a stopped instance, that instance's other volumes are removed too.
     Rm(IdArgs),
 }
 
 #[derive(Args, Debug)]
 struct IdArgs {
-    /// Id of the volume
+    /// Volume ID
     id: String,
 }
 
@@ -48,7 +49,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("reading the volumes")?;
+    let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("failed to parse the volume list")?;
     print(&table(volumes))?;
     Ok(0)
 }
@@ -57,7 +58,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
 pub(super) async fn on_node(client: &Client, node: &str) -> Result<String> {
     let answer = client.get("/v1/bramble/volumes").await?;
     let mut volumes: Vec<VolumeView> =
-        serde_json::from_value(answer).context("reading the volumes")?;
+        serde_json::from_value(answer).context("failed to parse the volume list")?;
     let by_name = volumes.iter().any(|volume| volume.host == node);
     volumes.retain(|volume| {
         let there = if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
@@ -84,20 +85,20 @@ fn table(volumes: Vec<VolumeView>) -> String {
 
 fn words(volume: &VolumeView) -> String {
     match (volume.state, &volume.kept_until) {
-        (VolumeState::Used, _) => "used".into(),
-        (VolumeState::Kept, None) => "kept".into(),
+        (VolumeState::Used, _) => "in use".into(),
+        (VolumeState::Kept, None) => "retained".into(),
         (VolumeState::Kept, Some(until)) => {
-            format!("app removed, kept until {}", until.get(..DATE_CHARS).unwrap_or(until))
+            format!("app removed, retained until {}", until.get(..DATE_CHARS).unwrap_or(until))
         }
         (VolumeState::GivenUp, _) => "being removed".into(),
-        (VolumeState::LeftOver, _) => "left over".into(),
+        (VolumeState::LeftOver, _) => "orphaned".into(),
     }
 }
 
 /// A message about the volumes that an app leaves behind; empty if it has none.
 pub(super) async fn left_by(client: &Client, app: &str) -> Result<String> {
     let answer = client.get("/v1/bramble/volumes").await?;
-    let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("reading the volumes")?;
+    let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("failed to parse the volume list")?;
     let own = |volume: &&VolumeView| {
         let same = |of: &str| of.trim_matches('/') == app.trim_matches('/');
         volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(same)
@@ -108,8 +109,8 @@ pub(super) async fn left_by(client: &Client, app: &str) -> Result<String> {
     }
     let hosts = hosts.into_iter().collect::<Vec<_>>().join(", ");
     Ok(format!(
-        "its data stays on {hosts} for 7 days: the same app gets it back, `bramble volume ls` shows and \
-        removes it\n"
+        "volume data is retained on {hosts} for 7 days and reused if you redeploy the app. \
+         Manage it with `bramble volume ls` and `bramble volume rm`\n"
     ))
 }
 
@@ -120,6 +121,6 @@ async fn remove(client: &Client, common: &Common, id: &str) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    print(&format!("{id} is given up: its agent removes the data\n"))?;
+    print(&format!("removing {id}; its agent will delete the data\n"))?;
     Ok(0)
 }

@@ -9,12 +9,12 @@ use bramble_protocol::native::{EndView, ForecastView, LostPortView, ObstacleView
 use clap::Args;
 use serde_json::Value;
 
-/// Seconds for which the end of a task still counts as a problem.
+/// Seconds for which a task exit still counts as a problem.
 const LATELY_S: u64 = 300;
 
 #[derive(Args, Debug)]
 pub struct WhyArgs {
-    /// App id, with or without its leading slash, or the name of a job
+    /// App ID (the leading slash is optional) or job name
     pub(super) app: String,
 }
 
@@ -30,7 +30,7 @@ pub async fn run(client: &Client, common: &Common, args: WhyArgs) -> Result<u8> 
         print_json(&answer)?;
         return Ok(0);
     }
-    let why: Why = serde_json::from_value(answer).context("reading the answer")?;
+    let why: Why = serde_json::from_value(answer).context("failed to parse the response")?;
     let mut text = told(&why);
     if !why.deployments.is_empty() {
         let all = rollouts::under_way(client).await?;
@@ -41,16 +41,16 @@ pub async fn run(client: &Client, common: &Common, args: WhyArgs) -> Result<u8> 
     Ok(0)
 }
 
-/// The API's answer about one app.
+/// Fetches the API's diagnosis of an app.
 pub(super) async fn ask(client: &Client, app: &str) -> Result<Value> {
     let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
     Ok(client.get(&path).await?)
 }
 
-/// The answer as text, one fact per line.
+/// Renders the diagnosis, one fact per line.
 fn told(why: &Why) -> String {
     let mut lines = vec![format!(
-        "{}: {} of {} instances run, {} start, {} wait",
+        "{}: {}/{} running, {} starting, {} pending",
         why.app, why.running, why.instances, why.staging, why.waiting
     )];
     if let Some(outage) = &why.outage {
@@ -58,22 +58,22 @@ fn told(why: &Why) -> String {
         return format!("{}\n{}\n  {}\n", lines[0], outage.what, outage.remedy);
     }
     if is_well(why) {
-        lines.push("nothing is wrong".into());
+        lines.push("no problems found".into());
     }
     if let Some(back) = &why.taken_back {
         lines.push(format!(
-            "version {} was taken back at {}: {}",
+            "version {} was rolled back at {}: {}",
             back.version, back.at, back.reason
         ));
     }
     lines.extend(why.scaled.clone());
     let unread = why.unread_metric.iter();
     lines.extend(
-        unread.map(|why| format!("its number of instances stays, as a metric is unknown: {why}")),
+        unread.map(|why| format!("autoscaling is paused because a metric is unavailable: {why}")),
     );
     lines.extend(why.progress.iter().map(|(task, message)| format!("task {task}: {message}")));
     if why.delay_seconds > 0 {
-        lines.push(format!("after failures, the next launch waits {} s", why.delay_seconds));
+        lines.push(format!("backing off after failures; next launch in {} s", why.delay_seconds));
     }
     match why.ends.is_empty() {
         true => lines.extend(why.last_failure.iter().map(|text| format!("last failure: {text}"))),
@@ -107,34 +107,34 @@ fn is_well(why: &Why) -> bool {
 fn lost_port(lost: &LostPortView) -> Vec<String> {
     let port = lost.port;
     let app = lost.app.iter().map(|app| {
-        format!("service port {port} belongs to {app}, which had it first: choose another one")
+        format!("service port {port} is already assigned to {app}. Choose another port")
     });
     let hosts = (!lost.hosts.is_empty()).then(|| {
         let hosts = lost.hosts.join(", ");
         format!(
-            "service port {port} is in use by another program or task on {hosts}, which keeps it"
+            "service port {port} is in use by another process or task on {hosts}"
         )
     });
     app.chain(hosts).collect()
 }
 
-/// The last tasks that ended, the machines on which the app fails, and where to read more.
+/// Lists recent task exits, the nodes on which the app fails, and where to find logs.
 fn ends(why: &Why) -> Vec<String> {
     let mut lines: Vec<String> = why.ends.iter().rev().flat_map(end).collect();
     for agent in &why.avoided {
         let (host, failures) = (&agent.host, agent.failures);
         lines
-            .push(format!("failed {failures} times in a row on {host}: other machines come first"));
+            .push(format!("failed {failures} times in a row on {host}; preferring other nodes"));
     }
     // A task that never ran has no output.
     if let Some(end) = why.ends.iter().rev().find(|end| end.ran_seconds.is_some()) {
-        lines.push(format!("`bramble logs {} --stderr` shows more", end.task_id));
+        lines.push(format!("run `bramble logs {} --stderr` for details", end.task_id));
     }
     lines
 }
 
 fn end(end: &EndView) -> Vec<String> {
-    let mut line = format!("ended {} ago on {}: {}", age(end.seconds_ago), end.host, end.message);
+    let mut line = format!("exited {} ago on {}: {}", age(end.seconds_ago), end.host, end.message);
     match end.exit_code {
         Some(code) if !end.message.contains(&code.to_string()) => {
             line.push_str(&format!(" (exit code {code})"));
@@ -143,10 +143,10 @@ fn end(end: &EndView) -> Vec<String> {
     }
     match end.ran_seconds {
         Some(seconds) => line.push_str(&format!(", after {}", age(seconds))),
-        None => line.push_str(", before it ran"),
+        None => line.push_str(", before it started"),
     }
     if end.restarts > 0 {
-        line.push_str(&format!(" and {} restarts by its machine", end.restarts));
+        line.push_str(&format!(" and {} local restarts", end.restarts));
     }
     let words = end.last_words.lines().map(|words| format!("    {words}"));
     std::iter::once(line).chain(words).collect()
@@ -155,12 +155,12 @@ fn end(end: &EndView) -> Vec<String> {
 fn forecast(outlook: &ForecastView) -> Vec<String> {
     let mut lines = Vec::new();
     for placement in &outlook.placements {
-        lines.push(format!("{}: has room for {}", placement.host, placement.instances));
+        lines.push(format!("{}: has capacity for {}", placement.host, placement.instances));
     }
     if outlook.unplaced == 0 {
         return lines;
     }
-    lines.push(format!("no room for {} more:", outlook.unplaced));
+    lines.push(format!("cannot schedule {} more:", outlook.unplaced));
     if outlook.agents.is_empty() {
         lines.push("  the cluster has no agents".into());
     }
@@ -170,7 +170,7 @@ fn forecast(outlook: &ForecastView) -> Vec<String> {
 
 fn obstacle(agent: &ObstacleView) -> Vec<String> {
     if !agent.offers {
-        return vec![format!("  {}: offers nothing now; is it switched on?", agent.host)];
+        return vec![format!("  {}: no resource offers; is the node running?", agent.host)];
     }
     let line = |reason: &bramble_protocol::native::ReasonView| {
         format!("  {}: {} ({})", agent.host, reason.missing, reason.change)
@@ -215,12 +215,12 @@ mod tests {
         };
         let text = told(&why);
         for line in [
-            "/web: 1 of 3 instances run, 0 start, 2 wait",
-            "after failures, the next launch waits 4 s",
-            "a: has room for 1",
-            "no room for 1 more:",
+            "/web: 1/3 running, 0 starting, 2 pending",
+            "backing off after failures; next launch in 4 s",
+            "a: has capacity for 1",
+            "cannot schedule 1 more:",
             "  a: cpus: needs 2, 0.5 free, 1.5 short (set cpus to 0.5 or less, or free 1.5)",
-            "  b: offers nothing now; is it switched on?",
+            "  b: no resource offers; is the node running?",
         ] {
             assert!(text.lines().any(|l| l == line), "{line:?} in {text}");
         }
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn an_app_is_well_only_when_nothing_happened_lately() {
         let well = Why { app: "/web".into(), instances: 1, running: 1, ..Why::default() };
-        assert!(told(&well).contains("nothing is wrong"));
+        assert!(told(&well).contains("no problems found"));
         let end = |seconds_ago| EndView {
             task_id: "web.1".into(),
             host: "pi-1".into(),
@@ -241,13 +241,13 @@ mod tests {
             ..EndView::default()
         };
         let earlier = Why { ends: vec![end(900)], ..well.clone() };
-        assert!(told(&earlier).contains("nothing is wrong"));
+        assert!(told(&earlier).contains("no problems found"));
         let avoided = AvoidedView { host: "pi-1".into(), failures: 4, ..AvoidedView::default() };
         let crashes = Why { ends: vec![end(20), end(4)], avoided: vec![avoided], ..well.clone() };
         let text = told(&crashes);
-        assert!(!text.contains("nothing is wrong"), "{text}");
+        assert!(!text.contains("no problems found"), "{text}");
         let told: Vec<&str> = text.lines().skip(1).take(3).collect();
-        let expected = "ended 4s ago on pi-1: Command exited with status 3, after 2s";
+        let expected = "exited 4s ago on pi-1: Command exited with status 3, after 2s";
         assert_eq!(told, [expected, "    no such table", "    bye"]);
         assert!(text.contains("failed 4 times in a row on pi-1"), "{text}");
         assert!(text.contains("`bramble logs web.1 --stderr`"), "{text}");
@@ -255,7 +255,7 @@ mod tests {
         let reason = "not healthy within 20 s".to_string();
         let back = TakenBackView { version: "B".into(), at: "A".into(), reason };
         let text = super::told(&Why { taken_back: Some(back), ..well });
-        assert!(text.contains("version B was taken back at A: not healthy within 20 s"), "{text}");
-        assert!(!text.contains("nothing is wrong"), "{text}");
+        assert!(text.contains("version B was rolled back at A: not healthy within 20 s"), "{text}");
+        assert!(!text.contains("no problems found"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Sizes, times and numbers in the forms that Docker takes.
+//! Parses sizes, durations and numbers in Docker's formats.
 
 const MIB: u64 = 1 << 20;
 /// Marathon's largest number of seconds.
@@ -58,7 +58,7 @@ pub(crate) fn cpus(text: &str) -> Option<f64> {
     (cpus > 0.0 && cpus <= CPUS_MAX).then_some(cpus)
 }
 
-/// A switch. YAML of former times knows more words for it than `true` and `false`.
+/// Parses a boolean, including YAML 1.1 spellings such as `yes` and `off`.
 pub(crate) fn flag(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "" | "true" | "1" | "t" | "yes" | "y" | "on" => Some(true),

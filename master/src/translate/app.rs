@@ -1,4 +1,4 @@
-//! An app on its way from Docker's options to Marathon's JSON.
+//! Intermediate representation of an app between Docker options and Marathon JSON.
 
 use crate::translate::health::Health;
 use crate::translate::ids;
@@ -7,17 +7,17 @@ use crate::translate::ports::Port;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is reserved for an app that says nothing about its size: cores and MiB.
+/// Default reservation for an app without resource settings, in cores and MiB.
 const CPUS: f64 = 0.1;
 const MEM: u64 = 128;
-/// What is reserved for a persistent volume. MiB; an app may write more.
+/// Reserved size of a persistent volume in MiB. An app may write more.
 const VOLUME_SIZE: u64 = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Volume {
     /// It belongs to the app, and outlives its tasks.
     Kept,
-    /// A directory or file of the machine.
+    /// A host directory or file.
     Machine { path: String, read_only: bool },
     /// A file with the secret of this key.
     Secret(String),
@@ -30,7 +30,7 @@ pub(crate) enum Setting {
     Secret(String),
 }
 
-/// A door of the container, for `portMappings`.
+/// An entry of `portMappings`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Door {
     pub inside: u16,
@@ -41,7 +41,7 @@ pub(crate) struct Door {
     pub cluster: bool,
 }
 
-/// A size: what may be used at most, and what is reserved.
+/// A resource's limit and reservation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Size<T> {
     pub limit: Option<T>,
@@ -50,13 +50,13 @@ pub(crate) struct Size<T> {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
-    /// As people call it.
+    /// The container or service name.
     pub name: String,
     /// The path of its group: `/shop`, or nothing.
     pub group: String,
     /// Other names by which containers find it.
     pub aliases: Vec<String>,
-    /// Names of other containers, and what this one calls them.
+    /// Linked containers and their aliases.
     pub links: Vec<(String, String)>,
     pub image: String,
     pub pull: bool,
@@ -72,7 +72,7 @@ pub(crate) struct Draft {
     pub tty: bool,
     /// By their paths in the container.
     pub volumes: BTreeMap<String, Volume>,
-    /// What its volumes are in Docker: names, or directories of the writer.
+    /// The Docker volume names and local directories that its volumes come from.
     pub shared: Vec<String>,
     pub host_network: bool,
     pub published: Vec<Port>,
@@ -143,8 +143,8 @@ impl Draft {
         Value::Object(app)
     }
 
-    /// Whether two tasks would be in each other's way: by a port of the machine, or by writing the
-    /// same files. Then the old one has to end before a new one starts.
+    /// Returns whether two tasks would conflict over a host port, a device or writable files, so
+    /// that the old task must stop before a new one starts.
     fn is_alone(&self) -> bool {
         let fixed = self.doors.iter().any(|door| door.host.is_some_and(|port| port != 0));
         let writes = |volume: &Volume| matches!(volume, Volume::Machine { read_only: false, .. });
@@ -209,8 +209,8 @@ impl Draft {
 }
 
 impl<T: PartialOrd + Copy + Into<Value>> Size<T> {
-    /// What to reserve, and the limit if it differs. Docker has no limits unless they are asked
-    /// for; here, an app that needs more memory than it may have would be stopped.
+    /// Returns the reservation, and the limit if it differs. Docker has no limits by default, so an
+    /// app without one is unlimited; otherwise it would be killed for exceeding its reservation.
     fn split(self, usual: T) -> (T, Option<Value>) {
         match (self.limit, self.reserved) {
             (None, reserved) => (reserved.unwrap_or(usual), Some("unlimited".into())),
@@ -268,7 +268,7 @@ pub(crate) fn id(group: &str, name: &str) -> String {
     format!("{group}/{}", ids::part(name))
 }
 
-/// Add a list or object unless it is empty, as people write it.
+/// Inserts a list or object unless it is empty.
 fn set(object: &mut Map<String, Value>, key: &str, value: Value) {
     let empty = match &value {
         Value::Array(items) => items.is_empty(),

@@ -1,4 +1,4 @@
-//! Compose files: which services they have, and what all of them share.
+//! Translates Compose files: selects the services and reads the top-level keys.
 
 use crate::translate::app::Draft;
 use crate::translate::error::FormError;
@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 8 << 20;
 const KNOWN: [&str; 8] =
     ["version", "name", "services", "networks", "volumes", "secrets", "configs", "models"];
 
-/// What services refer to.
+/// File-level context that services refer to.
 pub(crate) struct File<'a> {
     /// The path of the group: `/shop`.
     pub group: String,
@@ -52,7 +52,7 @@ pub(crate) fn translate(
     other_keys(&root, &mut notes);
     let services = root.get("services").and_then(Node::table).unwrap_or_default();
     if services.is_empty() || services.len() > SERVICES_MAX {
-        let problem = format!("write 1 to {SERVICES_MAX} services");
+        let problem = format!("expected 1 to {SERVICES_MAX} services");
         return Err(FormError::at("services", problem));
     }
     let name = root.get("name").and_then(Node::text).unwrap_or("compose");
@@ -65,7 +65,7 @@ pub(crate) fn translate(
         let whole = extended(services, name, service, &mut notes)?;
         bytes += whole.bytes();
         if bytes > BYTES_MAX {
-            return Err(FormError::at("services", "what they extend is too long"));
+            return Err(FormError::at("services", "too large after resolving `extends`"));
         }
         let draft = service::draft(name, &whole, &file);
         let draft = draft.map_err(|error| explained(error, &variables.unset))?;
@@ -78,41 +78,41 @@ pub(crate) fn translate(
     Ok(finish(drafts, notes))
 }
 
-/// A variable without a value is the usual reason for half a name of an image.
+/// Adds unset variables to an image name error, because they are the usual cause.
 fn explained(error: FormError, unset: &BTreeSet<String>) -> FormError {
     match error {
         FormError::At { place, problem } if place.ends_with(".image") && !unset.is_empty() => {
             let names: Vec<&str> = unset.iter().map(String::as_str).collect();
-            let problem = format!("{problem}. These variables have no value: {}", names.join(", "));
+            let problem = format!("{problem}. These variables are not set: {}", names.join(", "));
             FormError::At { place, problem }
         }
         error => error,
     }
 }
 
-/// The root in today's form. The first compose files had the services themselves there.
+/// Normalizes the root. Version 1 Compose files have their services at the top level.
 fn with_services(root: Node) -> Result<Node, FormError> {
     let Some(entries) = root.table() else {
         let problem =
-            format!("a compose file has `services:` at its beginning, this is {}", root.kind());
+            format!("expected a top-level `services:` key, found {}", root.kind());
         return Err(FormError::at("the file", problem));
     };
     if root.get("services").is_some_and(|services| services.table().is_none()) {
         return Err(FormError::at(
             "services",
-            "write a name for each service, with its keys below",
+            "expected a mapping of service names to definitions",
         ));
     }
     if root.get("services").is_some() {
         return Ok(root);
     }
     if root.get("apiVersion").is_some() {
-        return Err(FormError::at("the file", "this is for Kubernetes, not a compose file"));
+        return Err(FormError::at("the file", "this is a Kubernetes manifest, not a Compose file"));
     }
     let runs =
         |node: &Node| ["image", "build", "extends"].iter().any(|key| node.get(key).is_some());
     if !entries.iter().any(|(_, node)| runs(node)) {
-        return Err(FormError::at("the file", "a compose file has the key `services`"));
+        return Err(FormError::at("the file", "missing top-level key `services`"));
     }
     let line = root.line;
     let services = ("services".to_string(), root);
@@ -124,9 +124,9 @@ fn other_keys(root: &Node, notes: &mut Notes) {
         if key == "include" {
             notes.list(Topic::Unread, "include");
         } else if key == "models" {
-            notes.add("models: left out: bramble has no service for language models");
+            notes.add("models: ignored: bramble does not run language models");
         } else if !KNOWN.contains(&key.as_str()) && !key.starts_with("x-") {
-            notes.add(format!("line {}: {key} is no key of compose files: left out", node.line));
+            notes.add(format!("line {}: unknown Compose key {key}: ignored", node.line));
         }
     }
     let networks = root.get("networks").and_then(Node::table).unwrap_or_default();
@@ -151,14 +151,14 @@ fn active(
             active.insert(name.clone());
         } else {
             notes.add(format!(
-                "services.{name}: left out, because it belongs to the profile {}. Remove its \
-                 profiles to have it",
+                "services.{name}: ignored because it belongs to the profile {}. Remove its \
+                 profiles to deploy it",
                 profiles.join(", ")
             ));
         }
     }
     match active.is_empty() {
-        true => Err(FormError::at("services", "all have profiles: remove those of some services")),
+        true => Err(FormError::at("services", "every service has an inactive profile: remove the profiles of at least one")),
         false => Ok(active),
     }
 }

@@ -1,4 +1,4 @@
-//! Volumes: directories of a machine, named volumes, and files that the cluster has to be given.
+//! Translates volumes: host directories, named volumes, and files that must be uploaded as secrets.
 
 use crate::translate::amounts::flag;
 use crate::translate::app::{Draft, Volume};
@@ -8,8 +8,7 @@ use crate::translate::mentions::has_data;
 use crate::translate::notes::{Notes, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ends of the names of files that programs read. Others are directories, or files that are
-/// written.
+/// Extensions of read-only configuration files. Other paths are directories or writable files.
 const SETTINGS: [&str; 26] = [
     "cer",
     "cfg",
@@ -51,12 +50,12 @@ pub(crate) struct Mount {
     pub tmpfs: Option<String>,
 }
 
-/// Where the files are.
+/// The kind of a mount's source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// A path that is the same on every machine.
+    /// An absolute host path.
     Machine,
-    /// A path beside the text, of another computer, or of a person.
+    /// A path on the author's computer: relative, in a home directory, or a Windows path.
     Here,
     Named,
 }
@@ -94,7 +93,7 @@ impl Mount {
         let source = self.source.as_str();
         let bytes = source.as_bytes();
         let drive = bytes.get(1) == Some(&b':') && source.starts_with(|c: char| c.is_alphabetic());
-        // `$PWD` and such: only the writer's shell knows it.
+        // Only the author's shell can expand `$PWD` and similar.
         let open = source.contains(['$', '`', '<', '%']);
         if drive || open || source.starts_with(['.', '~', '\\']) || source.starts_with("//") {
             Place::Here
@@ -123,7 +122,7 @@ fn split_source(text: &str) -> (&str, Option<&str>) {
 impl Draft {
     pub(crate) fn mount(&mut self, mount: &Mount, place: &str) -> Result<(), FormError> {
         let Some(target) = absolute(&mount.target) else {
-            let problem = format!("{:?} is no absolute path in the container", mount.target);
+            let problem = format!("container path {:?} is not absolute", mount.target);
             return Err(FormError::at(place, problem));
         };
         if let Some(options) = &mount.tmpfs {
@@ -150,8 +149,8 @@ impl Draft {
             Place::Here => match ending(&target).or_else(|| ending(source)) {
                 Some(end) if WRITTEN.contains(&end.as_str()) => {
                     self.notes.add(format!(
-                        "{place} {source}: left out: a volume here is a directory, not a file that \
-                         is written. Mount the directory of {target}"
+                        "{place} {source}: ignored: a writable volume must be a directory, \
+                         not a file. Mount the directory of {target}"
                     ));
                     return Ok(());
                 }
@@ -167,14 +166,14 @@ impl Draft {
         Ok(())
     }
 
-    /// A file of settings, which goes into the cluster as a secret.
+    /// Mounts a configuration file from a secret.
     fn file(&mut self, source: &str) -> Volume {
         let (key, stored) = self.secret(source);
         self.notes.list(Topic::Given, format!("`bramble secret put {stored} {source}`"));
         Volume::Secret(key)
     }
 
-    /// Files of Docker's machine that mean nothing here.
+    /// Returns whether a host path is meaningless in bramble, and adds a note if so.
     fn is_needless(&mut self, source: &str, place: &str) -> bool {
         if ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"].contains(&source) {
             self.notes.list(Topic::Zone, format!("{source} of {}", self.name));
@@ -183,8 +182,8 @@ impl Draft {
         let socket = source.ends_with("/docker.sock") || source.ends_with("/podman.sock");
         if socket {
             self.notes.add(format!(
-                "{place} {source}: left out: there is no Docker here, so what {} wants from it \
-                 does not work. bramble has the API of Marathon",
+                "{place} {source}: ignored: bramble has no Docker daemon, so features of {} \
+                 that need it will not work. bramble provides the Marathon API",
                 self.name
             ));
         }
@@ -192,7 +191,7 @@ impl Draft {
     }
 }
 
-/// Say which volumes were shared, and where one is missing.
+/// Adds notes for shared volumes and for databases without a volume.
 pub(crate) fn compare(drafts: &[Draft], notes: &mut Notes) {
     let mut users: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for draft in drafts {
@@ -224,7 +223,7 @@ fn absolute(path: &str) -> Option<String> {
     (!parts.is_empty()).then(|| format!("/{}", parts.join("/")))
 }
 
-/// How the name of a file ends; `None` for a directory.
+/// Returns a known file extension, or `None` for a directory.
 fn ending(path: &str) -> Option<String> {
     let name = path.rsplit(['/', '\\']).next().unwrap_or(path);
     // Caddyfile, Dockerfile and such.

@@ -1,20 +1,20 @@
-//! What is wrong with a text, and what to do about it.
+//! Translation errors.
 
 use thiserror::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FormError {
-    #[error("there is no `docker run` here: paste the whole line")]
+    #[error("no `docker run` command found: paste the whole command")]
     NoRun,
-    #[error("`docker run` names no image: write it after the options")]
+    #[error("`docker run` has no image: add it after the options")]
     NoImage,
-    #[error("{0} is opened and never closed: add the second one")]
+    #[error("unclosed {0}")]
     Open(String),
     #[error("--{0} needs a value")]
     NoValue(String),
-    #[error("{0} is no option of `docker run`: correct or remove it")]
+    #[error("unknown `docker run` option {0}: correct or remove it")]
     UnknownOption(String),
-    #[error("the text is longer than 1 MiB: is it the right file?")]
+    #[error("the input exceeds 1 MiB: is it the right file?")]
     Long,
     #[error("line {line}: {problem}")]
     Line { line: usize, problem: String },

@@ -1,4 +1,4 @@
-//! `extends`: a service that takes over the keys of another one.
+//! Resolves `extends`, by which a service inherits the keys of another.
 
 use crate::translate::error::FormError;
 use crate::translate::notes::{Notes, Topic};
@@ -26,21 +26,21 @@ pub(crate) fn extended(
             break;
         }
         let other = extends.text().or_else(|| extends.get("service")?.text());
-        let other = other.ok_or_else(|| FormError::at(&place, "name a service"))?;
+        let other = other.ok_or_else(|| FormError::at(&place, "missing service name"))?;
         let base = services.iter().find(|(known, _)| known == other).map(|(_, base)| base);
         let base =
-            base.ok_or_else(|| FormError::at(&place, format!("there is no service {other}")))?;
+            base.ok_or_else(|| FormError::at(&place, format!("unknown service {other}")))?;
         whole = over(base.clone(), whole);
         next = base.get("extends");
         count += 1;
         if count > CHAIN_MAX {
-            return Err(FormError::at(&place, "these services extend each other"));
+            return Err(FormError::at(&place, "circular or too deeply nested `extends`"));
         }
     }
     Ok(whole)
 }
 
-/// `own` laid over `base`: tables key by key, lists one after the other.
+/// Merges `own` over `base`: mappings by key, lists by concatenation.
 fn over(base: Node, own: Node) -> Node {
     let line = own.line;
     let value = match (base.value, own.value) {

@@ -37,8 +37,8 @@ impl Health {
         if let Some(retries) = self.retries.filter(|retries| *retries > 0) {
             check["maxConsecutiveFailures"] = retries.into();
         }
-        // Docker keeps a container that starts too slowly, bramble would stop it: a shorter time
-        // than the default could only do harm.
+        // Docker keeps a slow-starting container but bramble would kill it, so never shorten the
+        // default grace period.
         if let Some(grace) = self.start_period.filter(|period| *period > GRACE) {
             check["gracePeriodSeconds"] = grace.into();
         }

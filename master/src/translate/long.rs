@@ -1,5 +1,4 @@
-//! Keys of a service whose entries have a short form, as in `docker run`, and a long one with keys
-//! of their own.
+//! Service keys that have both a short syntax, as in `docker run`, and a long syntax.
 
 use crate::translate::amounts::flag;
 use crate::translate::app::{Draft, Setting, Volume};
@@ -56,15 +55,15 @@ impl Draft {
                 mount.source = device.into();
             } else {
                 self.notes.add(format!(
-                    "{place}: bramble does not mount {device}. Mount it on the machine, and write \
-                     the directory as hostPath"
+                    "{place}: bramble does not mount {device}. Mount it on the host and use \
+                     that directory as hostPath"
                 ));
             }
         }
         self.mount(&mount, place)
     }
 
-    /// `secrets` and `configs`: files that the cluster keeps.
+    /// Translates `secrets` and `configs` into files stored as cluster secrets.
     pub(crate) fn given_file(
         &mut self,
         kind: &str,
@@ -74,7 +73,7 @@ impl Draft {
     ) -> Result<(), FormError> {
         let get = |key: &str| given.get(key).and_then(Node::text);
         let source = given.text().or_else(|| get("source"));
-        let source = source.ok_or_else(|| FormError::at(place, "name the source"))?;
+        let source = source.ok_or_else(|| FormError::at(place, "missing source"))?;
         let usual =
             if kind == "secrets" { format!("{SECRETS}/{source}") } else { format!("/{source}") };
         let target = match get("target") {
@@ -113,8 +112,8 @@ impl Draft {
             let (name, setting) = match (plain, self.volumes.get(path)) {
                 (Some(plain), Some(Volume::Secret(key))) if !plain.is_empty() => {
                     self.notes.add(format!(
-                        "{name} of {}: became {plain}, with the value of the secret. Store it \
-                         without a line end",
+                        "{name} of {}: replaced by {plain}, set to the secret's value. \
+                         Store the secret without a trailing newline",
                         self.name
                     ));
                     (plain.to_string(), Setting::Secret(key.clone()))
@@ -140,7 +139,7 @@ fn long_mount(volume: &Node) -> Mount {
 
 pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, FormError> {
     node.text()
-        .ok_or_else(|| FormError::at(place, format!("write a text; this is {}", node.kind())))
+        .ok_or_else(|| FormError::at(place, format!("expected a string, found {}", node.kind())))
 }
 
 /// `NAME=VALUE` for each entry of a list or a table; a name alone if it has no value.
@@ -158,7 +157,7 @@ pub(crate) fn pairs(node: &Node, place: &str, separator: &str) -> Result<Vec<Str
             }
         }
         _ => {
-            let problem = format!("write a table or a list; this is {}", node.kind());
+            let problem = format!("expected a mapping or a list, found {}", node.kind());
             return Err(FormError::at(place, problem));
         }
     }
@@ -184,7 +183,7 @@ fn pair(
         Value::Table(_) => {
             let get = |key: &str| value.get(key).and_then(Node::text);
             let limits = get("soft").zip(get("hard"));
-            let (soft, hard) = limits.ok_or_else(|| FormError::at(place, "write soft and hard"))?;
+            let (soft, hard) = limits.ok_or_else(|| FormError::at(place, "expected `soft` and `hard`"))?;
             pairs.push(format!("{name}{separator}{soft}:{hard}"));
         }
         Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),

@@ -1,4 +1,5 @@
-//! What the texts of a container say about others: `postgres://user@db:5432/shop`, `DB_HOST=db`.
+//! Finds references to other containers in a container's settings: `postgres://user@db:5432/shop`,
+//! `DB_HOST=db`.
 
 use crate::translate::app::{Draft, Setting};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,7 @@ pub(crate) fn known_port(image: &str) -> Option<u16> {
     KNOWN.iter().find(|(name, _)| *name == image).map(|(_, port)| *port)
 }
 
-/// Whether an image is a database, whose data its owner would miss.
+/// Returns whether an image is a database, whose data should persist.
 pub(crate) fn has_data(image: &str) -> bool {
     const DATABASES: [u16; 9] = [3306, 5432, 5984, 7687, 8086, 8123, 9000, 9200, 27017];
     known_port(image).is_some_and(|port| DATABASES.contains(&port))
@@ -64,7 +65,7 @@ fn of_name(letter: char) -> bool {
 }
 
 impl Draft {
-    /// All that the container is told.
+    /// Returns the container's environment values, arguments and labels.
     fn texts(&self) -> impl Iterator<Item = &str> {
         let settings = self.env.values().filter_map(|setting| match setting {
             Setting::Text(text) => Some(text),

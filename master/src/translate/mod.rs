@@ -1,9 +1,8 @@
-//! Turns what people have for Docker, a `docker run` line or a compose file, into apps in
-//! Marathon's JSON, so that they can paste it.
+//! Translates `docker run` commands and Compose files into Marathon app definitions.
 //!
-//! Every container becomes a [`Draft`](app::Draft): `run` and `compose` fill it with the options of
-//! `docker run`, into which the keys of a compose file are translated. Then `reach` lets the apps
-//! find each other by the names that they have in Docker. Nothing is read but the text.
+//! Every container becomes a [`Draft`](app::Draft). `run` and `compose` fill it with `docker run`
+//! options, to which Compose keys are mapped. Then `reach` lets the apps find each other by their
+//! Docker names. No other files are read.
 
 mod amounts;
 mod app;
@@ -38,17 +37,17 @@ use app::Draft;
 use notes::{Notes, Topic};
 use serde_json::{Value, json};
 
-/// Largest text. Longer ones are no compose files, and would keep a small machine busy.
+/// Maximum input size. Real Compose files are smaller, and larger input would tie up a small node.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Apps, and what their writer should know.
+/// Translated apps, with notes for the user.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Translation {
     /// Apps in Marathon's JSON. For a compose file: ids below `/<project>`, with `dependencies`
     /// from `depends_on`.
     pub apps: Vec<Value>,
-    /// What was left out or is different here, a sentence each: names the option (and the service),
-    /// why, and what to do instead.
+    /// One sentence for each ignored or changed option: the option and service, the reason, and the
+    /// alternative.
     pub notes: Vec<String>,
 }
 
@@ -70,10 +69,10 @@ impl Translation {
     }
 }
 
-/// Translate a pasted text with one or more `docker run` lines. Other commands in it are passed by.
+/// Translates text with one or more `docker run` commands. Other commands are skipped.
 ///
 /// # Errors
-/// There is no such line, or Docker itself would refuse it.
+/// There is no such command, or Docker would reject it.
 pub fn run_line(line: &str) -> Result<Translation, FormError> {
     run::lines(plain(line)?)
 }
@@ -144,7 +143,7 @@ pub fn looks_like_run(text: &str) -> bool {
     plain(text).is_ok_and(run::begins)
 }
 
-/// The text without the mark that some editors put before it.
+/// Checks the input size and strips a byte order mark.
 fn plain(text: &str) -> Result<&str, FormError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(FormError::Long);

@@ -1,8 +1,8 @@
-//! What the writer of a text should know. What concerns many options alike is said once.
+//! Translation notes for the user. Notes on the same topic are merged into one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A sentence that lists what it is about.
+/// A note that lists all the items it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     /// Databases without a volume.
@@ -13,13 +13,13 @@ pub(crate) enum Topic {
     Unset,
     /// Files that the text refers to.
     Unread,
-    /// Commands that give files to the cluster.
+    /// Commands that upload files as secrets.
     Given,
     /// Directories that a volume of the app replaces.
     Kept,
-    /// Directories, files and devices of a machine.
+    /// Host directories, files and devices.
     Machine,
-    /// Rights that the owner of a machine has to allow.
+    /// Privileges that the node must allow.
     Privileged,
     /// The machine's time zone.
     Zone,
@@ -35,7 +35,7 @@ pub(crate) enum Topic {
     Routed,
     /// Ports that shall be hidden from the network.
     Hidden,
-    /// Containers that end.
+    /// Containers that are meant to exit.
     Once,
     /// Health checks.
     Checked,
@@ -46,67 +46,67 @@ impl Topic {
     fn sentence(self) -> &'static str {
         match self {
             Topic::Lost => {
-                "the data is lost when the task ends, also by a restart of the machine. Docker \
-                 would keep it until the container is removed. Give the app a volume for its data"
+                "data is lost when the task stops, including on reboot; Docker would keep \
+                 it until the container is removed. Add a volume for the data"
             }
             Topic::Taken => {
-                "port 8080 of each machine belongs to bramble's own API, unless its nodes have another \
-                 --http. Choose another hostPort and servicePort"
+                "port 8080 is used by bramble's API on every node, unless --http is \
+                 changed. Choose another hostPort and servicePort"
             }
-            Topic::Unset => "no value is known for these variables: set them, or write the values",
+            Topic::Unset => "these variables are not set: set them or use literal values",
             Topic::Unread => {
-                "other files are not read. `docker compose config` writes their content into one \
-                 file"
+                "other files are not read. Use `docker compose config` to merge them into \
+                 one file"
             }
             Topic::Given => {
-                "the apps wait until the cluster has these files, which you give it in this way, once. \
-                 Each may have 64 KiB"
+                "run these commands once to upload the files (at most 64 KiB each). The \
+                 apps wait until the files exist"
             }
             Topic::Kept => {
-                "the machines of the cluster do not have these directories. Each app gets a \
-                 persistent volume instead, which begins with the files of the image. For files \
-                 that are on a machine, write their absolute path as hostPath"
+                "these directories do not exist on the nodes. Each app gets a persistent \
+                 volume instead, initialized from the image. To mount files from a node, use \
+                 an absolute path as hostPath"
             }
             Topic::Machine => {
-                "apps with files or devices of a machine need the setting allow-host-volumes \
-                 there. If you have several machines, say which one it is: \"constraints\": \
-                 [[\"hostname\", \"IS\", \"NAME\"]]"
+                "host paths and devices require the allow-host-volumes setting on the node. \
+                 With several nodes, pin the app to one: \"constraints\": [[\"hostname\", \
+                 \"IS\", \"NAME\"]]"
             }
             Topic::Privileged => {
-                "the app runs on machines with the setting allow-privileged only. Remove this if \
-                 it works without"
+                "the app only runs on nodes with the allow-privileged setting. Remove this \
+                 option if the app does not need it"
             }
-            Topic::Zone => "left out: set the variable TZ instead, for example to Europe/Berlin",
+            Topic::Zone => "ignored: set the TZ variable instead, for example to Europe/Berlin",
             Topic::Networks => {
-                "there are no such networks here. All containers of a machine share one, with \
-                 addresses that bramble gives"
+                "custom networks are not supported. All containers on a node share one \
+                 network, and bramble assigns their addresses"
             }
             Topic::Reached => {
-                "the other apps of this text reach these names as in Docker, by service ports of \
-                 all machines. In the whole cluster, only one app can have each service port: \
-                 `bramble why APP` says if another one has it"
+                "the other apps in this input reach these names as in Docker, through \
+                 service ports on every node. Service ports are unique in the cluster: \
+                 `bramble why APP` reports conflicts"
             }
             Topic::Portless => {
-                "no port is known. If other apps connect to it, name the port under expose"
+                "no port is known. If other apps connect to it, list the port under expose"
             }
             Topic::Shared => {
-                "each app gets a volume of its own here. To share files, give the apps the same \
-                 directory of one machine: hostPath"
+                "each app gets its own volume. To share files, mount the same hostPath \
+                 directory on one node"
             }
             Topic::Routed => {
-                "every machine leads requests for these hosts to the app, at ports 80 and 443. No \
-                 Traefik or nginx-proxy is needed for that, and both would take these ports"
+                "every node routes requests for these hosts to the app on ports 80 and 443. \
+                 Traefik and nginx-proxy are not needed and would conflict on these ports"
             }
             Topic::Hidden => {
-                "these service ports answer on every machine, to the machines and their containers \
-                 only"
+                "these service ports are open on every node, but only to nodes and their \
+                 containers"
             }
             Topic::Once => {
-                "bramble starts a container again whenever it ends, also after a success. For a \
-                 command that runs once, use `bramble exec` in an app that runs"
+                "bramble restarts a container whenever it exits, even on success. For a \
+                 one-off command, use `bramble exec` in a running app"
             }
             Topic::Checked => {
-                "Docker only shows that a container is unhealthy, bramble replaces it"
+                "bramble replaces unhealthy containers, whereas Docker only reports them"
             }
         }
     }

@@ -1,16 +1,15 @@
-//! The options of `docker run`, and what becomes of each. Those of podman and nerdctl that
-//! published commands use are among them.
+//! How each `docker run` option is translated. Includes common podman and nerdctl options.
 
-/// What becomes of an option.
+/// How an option is translated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     /// It is written into a field of the app.
     Field,
     /// It goes to `container.docker.parameters` as it is.
     Parameter,
-    /// It says what bramble does anyway, or changes nothing for the app.
+    /// It matches bramble's behavior or has no effect on the app.
     Nothing,
-    /// There is no such thing here; this to do instead.
+    /// Unsupported; holds the note for the user.
     Instead(&'static str),
 }
 
@@ -115,52 +114,53 @@ const NOTHING: [&str; 40] = [
     "umask",
     "volume-driver",
 ];
-const ADDRESS: &str = "left out: bramble gives the addresses";
-const DISKS: &str = "left out: bramble does not weigh disks";
-const IMAGE: &str = "left out: each machine takes the image for its own processor";
-const NAMES: &str = "left out: names are looked up as the machine does";
-const PROCESSORS: &str = "left out: apps share the processors by their cpus";
-const ROOT: &str = "left out: root in a container is root of the machine with few rights";
+const ADDRESS: &str = "ignored: bramble assigns addresses";
+const DISKS: &str = "ignored: disk I/O limits are not supported";
+const IMAGE: &str = "ignored: each node pulls the image for its own architecture";
+const NAMES: &str = "ignored: DNS resolution follows the host's settings";
+const PROCESSORS: &str = "ignored: apps share CPUs in proportion to their cpus";
+const ROOT: &str = "ignored: root in a container is the host's root with reduced capabilities";
 const INSTEAD: [(&str, &str); 36] = [
     ("arch", IMAGE),
     ("blkio-weight", DISKS),
     ("blkio-weight-device", DISKS),
-    ("cgroup-parent", "left out: bramble has its own cgroups"),
+    ("cgroup-parent", "ignored: bramble manages its own cgroups"),
     ("cpu-rt-period", PROCESSORS),
     ("cpu-rt-runtime", PROCESSORS),
     ("cpuset-cpus", PROCESSORS),
-    ("cpuset-mems", "left out: apps share the memory by their mem"),
-    ("device-cgroup-rule", "left out: give the app each device by itself"),
+    ("cpuset-mems", "ignored: memory is allocated by each app's mem"),
+    ("device-cgroup-rule", "ignored: add each device individually"),
     ("device-read-bps", DISKS),
     ("device-read-iops", DISKS),
     ("device-write-bps", DISKS),
     ("device-write-iops", DISKS),
     ("dns-opt", NAMES),
     ("dns-option", NAMES),
-    ("domainname", "left out: write the whole name into hostname"),
-    ("env-file", "not read: write its variables into env"),
+    ("domainname", "ignored: put the fully qualified name in hostname"),
+    ("env-file", "not read: copy its variables to env"),
     ("gidmap", ROOT),
-    ("gpus", "left out: give the app the card's device, with the parameter device=/dev/dri"),
+    ("gpus", "ignored: add the GPU's device with the parameter device=/dev/dri"),
     ("ip", ADDRESS),
     ("ip6", ADDRESS),
-    ("ipc", "left out: containers share memory by a volume, or as a pod"),
-    ("label-file", "not read: write its labels into labels"),
+    ("ipc", "ignored: use a volume or a pod to share memory"),
+    ("label-file", "not read: copy its labels to labels"),
     ("link-local-ip", ADDRESS),
     ("mac-address", ADDRESS),
-    ("pid", "left out: a container sees its own processes alone"),
+    ("pid", "ignored: each container has its own PID namespace"),
     ("platform", IMAGE),
-    ("pod", "left out: write a pod for containers that share a network"),
-    ("runtime", "left out: bramble has one"),
+    ("pod", "ignored: define a pod for containers that share a network"),
+    ("runtime", "ignored: bramble has a built-in runtime"),
     (
         "secret",
-        "left out: store the value with `bramble secret put`, and name it in secrets and env",
+        "ignored: store the value with `bramble secret put` and reference it in secrets and \
+         env",
     ),
-    ("storage-opt", "left out: bramble does not limit the files of a container"),
+    ("storage-opt", "ignored: container storage limits are not supported"),
     ("uidmap", ROOT),
-    ("use-api-socket", "left out: there is no Docker here"),
+    ("use-api-socket", "ignored: bramble has no Docker daemon"),
     ("userns", ROOT),
-    ("uts", "left out: set hostname instead"),
-    ("volumes-from", "left out: give the app the volume itself"),
+    ("uts", "ignored: set hostname instead"),
+    ("volumes-from", "ignored: add the volume to the app directly"),
 ];
 /// Options without a value.
 const FLAGS: [&str; 21] = [

@@ -1,4 +1,4 @@
-//! Options that go to `container.docker.parameters`: values that Docker takes and bramble does not.
+//! Validates options for `container.docker.parameters`, and drops values that only Docker supports.
 
 use crate::translate::amounts::{bytes, flag};
 use crate::translate::app::Draft;
@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 /// Most parameters of an app. More are a mistake.
 const PARAMETERS_MAX: usize = 500;
-/// Capabilities that containers have anyway, or may have on every machine.
+/// Capabilities that are granted by default or allowed on every node.
 const USUAL: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -24,7 +24,7 @@ const USUAL: [&str; 13] = [
     "SETUID",
     "SYS_CHROOT",
 ];
-/// Settings of the kernel that each container has for itself.
+/// Prefixes of namespaced sysctls.
 const OWN: [&str; 5] = ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
 
 impl Draft {
@@ -39,10 +39,10 @@ impl Draft {
             return Ok(());
         }
         if let Some(problem) = wrong(name, value) {
-            return Err(FormError::at(place, format!("{value:?} cannot be: {problem}")));
+            return Err(FormError::at(place, format!("invalid value {value:?}: {problem}")));
         }
         if let Some(reason) = refused(name, value) {
-            self.notes.add(format!("{place} {value}: left out: {reason}"));
+            self.notes.add(format!("{place} {value}: ignored: {reason}"));
             return Ok(());
         }
         self.permission(name, value);
@@ -96,7 +96,7 @@ fn says_nothing(name: &str, value: &str) -> bool {
     }
 }
 
-/// What Docker would refuse as well.
+/// Returns the expected format if Docker would also reject the value.
 fn wrong(name: &str, value: &str) -> Option<&'static str> {
     let (fits, form) = match name {
         "init" | "read-only" => (flag(value).is_some(), "use true or false"),
@@ -112,24 +112,24 @@ fn wrong(name: &str, value: &str) -> Option<&'static str> {
     (!fits).then_some(form)
 }
 
-/// What only Docker takes: the reason.
+/// Returns the reason if only Docker supports the value.
 fn refused(name: &str, value: &str) -> Option<&'static str> {
     let (fits, reason) = match name {
         "sysctl" => (
             OWN.iter().any(|own| value.starts_with(own)),
-            "it concerns the whole machine; set it there, with `sysctl -w`",
+            "this sysctl affects the whole host; set it there with `sysctl -w`",
         ),
         "oom-score-adj" => (!value.starts_with('-'), "bramble allows 0 to 1000"),
         "device" => (
             value.starts_with("/dev/"),
-            "bramble gives devices by their file below /dev, or by the label BRAMBLE_DEVICES",
+            "specify devices by their path under /dev, or with the BRAMBLE_DEVICES label",
         ),
         "add-host" => (has_address(value), "bramble needs an IP address, or host-gateway"),
         "security-opt" => (
             is_known_security(value),
-            "bramble knows no-new-privileges and seccomp=unconfined only",
+            "only no-new-privileges and seccomp=unconfined are supported",
         ),
-        "group-add" => (value != "keep-groups", "name the groups"),
+        "group-add" => (value != "keep-groups", "list the groups explicitly"),
         _ => return None,
     };
     (!fits).then_some(reason)

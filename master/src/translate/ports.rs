@@ -2,15 +2,15 @@
 
 use std::net::IpAddr;
 
-/// Most ports in a range. More of them are for programs that want the host's network.
+/// Maximum ports in a range. Apps that need more should use host networking.
 const RANGE_MAX: u16 = 100;
 
-/// Why a text cannot be used.
+/// Why a port specification cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// Docker would refuse it, too.
     Wrong(String),
-    /// Only Docker takes it.
+    /// Only Docker supports it.
     Unlike(String),
 }
 
@@ -21,12 +21,12 @@ pub(crate) struct Port {
     /// 0: any.
     pub host: u16,
     pub protocol: &'static str,
-    /// The address at which it shall answer.
+    /// The address to listen on.
     pub address: Option<IpAddr>,
 }
 
 impl Port {
-    /// Only programs of the machine itself shall reach it.
+    /// Returns whether the port is bound to a loopback address.
     pub(crate) fn is_local(&self) -> bool {
         self.address.is_some_and(|address| address.is_loopback())
     }
@@ -40,7 +40,7 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, Trouble> {
     let address = match address.trim_start_matches('[').trim_end_matches(']') {
         "" => None,
         address => {
-            let wrong = |_| Trouble::Wrong(format!("{address:?} is no IP address"));
+            let wrong = |_| Trouble::Wrong(format!("invalid IP address {address:?}"));
             Some(address.parse().map_err(wrong)?)
         }
     };
@@ -48,7 +48,7 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, Trouble> {
     let (host_first, host_last) = if host.is_empty() { (0, 0) } else { range(host)? };
     let count = last - first;
     if host_first != 0 && host_last - host_first != count && count != 0 {
-        return Err(Trouble::Wrong("both ranges need the same length".into()));
+        return Err(Trouble::Wrong("host and container port ranges must have the same length".into()));
     }
     let at = |offset: u16| Port {
         inside: first + offset,
@@ -72,22 +72,22 @@ fn with_protocol(text: &str) -> Result<(&str, &'static str), Trouble> {
     match protocol.to_ascii_lowercase().as_str() {
         "tcp" => Ok((ports, "tcp")),
         "udp" => Ok((ports, "udp")),
-        other => Err(Trouble::Unlike(format!("bramble knows tcp and udp, not {other}"))),
+        other => Err(Trouble::Unlike(format!("unsupported protocol {other}: use tcp or udp"))),
     }
 }
 
 fn range(text: &str) -> Result<(u16, u16), Trouble> {
     let port = |text: &str| {
         let port = text.trim().parse::<u16>().ok().filter(|port| *port != 0);
-        let wrong = || format!("{text:?} is no port: use HOST:CONTAINER with numbers");
+        let wrong = || format!("invalid port {text:?}: expected numeric HOST:CONTAINER");
         port.ok_or_else(|| Trouble::Wrong(wrong()))
     };
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
     match last.checked_sub(first) {
-        None => Err(Trouble::Wrong(format!("{text} ends before it begins"))),
+        None => Err(Trouble::Wrong(format!("invalid port range {text}: the end is before the start"))),
         Some(more) if more >= RANGE_MAX => Err(Trouble::Unlike(format!(
-            "these are more than {RANGE_MAX} ports: give the app the host's network instead"
+            "the range has more than {RANGE_MAX} ports: use host networking instead"
         ))),
         Some(_) => Ok((first, last)),
     }

@@ -1,7 +1,7 @@
-//! Lets apps find each other by the names that their containers have in Docker.
+//! Lets apps find each other by their Docker container names.
 //!
-//! There, a container reaches another one as `db:5432`. Here, the name leads to the machine itself,
-//! which answers at the service port 5432 for the app, wherever its task runs.
+//! In Docker, a container reaches another as `db:5432`. In bramble, the name resolves to the local
+//! node, which proxies service port 5432 to the app wherever its task runs.
 
 use crate::translate::app::{Door, Draft};
 use crate::translate::ids;
@@ -15,7 +15,7 @@ const NAMES_MAX: usize = 8;
 /// Service ports that apps of this text have.
 type Taken = BTreeSet<(u16, &'static str)>;
 
-/// Give each app its doors, and the names of the others.
+/// Adds port mappings to each app, and host entries for the other apps.
 pub(crate) fn connect(drafts: &mut [Draft], notes: &mut Notes) {
     let mentioned = mentions::ports(drafts);
     let several = drafts.len() > 1;
@@ -41,7 +41,7 @@ pub(crate) fn connect(drafts: &mut [Draft], notes: &mut Notes) {
     }
 }
 
-/// Tell each app the names of the others that have a port.
+/// Adds host entries to each app for the other apps that have a port.
 fn introduce(drafts: &mut [Draft], notes: &mut Notes) {
     let mut known = Vec::new();
     for draft in drafts.iter().filter(|draft| !draft.host_network) {
@@ -77,7 +77,7 @@ impl Draft {
         std::iter::once(&self.name).chain(&self.aliases)
     }
 
-    /// Doors for everybody. Each is also a service port, so that every machine answers there.
+    /// Adds public port mappings. Each is also a service port, so it is reachable on every node.
     fn open_published(&mut self, taken: &mut Taken) {
         let many = self.instances.is_some_and(|instances| instances > 1);
         for port in std::mem::take(&mut self.published) {
@@ -87,7 +87,7 @@ impl Draft {
             if cluster {
                 self.notes.list(Topic::Hidden, format!("{} of {}", port.host, self.name));
             }
-            // A machine has each port once; and its own port would answer the whole network.
+            // A host port fits only one instance per node, and would be open to the whole network.
             let host = Some(port.host).filter(|_| !many && !cluster);
             let (inside, protocol) = (port.inside, port.protocol);
             let door = Door { inside, protocol, host, service, cluster };
@@ -115,7 +115,7 @@ impl Draft {
         needed
     }
 
-    /// Doors for the other apps.
+    /// Adds cluster-internal port mappings for the other apps.
     fn open_inner(&mut self, needed: &Taken, taken: &mut Taken, several: bool) {
         for (port, protocol) in needed {
             let reached = |door: &Door| door.inside == *port && door.service == Some(*port);
@@ -126,9 +126,9 @@ impl Draft {
             let (name, address) = (&self.name, self.dns_name());
             if !free {
                 self.notes.add(format!(
-                    "{name}:{port} is not reached by this name: another app of this text has \
-                     service port {port}. Use {address} with the service port that `bramble apps` \
-                     shows"
+                    "{name}:{port} is not reachable by this name: another app in this input \
+                     uses service port {port}. Use {address} with the service port shown by \
+                     `bramble apps`"
                 ));
             } else if !several {
                 self.notes.add(format!(
@@ -139,7 +139,7 @@ impl Draft {
         }
     }
 
-    /// Open a door for a service port: one that has none yet, or a new one.
+    /// Assigns a service port to a mapping that has none yet, or to a new mapping.
     fn open(&mut self, inside: u16, protocol: &'static str, service: Option<u16>) {
         let same = |door: &&mut Door| door.inside == inside && door.protocol == protocol;
         let mut doors = self.doors.iter_mut().filter(same);
@@ -173,8 +173,8 @@ impl Draft {
             self.knows(&name);
             if !names.contains(&other) {
                 self.notes.add(format!(
-                    "--link {other}: {name} leads to the service ports of the machine. The app \
-                     {other} needs the port that is used as its servicePort"
+                    "--link {other}: {name} resolves to the node's service ports. The app \
+                     {other} must use the linked port as its servicePort"
                 ));
             }
         }

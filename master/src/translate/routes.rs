@@ -1,5 +1,5 @@
-//! Host names of web apps. In Docker, Traefik and nginx-proxy read them from labels and variables
-//! of the containers; here, every machine leads requests by the labels of marathon-lb.
+//! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, by which every node
+//! routes HTTP requests.
 
 use crate::translate::app::{Door, Draft, Setting};
 use crate::translate::notes::Topic;
@@ -60,13 +60,13 @@ impl Draft {
         Restrictions { auth: None, networks: internal.then(|| PRIVATE_NETWORKS.into()) }
     }
 
-    /// The place of a door to a port, else to the first one, else to port 80, as with nginx-proxy. Doors for the
-    /// cluster do not let in the requests of others, so there is another one then.
+    /// Returns the index of the mapping for `port`, defaulting to the first mapping's port and then
+    /// to 80, like nginx-proxy. Adds a public mapping if only a cluster-internal one exists.
     fn door(&mut self, port: Option<u16>) -> usize {
         let inside = port.or(self.doors.first().map(|door| door.inside)).unwrap_or_else(|| {
             self.notes.add(format!(
-                "{}: no port is known behind its host name, so requests go to port 80 of the container. Name \
-                 another one under `expose`",
+                "{}: no port is known for its hostname, so requests go to container port \
+                 80. Use `expose` to choose another",
                 self.name
             ));
             80

@@ -22,7 +22,7 @@ const PROMPTS: [char; 4] = ['$', '#', '%', '>'];
 const ENGINES_MAX: usize = 10;
 /// Most containers in one text.
 const LINES_MAX: usize = 100;
-/// What is kept of a name that gets a number. Characters.
+/// Maximum characters of a name before a numeric suffix is added.
 const FIRST_MAX: usize = 50;
 
 /// Translate all `docker run` lines of a text.
@@ -32,7 +32,7 @@ pub(crate) fn lines(text: &str) -> Result<Translation, FormError> {
         return Err(FormError::NoRun);
     }
     if runs.len() > LINES_MAX {
-        let problem = format!("these are more than {LINES_MAX} containers: paste fewer at once");
+        let problem = format!("more than {LINES_MAX} containers: paste fewer at once");
         return Err(FormError::at("the text", problem));
     }
     let mut drafts: Vec<Draft> = Vec::new();
@@ -153,8 +153,8 @@ fn without_prompts(text: &str) -> String {
     let is_comment = |line: &&str| line.trim_start().starts_with('#');
     let lines: Vec<&str> = text.lines().collect();
     let mut filled = lines.iter().filter(|line| !line.trim().is_empty());
-    // Root's prompt looks like a comment. It is none if there is nothing else, or if the next line
-    // goes on without it.
+    // A root prompt looks like a comment. Treat it as a prompt if every line has it, or if a
+    // continuation line does not.
     let all_of_root = filled.all(is_comment);
     let next_is_plain = |at: usize| lines.get(at + 1).is_some_and(|next| !is_comment(next));
     let bare = |(at, line): (usize, &&str)| -> String {
@@ -190,11 +190,11 @@ fn has_image(words: &[Word]) -> bool {
 struct Given {
     name: String,
     value: String,
-    /// A part of the value that only the writer knows.
+    /// An unexpanded variable or placeholder in the value.
     open: Option<String>,
 }
 
-/// Hand over each option. The rest is the image and its arguments.
+/// Passes each option to `take`, and returns the image and its arguments.
 fn options<'a>(
     words: &'a [Word],
     take: &mut dyn FnMut(Given) -> Result<(), FormError>,
@@ -261,7 +261,7 @@ fn draft(words: &[Word]) -> Result<Draft, FormError> {
     })?;
     let (image, args) = rest.split_first().ok_or(FormError::NoImage)?;
     if let Some(open) = &image.open {
-        let problem = format!("write the value in place of {open}");
+        let problem = format!("replace {open} with its value");
         return Err(FormError::at(&image.text, problem));
     }
     // The notes about other options use the name.
@@ -269,7 +269,7 @@ fn draft(words: &[Word]) -> Result<Draft, FormError> {
         .iter()
         .rfind(|option| option.name == "name" && option.open.is_none() && !option.value.is_empty());
     let name = named.map_or(ids::of_image(&image.text), |option| &option.value);
-    // A name of Docker has no `/`: before it stands the group.
+    // Docker names cannot contain `/`, so anything before it is the group.
     let (group, name) = name.trim_matches('/').rsplit_once('/').unwrap_or(("", name));
     let group: String = group
         .split('/')
@@ -282,7 +282,7 @@ fn draft(words: &[Word]) -> Result<Draft, FormError> {
     }
     draft.ends(&given);
     if let Some(open) = args.iter().find_map(|word| word.open.as_ref()) {
-        draft.notes.add(format!("{open} in the command: write the value in its place"));
+        draft.notes.add(format!("{open} in the command: replace it with its value"));
     }
     draft.args = args.iter().map(|word| word.text.clone()).collect();
     Ok(draft)
@@ -296,14 +296,14 @@ impl Draft {
             Some(open) if !is_path => {
                 let text = &option.value;
                 self.notes
-                    .add(format!("{place} {text}: left out: write the value in place of {open}"));
+                    .add(format!("{place} {text}: ignored: replace {open} with its value"));
                 Ok(())
             }
             _ => self.take(&option.name, &option.value, &place),
         }
     }
 
-    /// What a container in a terminal is for differs from an app.
+    /// Adds notes for foreground containers, which behave differently as apps.
     fn ends(&mut self, given: &[Given]) {
         let has = |name: &str| given.iter().any(|o| o.name == name && o.value == "true");
         if has("detach") {
@@ -314,8 +314,8 @@ impl Draft {
         }
         if has("interactive") {
             self.notes.add(format!(
-                "--interactive: an app has no keyboard. `bramble exec -t {} -- sh` opens a shell \
-                 in it",
+                "--interactive: apps have no standard input. Use `bramble exec -t {} -- sh` \
+                 to open a shell",
                 self.id()
             ));
         }

@@ -47,7 +47,7 @@ pub(crate) fn draft(name: &str, service: &Node, file: &File<'_>) -> Result<Draft
     let place = format!("services.{name}");
     let Some(entries) = service.table() else {
         let problem =
-            format!("write its keys below it, such as `image: ...`; this is {}", service.kind());
+            format!("expected a mapping with keys such as `image: ...`, found {}", service.kind());
         return Err(FormError::at(&place, problem));
     };
     let mut draft = Draft { name: name.into(), group: file.group.clone(), ..Draft::default() };
@@ -61,9 +61,10 @@ pub(crate) fn draft(name: &str, service: &Node, file: &File<'_>) -> Result<Draft
         let from_file = service.get("extends").is_some_and(|extends| extends.get("file").is_some());
         let problem = match from_file {
             true => {
-                "its image is in another file, which is not read: `docker compose config` writes all into one"
+                "the image is defined in another file, which is not read. Use `docker \
+                 compose config` to merge the files"
             }
-            false => "name an image",
+            false => "missing image",
         };
         return Err(FormError::at(&place, problem));
     }
@@ -139,7 +140,7 @@ impl Draft {
         let option = renamed.map_or_else(|| key.replace('_', "-"), |(_, option)| (*option).into());
         match way(&option) {
             None => {
-                self.notes.add(format!("{place}: compose files have no such key: left out"));
+                self.notes.add(format!("{place}: unknown Compose key: ignored"));
                 Ok(())
             }
             Some(Way::Nothing | Way::Instead(_)) => self.take(&option, "", place),
@@ -160,20 +161,20 @@ impl Draft {
         take: impl Fn(&mut Draft, &Node) -> Result<(), FormError>,
     ) -> Result<(), FormError> {
         let Value::List(items) = &value.value else {
-            let problem = format!("write a list, each line with `- `; this is {}", value.kind());
+            let problem = format!("expected a list (lines that start with `- `), found {}", value.kind());
             return Err(FormError::at(place, problem));
         };
         items.iter().try_for_each(|item| take(self, item))
     }
 
-    /// Compose calls the images that it builds so.
+    /// Handles `build`, using the image name that Compose would generate.
     fn built(&mut self, place: &str, file: &File<'_>) -> Result<(), FormError> {
         if self.image.is_empty() {
             self.image = format!("{}-{}", file.group.trim_start_matches('/'), self.name);
         }
         self.notes.add(format!(
-            "{place}: bramble builds no images. Build it with `docker compose build`, and give it \
-             to the cluster: `docker save {} | sudo bramble load -`",
+            "{place}: bramble does not build images. Run `docker compose build`, then \
+             `docker save {} | sudo bramble load -`",
             self.image
         ));
         Ok(())
@@ -186,7 +187,7 @@ impl Draft {
             words::split(line).map_err(|error| FormError::at(place, error.to_string()))?;
         if cut {
             self.notes.add(format!(
-                "{place}: only a shell can do what follows {words:?}. Write [\"sh\", \"-c\", \
+                "{place}: the text after {words:?} requires a shell. Use [\"sh\", \"-c\", \
                  \"...\"]"
             ));
         }
@@ -231,7 +232,7 @@ impl Draft {
         let names = value.texts().into_iter().chain(table.iter().map(|(name, _)| name.as_str()));
         for name in names {
             if file.shared("services", name).is_none() {
-                return Err(FormError::at(place, format!("there is no service {name}")));
+                return Err(FormError::at(place, format!("unknown service {name}")));
             }
             // Compose does not start it either.
             if !file.services.contains(name) {
@@ -243,7 +244,7 @@ impl Draft {
             }
             let id = id(&file.group, name);
             if id == self.id() {
-                return Err(FormError::at(place, "a service cannot wait for itself"));
+                return Err(FormError::at(place, "a service cannot depend on itself"));
             }
             if !self.dependencies.contains(&id) {
                 self.dependencies.push(id);
@@ -280,7 +281,7 @@ impl Draft {
                     Some((kind, _)) if kind == "NONE" => return Ok(()),
                     Some((kind, rest)) if kind == "CMD-SHELL" => rest.join(" "),
                     Some((kind, rest)) if kind == "CMD" => health::line(rest),
-                    _ => return Err(FormError::at(place, "begin the list with CMD or CMD-SHELL")),
+                    _ => return Err(FormError::at(place, "the list must start with CMD or CMD-SHELL")),
                 }
             }
         };
@@ -293,14 +294,14 @@ impl Draft {
         }
         if value.get("mode").and_then(Node::text) == Some("global") {
             self.notes.add(format!(
-                "{place}.mode: for one task on each machine, set instances to their number, and \
-                 \"constraints\": [[\"hostname\", \"UNIQUE\"]]"
+                "{place}.mode: to run one task per node, set instances to the number of \
+                 nodes and add \"constraints\": [[\"hostname\", \"UNIQUE\"]]"
             ));
         }
         if value.get("placement").is_some() {
             self.notes.add(format!(
-                "{place}.placement: left out: write constraints, such as [[\"hostname\", \"IS\", \
-                 \"NAME\"]]"
+                "{place}.placement: ignored: use constraints, such as [[\"hostname\", \
+                 \"IS\", \"NAME\"]]"
             ));
         }
         let condition = value.get("restart_policy").and_then(|policy| policy.get("condition"));
@@ -334,7 +335,7 @@ impl Draft {
     }
 
     fn copies(&mut self, text: &str, place: &str) -> Result<(), FormError> {
-        let count = text.trim().parse().map_err(|_| FormError::at(place, "write a number"))?;
+        let count = text.trim().parse().map_err(|_| FormError::at(place, "expected a number"))?;
         self.instances = Some(count);
         Ok(())
     }
@@ -345,7 +346,7 @@ fn strings(node: &Node, place: &str) -> Result<Vec<String>, FormError> {
     let Value::List(items) = &node.value else {
         return Err(FormError::at(
             place,
-            format!("write a text or a list; this is {}", node.kind()),
+            format!("expected a string or a list, found {}", node.kind()),
         ));
     };
     items.iter().map(|item| text(item, place).map(str::to_string)).collect()

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A sentence for each service port that another app has: it would be answered for that one.
+/// Returns a note for each service port that already belongs to another app.
 pub fn clashes(apps: &[Value], taken: &BTreeMap<u16, String>) -> Vec<String> {
     let own = |app: &Value| app.get("id").and_then(Value::as_str).unwrap_or_default().to_string();
     let ids: Vec<String> = apps.iter().map(own).collect();
@@ -12,8 +12,9 @@ pub fn clashes(apps: &[Value], taken: &BTreeMap<u16, String>) -> Vec<String> {
         for port in service_ports(app) {
             if let Some(other) = taken.get(&port).filter(|other| !ids.contains(other)) {
                 notes.push(format!(
-                    "{id}: the service port {port} belongs to {other}: connections to it would reach that app. \
-                     Choose another servicePort, and tell it to the apps that connect"
+                    "{id}: service port {port} belongs to {other}, so connections would \
+                     reach that app. Choose another servicePort and update the apps that \
+                     connect to it"
                 ));
             }
         }

@@ -1,5 +1,4 @@
-//! Takes one option of `docker run` into an app. Keys of compose files come here, too, by the names
-//! of these options.
+//! Applies one `docker run` option to an app. Compose keys are mapped to the same options.
 
 use crate::translate::amounts::{cpus, flag, mib, seconds};
 use crate::translate::app::{Draft, Setting};
@@ -64,14 +63,14 @@ impl Draft {
         let image = image.trim();
         let broken = image.is_empty() || image.ends_with([':', '/', '@']) || image.starts_with(':');
         if broken || image.contains(char::is_whitespace) || image.contains("//") {
-            return Err(FormError::at(place, format!("{image:?} is no name of an image")));
+            return Err(FormError::at(place, format!("invalid image name {image:?}")));
         }
         self.image = image.into();
         Ok(())
     }
 
     fn take_size(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
-        let wrong = |form: &str| FormError::at(place, format!("{value:?} cannot be: use {form}"));
+        let wrong = |form: &str| FormError::at(place, format!("invalid value {value:?}: use {form}"));
         let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
         let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
         let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
@@ -108,8 +107,8 @@ impl Draft {
         match name {
             "tty" => self.tty = on,
             "publish-all" if on => self.notes.add(
-                "--publish-all: which ports an image has is not known before it runs. Publish each \
-                 with --publish",
+                "--publish-all: an image's ports are not known before it runs. Publish each \
+                 port with --publish",
             ),
             "no-healthcheck" if on => self.health.command = None,
             "privileged" => {
@@ -123,7 +122,7 @@ impl Draft {
         }
     }
 
-    /// `NAME=VALUE`. The value of a name alone is that of the writer's shell.
+    /// Sets `NAME=VALUE`. A bare name refers to the author's shell, so it is reported as unset.
     fn variable(&mut self, text: &str, place: &str) -> Result<(), FormError> {
         match text.split_once('=') {
             Some(("", _)) => return Err(FormError::at(place, format!("{text:?} has no name"))),
@@ -147,14 +146,14 @@ impl Draft {
                 }
                 match self.published.len() + self.exposed.len() > PORTS_MAX {
                     true => {
-                        Err(FormError::at(place, format!("these are more than {PORTS_MAX} ports")))
+                        Err(FormError::at(place, format!("more than {PORTS_MAX} ports")))
                     }
                     false => Ok(ports),
                 }
             }
             Err(Trouble::Wrong(problem)) => Err(FormError::at(place, problem)),
             Err(Trouble::Unlike(reason)) => {
-                self.notes.add(format!("{place}: left out: {reason}"));
+                self.notes.add(format!("{place}: ignored: {reason}"));
                 Ok(Vec::new())
             }
         }
@@ -174,16 +173,16 @@ impl Draft {
             "host" => self.host_network = true,
             "bridge" | "default" | "" => {}
             "none" => self.notes.add(format!(
-                "network none of {}: there is no container without a network here. Nobody reaches \
-                 a container without ports, but it reaches others",
+                "network none of {}: containers always have a network. A container without \
+                 ports accepts no connections, but can still open them",
                 self.name
             )),
             _ if name.starts_with("container:") || name.starts_with("service:") => {
-                // Often it is that of a VPN, and nothing shall leave without it.
+                // This is often a VPN container, and traffic must not bypass it.
                 self.instances = Some(0);
                 self.notes.add(format!(
-                    "network {name} of {}: an app has a network of its own, so it has 0 instances \
-                     for now. Containers that share one are a pod here",
+                    "network {name} of {}: apps cannot share a network namespace, so \
+                     instances is set to 0. Use a pod for containers that share one",
                     self.name
                 ));
             }
@@ -191,10 +190,10 @@ impl Draft {
         }
     }
 
-    /// `--cpus` in the words of the kernel.
+    /// Converts `--cpu-quota` and `--cpu-period` into a CPU limit.
     fn quota(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
         let number = value.trim().parse::<i64>();
-        let number = number.map_err(|_| FormError::at(place, format!("{value:?} is no number")))?;
+        let number = number.map_err(|_| FormError::at(place, format!("invalid number {value:?}")))?;
         match name {
             "cpu-quota" if number > 0 => self.quota = Some(number as f64),
             "cpu-period" if number > 0 => self.period = Some(number as f64),

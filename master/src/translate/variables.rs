@@ -72,7 +72,7 @@ impl<'a> Variables<'a> {
                 },
             };
             if done.len() > BYTES_MAX || self.added > BYTES_MAX {
-                return Err("the values of the variables are too long".into());
+                return Err("variable values are too long".into());
             }
         }
         done.push_str(rest);
@@ -97,7 +97,7 @@ impl<'a> Variables<'a> {
     fn braced(&mut self, inner: &str, depth: usize) -> Result<String, String> {
         let (name, rest) = inner.split_at(name_length(inner));
         if name.is_empty() {
-            return Err(format!("${{{inner}}} has no name: write $$ for a dollar"));
+            return Err(format!("${{{inner}}} has no name: use $$ for a literal dollar sign"));
         }
         if rest.is_empty() {
             return Ok(self.plain(name));
@@ -112,12 +112,12 @@ impl<'a> Variables<'a> {
             (Some('-' | '?'), Some(value)) => Ok(value),
             (Some('-'), None) => self.filled(other, depth + 1),
             (Some('?'), None) => {
-                let reason = if other.is_empty() { "the file needs it" } else { other };
-                Err(format!("the variable {name} has no value: {reason}"))
+                let reason = if other.is_empty() { "required by the file" } else { other };
+                Err(format!("variable {name} is not set: {reason}"))
             }
             (Some('+'), Some(_)) => self.filled(other, depth + 1),
             (Some('+'), None) => Ok(String::new()),
-            _ => Err(format!("${{{inner}}} cannot be read: write $$ for a dollar")),
+            _ => Err(format!("invalid substitution ${{{inner}}}: use $$ for a literal dollar sign")),
         }
     }
 }
@@ -173,10 +173,10 @@ mod tests {
             assert_eq!(filled(text).as_deref(), Ok(want), "{text}");
         }
         for (text, want) in [
-            ("${NO:?set it in .env}", "NO has no value: set it in .env"),
+            ("${NO:?set it in .env}", "NO is not set: set it in .env"),
             ("${A", "no closing"),
             ("${}", "has no name"),
-            ("${A!}", "cannot be read"),
+            ("${A!}", "invalid substitution"),
             (&"${N:-".repeat(100), "no closing"),
             (&format!("{}{}", "${N:-".repeat(100), "}".repeat(100)), "nested"),
         ] {

@@ -1,8 +1,7 @@
-//! Refuses YAML whose aliases stand for far more than what is written, before it is unfolded.
+//! Rejects YAML alias bombs and excessive nesting before the document is expanded.
 //!
-//! The library limits how many nodes aliases may add, but not how large each is, nor what keys
-//! hold. So the text is first read into nodes that only know their size. That costs little whatever
-//! is in it.
+//! The library limits how many nodes aliases may add, but not their size or the content of keys. So
+//! the text is first parsed into nodes that only record their size, which is cheap for any input.
 
 use crate::translate::error::FormError;
 use crate::translate::yaml::broken;
@@ -20,7 +19,7 @@ const DEPTH_MAX: usize = 64;
 
 /// Refuse a text that would become too large or too deep.
 pub(crate) fn check(text: &str) -> Result<(), FormError> {
-    let deep = || FormError::at("the file", "it is nested too deeply");
+    let deep = || FormError::at("the file", "nested too deeply");
     if written_depth(text) > DEPTH_MAX {
         return Err(deep());
     }
@@ -28,13 +27,13 @@ pub(crate) fn check(text: &str) -> Result<(), FormError> {
     let bytes = documents.iter().fold(0_u64, |sum, document| sum.saturating_add(document.bytes));
     let depth = documents.iter().map(|document| document.depth).max().unwrap_or_default();
     if bytes > BYTES_MAX {
-        return Err(FormError::at("the file", "its aliases (*name) unfold to more than 4 MiB"));
+        return Err(FormError::at("the file", "its aliases (*name) expand to more than 4 MiB"));
     }
     if depth > DEPTH_MAX { Err(deep()) } else { Ok(()) }
 }
 
-/// How many levels the indentation has. The library calls itself for each, and a program ends when
-/// that goes too far; it limits only the levels of brackets.
+/// Returns the indentation depth. The library recurses for each level and could overflow the stack;
+/// it only limits bracket nesting.
 fn written_depth(text: &str) -> usize {
     let mut columns: Vec<usize> = Vec::new();
     let mut deepest = 0;
@@ -71,7 +70,7 @@ struct Weight {
     depth: usize,
     items: Vec<Weight>,
     entries: AnnotatedMapping<'static, Weight>,
-    /// Each node equals itself only: keys are compared when the file is read for good.
+    /// Makes each node equal only to itself. Duplicate keys are detected in the real parse.
     own: Rc<u8>,
 }
 

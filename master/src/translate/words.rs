@@ -1,7 +1,7 @@
-//! Splits a pasted text into commands and words, as a shell does.
+//! Splits pasted text into commands and words, like a shell.
 //!
-//! Nothing is run or looked up: what only the writer's shell knows, such as `$(pwd)`, stays in the
-//! text, and the word says so. Some habits of Windows and of word processors are understood, too.
+//! Nothing is executed or expanded: expressions such as `$(pwd)` stay in the text and are marked on
+//! the word. Windows line continuations and typographic quotes are also accepted.
 
 use crate::translate::error::FormError;
 
@@ -16,7 +16,7 @@ const PLACEHOLDER_MAX: usize = 60;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Word {
     pub text: String,
-    /// The first part that only the writer knows: `$(pwd)`, `$HOME`, `<your token>`.
+    /// The first unexpanded expression or placeholder: `$(pwd)`, `$HOME`, `<your token>`.
     pub open: Option<String>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn split(text: &str) -> Result<(Vec<String>, bool), FormError> {
 #[derive(Default)]
 struct Reader<'a> {
     rest: &'a str,
-    /// `#` begins one.
+    /// Whether `#` starts a comment.
     has_comments: bool,
     word: Option<Word>,
     words: Vec<Word>,

@@ -1,4 +1,4 @@
-//! Reads YAML into a tree with the texts as they are written, and the lines where they are.
+//! Parses YAML into a tree that preserves scalar text and line numbers.
 
 use crate::translate::error::FormError;
 use crate::translate::weigh;
@@ -55,7 +55,7 @@ impl Node {
         }
     }
 
-    /// How much it has to say.
+    /// Returns the approximate size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let size = match &self.value {
             Value::Nothing => 0,
@@ -70,9 +70,9 @@ impl Node {
     pub(crate) fn kind(&self) -> &'static str {
         match self.value {
             Value::Nothing => "nothing",
-            Value::Text(_) => "a text",
+            Value::Text(_) => "a string",
             Value::List(_) => "a list",
-            Value::Table(_) => "a table",
+            Value::Table(_) => "a mapping",
         }
     }
 }
@@ -86,14 +86,14 @@ pub(crate) fn read(text: &str) -> Result<Node, FormError> {
     first.map_or(Ok(Node { line: 1, value: Value::Nothing }), |first| node(first, &lines))
 }
 
-/// The library's message with the line it is about.
+/// Converts a scanner error into an error that quotes the offending line.
 pub(crate) fn broken(text: &str, error: &ScanError) -> FormError {
     let line = error.marker().line();
     let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
     let problem = if content.trim_start_matches(' ').starts_with('\t') {
-        "the line begins with a tab: YAML needs spaces there".into()
+        "the line is indented with a tab: YAML requires spaces".into()
     } else if error.info().contains("duplicated key") {
-        format!("{} is there twice: remove one of them", content.trim())
+        format!("duplicate key in {}: remove one", content.trim())
     } else {
         format!("{} in {:?}", error.info(), content.trim())
     };
@@ -123,7 +123,7 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, FormError> {
             let mut read = Vec::new();
             for (key, value) in entries {
                 let name = node(key, lines)?;
-                let problem = || format!("{} cannot be a key: use a name", name.kind());
+                let problem = || format!("{} cannot be a key: use a string", name.kind());
                 let name =
                     name.text().ok_or_else(|| FormError::Line { line, problem: problem() })?;
                 read.push((name.to_string(), value?));
@@ -131,12 +131,12 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, FormError> {
             Value::Table(merged(read)?)
         }
         YamlData::Tagged(_, inner) => return node(*inner, lines),
-        _ => return Err(FormError::Line { line, problem: "this value cannot be read".into() }),
+        _ => return Err(FormError::Line { line, problem: "unsupported value".into() }),
     };
     Ok(Node { line, value })
 }
 
-/// A number with all its digits. It is not at its place if an alias stands there.
+/// Returns a number as written in the source, or `None` if an alias is at that position.
 fn written(
     lines: &[&str],
     line: usize,
@@ -168,7 +168,7 @@ fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, FormError
         };
         for table in tables {
             let Value::Table(more) = table.value else {
-                let problem = "<< needs an alias (*name) of a table, or a list of them".into();
+                let problem = "<< requires an alias (*name) of a mapping, or a list of them".into();
                 return Err(FormError::Line { line, problem });
             };
             for (name, value) in more {

@@ -1,4 +1,4 @@
-//! How a node uses the founding file: read when needed, removed afterwards.
+//! Reads the bootstrap file and deletes it after use.
 
 use crate::config::NodeConfig;
 use anyhow::{Result, bail};
@@ -8,45 +8,45 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Marks in the data directory that the founding file was used but could not be removed.
+/// Marker in the data directory: the bootstrap file was used but could not be deleted.
 const USED_MARK: &str = "founding-used";
 
-/// Read the founding file for a node that does not belong to a cluster yet; `None` if none is
-/// given, or if it is missing and a join token is given too.
+/// Reads the bootstrap file for a node that is not a member yet. Returns `None` if no file is
+/// configured, or if it is missing and a join token is set.
 ///
 /// # Errors
-/// The file is unusable, or does not fit the other settings.
+/// The file is invalid or conflicts with other settings.
 pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<FoundingFile>> {
     let Some(path) = &config.founding else { return Ok(None) };
     let shown = path.display();
     let file = match FoundingFile::read(path) {
         Ok(file) => file,
         Err(error) if is_missing(&error) && config.token.is_some() => {
-            tracing::info!(file = %shown, "there is no founding file (any more): this node joins \
-                with its token, and does not found");
+            tracing::info!(file = %shown, "bootstrap file not found, joining with the token");
             return Ok(None);
         }
         Err(error) if is_missing(&error) => bail!(
-            "there is no founding file {shown}: once it was used, it is removed. If the cluster \
-             exists, give --token, as `bramble token` prints it there. If it was lost with the disk \
-             of its only node, give a copy of the file, or make a new one (`bramble cluster new`)"
+            "bootstrap file {shown} not found; it is deleted after use. If the cluster \
+             exists, use --token with the output of `bramble token`. If the disk of its only \
+             node was lost, use a copy of the file or create a new one with `bramble cluster \
+             new`"
         ),
         Err(FoundingFileError::Read { source, .. }) if is_forbidden(&source) => bail!(
-            "the founding file {shown} may not be read by this user: run bramble as root, or give \
-             the file to the user that runs it (chown)"
+            "cannot read bootstrap file {shown}: permission denied. Run bramble as root or \
+             chown the file"
         ),
         Err(error) => return Err(error.into()),
     };
     if role == NodeRole::Agent {
         bail!(
-            "an agent founds no cluster: give the founding file {shown} to `bramble up` or `bramble \
-             master`, and this node the token"
+            "an agent cannot bootstrap a cluster. Pass {shown} to `bramble up` or `bramble \
+             master`, and start this node with --token"
         );
     }
     if config.token.as_ref().is_some_and(|token| *token != file.token) {
         bail!(
-            "the token is not that of the founding file {shown} (cluster \"{}\"): give one of the \
-             two. To join a cluster that exists, the token alone is right",
+            "the token does not match bootstrap file {shown} (cluster \"{}\"). Use only one \
+             of them; the token is enough to join an existing cluster",
             file.name
         );
     }
@@ -61,8 +61,8 @@ fn is_forbidden(source: &io::Error) -> bool {
     source.kind() == ErrorKind::PermissionDenied
 }
 
-/// Remove the founding file of a node that now belongs to its cluster, durably. If that fails, the
-/// file is marked as used. It does no harm here: a node of a cluster never founds.
+/// Durably deletes the bootstrap file once the node is a member. If that fails, marks the file as
+/// used. The file is harmless on this node, because a member never bootstraps.
 pub fn use_up(config: &NodeConfig, cluster_id: &str) {
     let Some(path) = &config.founding else { return };
     let shown = path.display();
@@ -71,30 +71,29 @@ pub fn use_up(config: &NodeConfig, cluster_id: &str) {
         Err(error) if is_missing(&error) => return,
         Err(error) => {
             let error: &dyn std::error::Error = &error;
-            tracing::warn!(error, "the founding file is left alone");
+            tracing::warn!(error, "failed to read bootstrap file, not deleting it");
             return;
         }
     };
     if file.cluster_id != cluster_id {
         tracing::warn!(file = %shown, cluster = %file.cluster_id, own = cluster_id,
-            "the founding file is that of another cluster, and left alone");
+            "bootstrap file belongs to another cluster, not deleting it");
         return;
     }
     let mark = config.data_dir.join(USED_MARK);
     match remove(path) {
         Ok(()) => {
             let _ = std::fs::remove_file(&mark);
-            tracing::info!(file = %shown, "the founding file is used, and removed");
+            tracing::info!(file = %shown, "deleted used bootstrap file");
         }
         Err(error) if mark.exists() => {
-            tracing::debug!(file = %shown, %error, "the used founding file is still there");
+            tracing::debug!(file = %shown, %error, "used bootstrap file still exists");
         }
         Err(error) => {
             // Without the mark, the warning only comes again at the next start.
             let _ = std::fs::write(&mark, format!("{shown} has founded cluster {cluster_id}\n"));
-            tracing::warn!(file = %shown, %error, "the founding file is used, but cannot be \
-                removed; this node ignores it from now on. Remove it: another node that is given \
-                it could found a second cluster");
+            tracing::warn!(file = %shown, %error, "failed to delete used bootstrap file; this node now ignores it. Delete it \
+                 manually: another node could use it to create a second cluster");
         }
     }
 }
@@ -104,7 +103,7 @@ fn remove(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     // The file is removed in any case. If a power cut brings it back, it will be removed again.
     if let Err(error) = File::open(parent.unwrap_or(Path::new("."))).and_then(|d| d.sync_all()) {
-        tracing::debug!(%error, "the removal of the founding file may not be on disk yet");
+        tracing::debug!(%error, "failed to sync deletion of bootstrap file");
     }
     Ok(())
 }

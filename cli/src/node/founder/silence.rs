@@ -1,4 +1,4 @@
-//! Waits before founding, to find out whether the cluster exists or another candidate founds it.
+//! Waits before bootstrapping, to detect an existing cluster or another candidate.
 
 use crate::node::agent::is_container_link;
 use crate::node::finder::Finder;
@@ -8,33 +8,33 @@ use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{AddressFamily, SockaddrLike};
 use std::time::{Duration, Instant};
 
-/// How long no other node may be found. A node that founds is found two or three seconds later;
-/// mDNS asks four times in this time.
+/// Time without any other node before bootstrapping. A bootstrapping node is found within two or
+/// three seconds; mDNS sends four queries in this period.
 pub const LISTEN: Duration = Duration::from_secs(10);
 /// Pause between two checks.
 const TICK: Duration = Duration::from_millis(250);
-/// Pause before asking again whether a candidate that comes first still exists.
+/// Interval between checks that a higher-priority candidate still exists.
 const DOUBT_AFTER: Duration = Duration::from_secs(5);
-/// Rounds of trying all known addresses without an answer: the first may have begun earlier.
+/// Required rounds without a response from any known address; the first may have started early.
 const ROUNDS: u64 = 2;
 /// Pause before the reason for waiting is logged again.
 const SAY_AGAIN: Duration = Duration::from_secs(60);
 
-/// What a node that wants to found has found on the network.
+/// The state of the network as seen by a bootstrap candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Heard {
-    /// No cable or radio network is connected, so finding nobody means nothing.
+    /// No wired or wireless network is connected, so finding no node proves nothing.
     NoNetwork,
     /// This node is not announced yet, so the others cannot know of it.
     NotSaid,
-    /// Another candidate comes first.
+    /// Another candidate has priority.
     Rival,
     /// A node of the cluster.
     Cluster,
     Nobody,
 }
 
-/// Since when no other node was found.
+/// Tracks how long no other node has been found.
 #[derive(Debug, Default)]
 struct Silence {
     since: Option<(Instant, u64)>,
@@ -53,8 +53,7 @@ impl Silence {
     }
 }
 
-/// Resolves when no other node was found for long enough. Gives this node's candidacy, if mDNS
-/// works.
+/// Resolves after the quiet period. Returns this node's candidacy if mDNS is available.
 pub async fn heard(finder: &Finder, own: &FoundingCandidate, port: u16) -> Option<Announced> {
     let (mut standing, mut candidates) = stand(finder, own, port).await;
     let (mut silence, mut report) = (Silence::default(), Report::default());
@@ -64,8 +63,8 @@ pub async fn heard(finder: &Finder, own: &FoundingCandidate, port: u16) -> Optio
         let heard = look(finder, own, standing.is_some(), candidates.as_ref());
         report.say(heard, now, finder);
         if heard == Heard::Cluster {
-            // The node that was found may have given up its founding and be a candidate now:
-            // without this, it would wait for this node, which waits for it.
+            // The other node may have abandoned its bootstrap and be a candidate again. Withdraw,
+            // or each node would wait for the other.
             standing = None;
         }
         if silence.lasted(heard, now, finder.asked().rounds) {
@@ -93,14 +92,14 @@ async fn stand(
     let standing = match discovery.stand(own, port).await {
         Ok(standing) => Some(standing),
         Err(error) => {
-            tracing::warn!(%error, "other nodes cannot hear that this one stands to found");
+            tracing::warn!(%error, "failed to announce bootstrap candidacy");
             None
         }
     };
     let candidates = match discovery.candidates().await {
         Ok(candidates) => Some(candidates),
         Err(error) => {
-            tracing::warn!(%error, "other nodes that stand to found cannot be heard");
+            tracing::warn!(%error, "failed to browse for other bootstrap candidates");
             None
         }
     };
@@ -142,7 +141,7 @@ struct Network {
 impl Network {
     fn now() -> Network {
         let mut network = Network::default();
-        // Without an answer of the kernel, the machine counts as not connected.
+        // If the kernel query fails, treat the host as disconnected.
         let Ok(addresses) = getifaddrs() else { return network };
         for one in addresses {
             let up = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING;
@@ -180,30 +179,29 @@ impl Report {
         self.said = Some((heard, now));
         match heard {
             Heard::NoNetwork => tracing::warn!(
-                "no network: this node founds its cluster once it could hear whether it exists \
-                 already. For a cluster of this machine alone, start it without --founding"
+                "no network; waiting to check for an existing cluster before bootstrapping. \
+                 For a single-node cluster, start without --founding"
             ),
             Heard::NotSaid if again => tracing::warn!(
-                "this node cannot make itself heard by multicast: the founding waits for that"
+                "cannot send multicast announcements; bootstrap is waiting"
             ),
             Heard::NotSaid => {}
             Heard::Rival => tracing::warn!(
-                "another node with this founding file comes first: this one waits, and will join. \
-                 Only one node should be given the file"
+                "another node with the same bootstrap file has priority; waiting to join \
+                 it. Use the file on only one node"
             ),
             Heard::Cluster if again => tracing::warn!(
-                "the cluster exists, but no node of it has let this one in. If its token was \
-                 changed, give the new one with --token and leave out --founding; if all its nodes \
-                 are lost for good, start this one anew"
+                "cluster exists but has not admitted this node. If the join token was \
+                 rotated, pass the new one with --token and omit --founding. If all other \
+                 nodes are permanently lost, restart this node"
             ),
-            Heard::Cluster => tracing::info!("the cluster exists already: this node joins it"),
+            Heard::Cluster => tracing::info!("cluster already exists, joining"),
             Heard::Nobody if finder.listens() => {
-                tracing::info!(seconds = LISTEN.as_secs(), "listening whether the cluster exists");
+                tracing::info!(seconds = LISTEN.as_secs(), "checking for an existing cluster");
             }
             Heard::Nobody => tracing::warn!(
                 seconds = LISTEN.as_secs(),
-                "mDNS does not work here: only addresses given with --join are asked whether the \
-                 cluster exists"
+                "mDNS is unavailable; checking only --join addresses for an existing cluster"
             ),
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The containers of an app or pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Working {
-    /// The number that is wanted; during a change, more may run.
+    /// Desired count; more may run during a deployment.
     wanted: usize,
     running: usize,
     healthy: usize,
@@ -23,10 +23,10 @@ impl Working {
     }
 }
 
-/// How many containers of each app and pod run and are healthy.
+/// Returns the running and healthy container counts of each app and pod.
 ///
 /// # Errors
-/// The cluster does not answer.
+/// An API request fails.
 pub async fn working(client: &Client) -> Result<BTreeMap<String, Working>> {
     let mut working: BTreeMap<String, Working> = BTreeMap::new();
     let count = |value: &Value, key| usize::try_from(number(value, key)).unwrap_or(usize::MAX);

@@ -35,34 +35,35 @@ impl UpdateFile {
     pub async fn open(path: &Path) -> Result<Self> {
         let shown = path.display();
         let mut file =
-            tokio::fs::File::open(path).await.with_context(|| format!("opening {shown}"))?;
-        let bytes = file.metadata().await.with_context(|| format!("reading {shown}"))?.len();
+            tokio::fs::File::open(path).await.with_context(|| format!("failed to open {shown}"))?;
+        let bytes = file.metadata().await.with_context(|| format!("failed to read {shown}"))?.len();
         let mut head = Vec::new();
         let read = (&mut file).take(HEAD_BYTES as u64).read_to_end(&mut head).await;
-        read.with_context(|| format!("reading {shown}"))?;
+        read.with_context(|| format!("failed to read {shown}"))?;
         let Some(head) = parse(&head) else {
             bail!(
-                "{shown} is no update file; give the .update that `bramble-image build` wrote \
-                 beside the image"
+                "{shown} is not an update file. Use the .update file that `bramble-image \
+                 build` writes next to the image"
             );
         };
         if bytes != HEAD_BYTES as u64 + head.length {
-            bail!("{shown} is not whole: it has {bytes} bytes, and its head says otherwise");
+            bail!("{shown} is incomplete: its size ({bytes} bytes) does not match its header");
         }
         Ok(Self { path: path.into(), version: head.version, board: head.board, bytes })
     }
 }
 
-/// While the result exists, no other process on this machine can start an update with the same
-/// file: an update continues when its terminal is lost.
+/// Locks the file so that no other process on this host can start an update with it. An update
+/// keeps running after its terminal is lost.
 ///
 /// # Errors
 /// Another update with this file is running.
 pub fn hold(path: &Path) -> Result<Option<Flock<File>>> {
-    let file = File::open(path).with_context(|| format!("opening {}", path.display()))?;
+    let file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Err((_, Errno::EWOULDBLOCK)) => bail!(
-            "an update with {} runs already; `bramble os status` shows how far it is",
+            "an update with {} is already running. Check its progress with `bramble os \
+             status`",
             path.display()
         ),
         // The file system does not support locks.
@@ -85,7 +86,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let held = hold(file.path()).unwrap();
         assert!(held.is_some());
-        assert!(hold(file.path()).unwrap_err().to_string().contains("runs already"));
+        assert!(hold(file.path()).unwrap_err().to_string().contains("already running"));
         drop(held);
         assert!(hold(file.path()).is_ok());
     }
@@ -106,7 +107,7 @@ mod tests {
         .into_bytes();
         content.resize(HEAD_BYTES, 0);
         let short = open(&content).await.expect_err("not whole").to_string();
-        assert!(short.contains("not whole"), "{short}");
+        assert!(short.contains("incomplete"), "{short}");
         content.extend(b"12345");
         let file = open(&content).await.expect("an update file");
         assert_eq!((&*file.version, &*file.board, file.bytes), ("2", "pi", 4101));

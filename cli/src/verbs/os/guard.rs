@@ -1,5 +1,5 @@
-//! Whether one more node may restart now: not while another one is trying its new image, and not if
-//! the remaining masters would have no majority.
+//! Checks whether a node may restart: no other node may have an unconfirmed image, and the
+//! remaining masters must keep quorum.
 
 use super::{LOOK_EVERY, insist, read};
 use crate::client::Client;
@@ -7,16 +7,16 @@ use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, OsView};
 use std::time::{Duration, Instant};
 
-/// A master that answered another one this recently is present. Seconds.
+/// A master that responded within this many seconds counts as reachable.
 const PRESENT_SECONDS: u64 = 10;
 /// Longest wait until all masters have noticed that the previous node is back.
 const SETTLES_MAX: Duration = Duration::from_secs(30);
 const VOTER: &str = "voter";
 
-/// Wait until the node with this id may restart.
+/// Waits until the node with this ID may restart.
 ///
 /// # Errors
-/// The reason why it may not restart yet, or the cluster does not answer.
+/// The node still may not restart after the timeout, or an API request fails.
 pub async fn check(client: &Client, id: &str) -> Result<()> {
     let until = Instant::now() + SETTLES_MAX;
     loop {
@@ -24,7 +24,7 @@ pub async fn check(client: &Client, id: &str) -> Result<()> {
         let masters: Vec<MasterView> = insist(|| read(client, "/v1/bramble/masters")).await?;
         match in_the_way(id, &views, &masters) {
             None => return Ok(()),
-            Some(why) if Instant::now() >= until => bail!("it is not restarted now: {why}"),
+            Some(why) if Instant::now() >= until => bail!("cannot restart the node now: {why}"),
             Some(_) => tokio::time::sleep(LOOK_EVERY).await,
         }
     }
@@ -42,18 +42,18 @@ fn in_the_way(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<Stri
     if let Some(other) = views.iter().find(on_trial) {
         let other = &other.host;
         return Some(format!(
-            "{other} runs its image on trial, and keeps it or goes back to the old one within ten \
-             minutes"
+            "{other} is running an unconfirmed image, which is confirmed or rolled back \
+             within ten minutes"
         ));
     }
     let voters: Vec<_> = masters.iter().filter(|master| master.standing == VOTER).collect();
     let mut away = voters.iter().filter(|master| master.id != id && !is_present(master));
     let left = voters.iter().filter(|master| master.id != id && is_present(master)).count();
-    // With one or two masters every restart costs the majority: that alone prevents none.
+    // With one or two masters every restart loses quorum, so that alone does not block it.
     let away = away.next().filter(|_| left <= voters.len() / 2)?;
     Some(format!(
-        "{0} does not answer, and without both there is no majority of masters; bring it back, or \
-         put it out for good with `bramble rm-node {0}`",
+        "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
+         remove it permanently with `bramble rm-node {0}`",
         away.name
     ))
 }
@@ -105,7 +105,7 @@ mod tests {
         let trial = OsSlots { trial_seconds_left: Some(9), ..OsSlots::default() };
         let (agent_id, host) = ("b".into(), "b".into());
         let views = [OsView { agent_id, host, slots: Some(trial), ..OsView::default() }];
-        assert!(in_the_way("a", &views, &[]).is_some_and(|why| why.starts_with("b runs")));
+        assert!(in_the_way("a", &views, &[]).is_some_and(|why| why.starts_with("b is running")));
         assert_eq!(in_the_way("b", &views, &[]), None);
     }
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// Pause between two checks of a cluster whose nodes restart.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long necessary requests are repeated: the restart of a node may cause an election.
+/// How long essential requests are retried, because restarting a node may cause an election.
 const INSIST_MAX: Duration = Duration::from_secs(30);
 /// The slowest request makes the cluster ask every node for its slots.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
@@ -31,15 +31,17 @@ pub struct OsArgs {
 
 #[derive(Subcommand, Debug)]
 enum OsVerb {
-    /// Show which image each node runs, and from which slot
+    /// Show the OS image and boot slot of each node
     Status,
-    /// Put a new image onto every node, one after the other
+    /// Roll out a new OS image, one node at a time
     ///
-    /// Each node gets it in the slot it does not run from, is drained, and restarts into it. It is
-    /// confirmed and opened once the cluster sees the node healthy again, and only then comes the
-    /// next, when apps that stopped with the node run again. A node that does not come back goes
-    /// back to its old image by itself, and the update ends there; given again, it goes on where it
-    /// ended. Ctrl-C ends it in order, a lost terminal does not.
+    /// The image is written to each node's inactive slot, then the node is drained and rebooted
+    /// into it. Once the node is healthy, the image is confirmed and the node is undrained. The
+    /// update moves on when apps that stopped with the node are running again.
+    ///
+    /// A node that does not come back reverts to its old image automatically, and the update stops.
+    /// Run the command again to resume. Ctrl-C stops the update gracefully; losing the terminal
+    /// does not stop it.
     Update(update::UpdateArgs),
 }
 
@@ -51,18 +53,18 @@ pub async fn run(client: &Client, common: &Common, args: OsArgs) -> Result<u8> {
 }
 
 async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T> {
-    serde_json::from_value(client.get(path).await?).context("reading the answer")
+    serde_json::from_value(client.get(path).await?).context("failed to parse the response")
 }
 
-/// Wait for an answer, but only for a limited time: the other node may be shutting down.
+/// Applies a timeout to a request, because the other node may be shutting down.
 async fn answered<T>(asked: impl Future<Output = Result<T>>) -> Result<T> {
     match tokio::time::timeout(ANSWER_MAX, asked).await {
         Ok(answer) => answer,
-        Err(_) => bail!("no answer within {} s", ANSWER_MAX.as_secs()),
+        Err(_) => bail!("no response within {} s", ANSWER_MAX.as_secs()),
     }
 }
 
-/// Repeat a request until it is answered. A refusal is an answer.
+/// Retries a request until it succeeds, fails with a client error, or times out.
 async fn insist<T>(ask: impl AsyncFn() -> Result<T>) -> Result<T> {
     let until = Instant::now() + INSIST_MAX;
     let refused = |error: &Error| {
@@ -85,7 +87,7 @@ async fn status(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let views: Vec<OsView> = serde_json::from_value(answer).context("reading the answer")?;
+    let views: Vec<OsView> = serde_json::from_value(answer).context("failed to parse the response")?;
     print(&table(&views))?;
     Ok(0)
 }
@@ -102,7 +104,7 @@ fn table(views: &[OsView]) -> String {
             Some(slots) => {
                 let trial = slots
                     .trial_seconds_left
-                    .map(|left| format!("on trial; back to slot {} in {left} s", slots.lasting));
+                    .map(|left| format!("unconfirmed; reverts to slot {} in {left} s", slots.lasting));
                 let spare = slots.spare_version.as_deref();
                 vec![
                     view.host.clone(),
@@ -145,7 +147,7 @@ mod tests {
             lines[1].split_whitespace().collect::<Vec<_>>()[..5],
             ["pi-1", "pi", "2", "b", "1"]
         );
-        assert!(lines[1].ends_with("on trial; back to slot a in 90 s"), "{text}");
+        assert!(lines[1].ends_with("unconfirmed; reverts to slot a in 90 s"), "{text}");
         assert!(lines[2].ends_with("agent x is not connected"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Updates one node: upload, drain, restart, wait, confirm, open, wait for its apps.
+//! Updates one node: upload, drain, reboot, wait, confirm, undrain, and wait for its apps.
 
 use super::apps::{Working, missing, working};
 use super::file::UpdateFile;
@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often an upload is tried: writing a card keeps a small node so busy that it may lose its
-/// leader, or its own leadership, which breaks the upload.
+/// Maximum upload attempts. Writing to an SD card can load a small node so much that it loses the
+/// leader, or its own leadership, which interrupts the upload.
 const UPLOADS: u32 = 5;
 /// Pause before the next try.
 const UPLOAD_AGAIN: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ const WRITTEN_MAX: Duration = Duration::from_secs(900);
 const HEALTHY_FOR: Duration = Duration::from_secs(5);
 /// Longest time until a node that restarts has left its cluster.
 const LEAVES_MAX: Duration = Duration::from_secs(15);
-/// Longest time until a machine has gone down: by then its apps have ended.
+/// Maximum time for the local host to shut down, including its apps.
 const OWN_LEAVES_MAX: Duration = Duration::from_secs(60);
 
 /// A node to update, with the options.
@@ -38,7 +38,7 @@ pub struct Node<'a> {
     pub host: String,
     pub slots: OsSlots,
     pub file: &'a UpdateFile,
-    /// This program runs on the node and ends with it, so it cannot wait for the restart.
+    /// This command runs on the node and exits with it, so it cannot wait for the reboot.
     pub own: bool,
     /// The node has no agent, and so no tasks to move.
     pub master_only: bool,
@@ -57,7 +57,7 @@ pub struct Stage {
     confirmed: AtomicBool,
 }
 
-/// What a check of a restarting node has shown.
+/// The observed state of a rebooting node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Look {
     NotYet,
@@ -86,7 +86,7 @@ impl Node<'_> {
             return Err(self.back_out(error).await);
         }
         let spare = if self.slots.slot == "a" { "b" } else { "a" };
-        self.say(&format!("restarts into slot {spare}"));
+        self.say(&format!("rebooting into slot {spare}"));
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that its owner has drained stays drained.
         let opens = self.stage.drained.load(Ordering::Relaxed);
@@ -99,15 +99,16 @@ impl Node<'_> {
             return Err(self.back_out(error).await);
         }
         if self.own {
-            self.say("is this node: it confirms its new image by itself once it is back");
+            self.say("this is the local node; it confirms its new image automatically after the \
+                 reboot");
             return Ok(());
         }
         match self.wait(spare).await? {
             Look::New => {}
             Look::FellBack => {
                 let error = anyhow!(
-                    "{} went back to slot {}: its new image did not come up, or not into the \
-                     cluster; its status.txt and console say more",
+                    "{} reverted to slot {}: the new image failed to boot or to rejoin the \
+                     cluster. See its status.txt and console for details",
                     self.host,
                     self.slots.slot
                 );
@@ -115,24 +116,24 @@ impl Node<'_> {
             }
             Look::NotYet => {
                 let message =
-                    format!("{} is not back on its new image; {}", self.host, self.left_alone());
+                    format!("{} did not come back with the new image; {}", self.host, self.left_alone());
                 return Err(ClientError::TimedOut { seconds: self.back.as_secs(), message }.into());
             }
         }
         // Drained until then: apps must not move to a node that will restart again.
         let confirmed = insist(|| self.post("os/confirm")).await;
         confirmed.with_context(|| {
-            format!("{} is not confirmed on its new image; {}", self.host, self.left_alone())
+            format!("failed to confirm the new image on {}; {}", self.host, self.left_alone())
         })?;
         self.stage.confirmed.store(true, Ordering::Relaxed);
         self.open().await?;
-        self.say(&format!("runs {}, confirmed", self.file.version));
+        self.say(&format!("running {}, confirmed", self.file.version));
         if opens || self.master_only {
             return self.wait_for_apps(&stayed, &before).await;
         }
         let and_apps = match stayed.as_slice() {
             [] => String::new(),
-            apps => format!(", and {} stopped until then", apps.join(", ")),
+            apps => format!("; stopped until then: {}", apps.join(", ")),
         };
         self.say(&format!("stays drained until `bramble undrain {}`{and_apps}", self.host));
         Ok(())
@@ -146,21 +147,21 @@ impl Node<'_> {
     /// A hint for a node that stays drained, if it does.
     pub fn stays_drained(&self) -> String {
         match self.stage.drained.load(Ordering::Relaxed) {
-            true => format!(". It stays drained: open it with `bramble undrain {}`", self.host),
+            true => format!(". The node remains drained; run `bramble undrain {}`", self.host),
             false => String::new(),
         }
     }
 
-    /// What happens to the node if this program does not wait for its restart.
+    /// Describes what happens to the node if this command stops waiting for it.
     pub fn left_alone(&self) -> String {
         let image = match self.stage.confirmed.load(Ordering::Relaxed) {
             true => "it keeps its new image",
-            false => "it goes back to its old image by itself within ten minutes of its start",
+            false => "it reverts to its old image automatically within ten minutes of booting",
         };
         format!("{image}{}", self.stays_drained())
     }
 
-    /// Open the node again after an error; gives that error.
+    /// Undrains the node after an error and returns that error.
     async fn back_out(&self, error: Error) -> Error {
         match self.open().await {
             Ok(()) => error,
@@ -195,7 +196,7 @@ impl Node<'_> {
                 Upload::Done => break,
                 Upload::Broken(error) => {
                     let verdict = error.downcast_ref::<Verdict>().cloned();
-                    // If the node gives the same reason twice, another try will not help.
+                    // The same rejection twice means that another attempt will not help.
                     if verdict.is_some() && verdict == last {
                         return Err(error);
                     }
@@ -206,7 +207,7 @@ impl Node<'_> {
                     if left == 0 {
                         return Err(error);
                     }
-                    self.say("once more");
+                    self.say("retrying");
                     last = verdict;
                 }
             }
@@ -221,8 +222,8 @@ impl Node<'_> {
         let view: Option<OsView> = self.look("os").await;
         match view.and_then(|view| view.slots) {
             Some(slots) if slots.slot != self.slots.slot => bail!(
-                "{} was restarted into slot {} by somebody else and runs {} now; `bramble os status` \
-                 shows all nodes",
+                "{} was rebooted into slot {} by another update and now runs {}. See \
+                 `bramble os status`",
                 self.host,
                 slots.slot,
                 slots.version
@@ -259,7 +260,7 @@ impl Node<'_> {
     async fn upload_once(&self) -> Result<Upload> {
         let file = tokio::fs::File::open(&self.file.path)
             .await
-            .with_context(|| format!("opening {}", self.file.path.display()))?;
+            .with_context(|| format!("failed to open {}", self.file.path.display()))?;
         let bar = progress_bar(Some(self.file.bytes));
         bar.set_message(self.host.clone());
         let headers = [("Content-Type", "application/octet-stream")];
@@ -275,18 +276,18 @@ impl Node<'_> {
             Err(error) => Err(error.into()),
         };
         bar.finish_and_clear();
-        let done = done.with_context(|| format!("writing the spare slot of {}", self.host));
+        let done = done.with_context(|| format!("failed to write the spare slot of {}", self.host));
         Ok(done.map_or_else(Upload::Broken, |_| Upload::Done))
     }
 
     async fn drain_view(&self, method: Method) -> Result<DrainView> {
         let path = self.path("drain");
         let ask = async || Ok(self.client.call(method.clone(), &path, None).await?);
-        serde_json::from_value(insist(ask).await?).context("reading the answer")
+        serde_json::from_value(insist(ask).await?).context("failed to parse the response")
     }
 
-    /// Move the node's tasks to others. Tasks that cannot move stop and return with the node; gives
-    /// their apps and pods.
+    /// Migrates the node's tasks. Returns the apps and pods whose tasks cannot move and restart
+    /// with the node.
     async fn drain(&self) -> Result<Vec<String>> {
         if self.master_only {
             return Ok(Vec::new());
@@ -296,7 +297,7 @@ impl Node<'_> {
             self.stage.drained.store(true, Ordering::Relaxed);
         }
         let mut view = self.drain_view(Method::POST).await?;
-        self.say(&format!("is drained, {} left", view.tasks.len()));
+        self.say(&format!("draining, {} remaining", view.tasks.len()));
         loop {
             if view.tasks.iter().all(|task| !task.goes) {
                 for task in &view.tasks {
@@ -308,7 +309,7 @@ impl Node<'_> {
                 let going = view.tasks.iter().filter(|task| task.goes);
                 let going: Vec<String> =
                     going.map(|task| format!("{}: {}", task.id, task.message)).collect();
-                let message = format!("{} is not empty: {}", self.host, going.join("; "));
+                let message = format!("{} still has tasks: {}", self.host, going.join("; "));
                 return Err(ClientError::TimedOut { seconds: self.drain.as_secs(), message }.into());
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -316,17 +317,17 @@ impl Node<'_> {
         }
     }
 
-    /// Let the node get tasks again, if this update has drained it.
+    /// Undrains the node if this update drained it.
     pub async fn open(&self) -> Result<()> {
         if self.stage.drained.load(Ordering::Relaxed) {
             let opened = self.drain_view(Method::DELETE).await;
-            opened.with_context(|| format!("opening {}{}", self.host, self.stays_drained()))?;
+            opened.with_context(|| format!("failed to undrain {}{}", self.host, self.stays_drained()))?;
             self.stage.drained.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Whether the node restarts although its answer was lost, perhaps because of the restart.
+    /// Returns whether the node is rebooting even though its response was lost.
     async fn leaves(&self) -> bool {
         if self.own {
             // In that case this program ends here.
@@ -359,9 +360,9 @@ impl Node<'_> {
                 return Ok(());
             }
             if Instant::now() >= until {
-                let app = missing.flatten().unwrap_or("what stopped with it");
+                let app = missing.flatten().unwrap_or("an app");
                 let message =
-                    format!("{app} does not run as it did before {} restarted", self.host);
+                    format!("{app} has not recovered since {} rebooted", self.host);
                 return Err(ClientError::TimedOut { seconds: self.back.as_secs(), message }.into());
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -408,7 +409,7 @@ impl Node<'_> {
         agent.is_some_and(|agent| agent.connected && agent.reachable)
     }
 
-    /// Request something about the node; `None` while the node or the leader does not answer.
+    /// Fetches a resource of the node. Returns `None` while the node or the leader is unreachable.
     async fn look<T: DeserializeOwned>(&self, rest: &str) -> Option<T> {
         get(self.client, self.path(rest).trim_end_matches('/')).await
     }

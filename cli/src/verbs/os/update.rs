@@ -18,16 +18,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Args, Debug)]
 pub struct UpdateArgs {
-    /// The `.update` files that `bramble-image build` wrote, one for each kind of board
+    /// `.update` files from `bramble-image build`, one per board type
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Update only this node; may be given several times
+    /// Update only this node (repeatable)
     #[arg(long = "node", value_name = "NAME")]
     nodes: Vec<String>,
-    /// Seconds a node has to come back
+    /// Maximum time for a node to come back after rebooting, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     timeout: u64,
-    /// Seconds a node has to become empty
+    /// Maximum time to drain a node, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     drain_timeout: u64,
 }
@@ -38,7 +38,7 @@ enum Plan<'a> {
     Update(&'a UpdateFile),
     /// The node runs this version already.
     Done(String),
-    /// Leave the node alone, for this reason.
+    /// Skip the node for this reason.
     Leave(String),
 }
 
@@ -64,23 +64,23 @@ pub async fn run(client: &Client, common: &Common, args: UpdateArgs) -> Result<u
     let leader = status.leader.as_deref().and_then(|leader| leader.rsplit_once(':'));
     let order = ordered(views, leader.map(|(host, _)| host), own);
     if let Some(missing) = args.nodes.iter().find(|name| !order.iter().any(|v| is(v, name))) {
-        bail!("there is no node '{missing}'; `bramble os status` lists them");
+        bail!("node '{missing}' not found. List nodes with `bramble os status`");
     }
     let chosen = |view: &OsView| args.nodes.is_empty() || args.nodes.iter().any(|n| is(view, n));
     let mut report = Report::default();
-    // From here on, Ctrl-C only interrupts in order, and a lost terminal does not interrupt at all.
+    // From here on, Ctrl-C stops the update gracefully and SIGHUP is ignored.
     let mut signals = EndSignals::listen()?;
-    let _hangup = signal(SignalKind::hangup()).context("watching SIGHUP")?;
+    let _hangup = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
     for before in order.into_iter().filter(chosen) {
         let Some(view) = or_interrupted(now(client, &before), &mut signals).await? else {
-            report.leave(common, before.host, "it is no node any more".into());
+            report.leave(common, before.host, "no longer a cluster member".into());
             continue;
         };
         let host = before.host;
         let file = match plan(&view, &files) {
             Plan::Update(file) => file,
             Plan::Done(version) => {
-                report.tell(common, &host, &format!("it runs {version} already"));
+                report.tell(common, &host, &format!("already running {version}"));
                 report.current.push(host);
                 continue;
             }
@@ -89,7 +89,7 @@ pub async fn run(client: &Client, common: &Common, args: UpdateArgs) -> Result<u
                 continue;
             }
         };
-        let ends = || format!("the update ends at {host}; nodes after it are as they were");
+        let ends = || format!("update stopped at {host}; the remaining nodes are unchanged");
         let free = guard::check(client, &view.agent_id);
         or_interrupted(free, &mut signals).await.with_context(ends)?;
         let node = Node {
@@ -111,7 +111,7 @@ pub async fn run(client: &Client, common: &Common, args: UpdateArgs) -> Result<u
     if common.json {
         print_json(&json!({ "updated": report.updated, "left": report.left }))?;
     }
-    // None of the wanted nodes runs the new image.
+    // Fail if a named node was skipped or no node runs the new image.
     let named = !args.nodes.is_empty() && !report.left.is_empty();
     let none = report.updated.is_empty() && report.current.is_empty();
     Ok(if named || none { EXIT_REFUSED } else { 0 })
@@ -120,7 +120,7 @@ pub async fn run(client: &Client, common: &Common, args: UpdateArgs) -> Result<u
 impl Report {
     fn tell(&self, common: &Common, host: &str, why: &str) {
         if !common.json {
-            tell(&format!("{host}: left as it is: {why}\n"));
+            tell(&format!("{host}: skipped: {why}\n"));
         }
     }
 
@@ -141,8 +141,8 @@ async fn now(client: &Client, before: &OsView) -> Result<Option<OsView>> {
         match left {
             None => return Ok(view),
             Some(view) if Instant::now() >= until => {
-                let why = view.message.as_deref().unwrap_or("it does not answer");
-                bail!("the update ends at {}, which was there when it began: {why}", view.host);
+                let why = view.message.as_deref().unwrap_or("no response");
+                bail!("update stopped at {}, which became unreachable: {why}", view.host);
             }
             Some(_) => tokio::time::sleep(LOOK_EVERY).await,
         }
@@ -159,7 +159,7 @@ async fn or_interrupted<T>(
     }
 }
 
-/// Update a node. Ctrl-C leaves it as it was; if it restarts already, the update ends after it.
+/// Updates a node. Ctrl-C leaves the node unchanged, or waits for it if it is already rebooting.
 async fn see_through(node: &Node<'_>, signals: &mut EndSignals) -> Result<()> {
     let update = node.update();
     tokio::pin!(update);
@@ -175,14 +175,14 @@ async fn see_through(node: &Node<'_>, signals: &mut EndSignals) -> Result<()> {
         if !node.restarts() {
             let opened = or_interrupted(node.open(), signals).await;
             opened.with_context(|| format!("interrupted{}", node.stays_drained()))?;
-            bail!("interrupted; {} goes on with its old image", node.host);
+            bail!("interrupted; {} keeps its old image", node.host);
         }
         if ends {
-            bail!("interrupted while {} was waited for; {}", node.host, node.left_alone());
+            bail!("interrupted while waiting for {}; {}", node.host, node.left_alone());
         }
         ends = true;
         let host = &node.host;
-        let text = format!("{host} is waited for; Ctrl-C once more leaves it to itself");
+        let text = format!("waiting for {host}; press Ctrl-C again to stop waiting");
         note!("{text}");
     }
 }
@@ -209,13 +209,13 @@ fn ordered(mut views: Vec<OsView>, leader: Option<&str>, own: Option<&str>) -> V
 
 fn plan<'a>(view: &OsView, files: &'a [UpdateFile]) -> Plan<'a> {
     let Some(slots) = &view.slots else {
-        return Plan::Leave(view.message.clone().unwrap_or_else(|| "it does not answer".into()));
+        return Plan::Leave(view.message.clone().unwrap_or_else(|| "no response".into()));
     };
     let Some(file) = files.iter().find(|file| file.board == slots.board) else {
-        return Plan::Leave(format!("no file is for its board, {}", slots.board));
+        return Plan::Leave(format!("no update file for board {}", slots.board));
     };
     if slots.trial_seconds_left.is_some() {
-        return Plan::Leave("it runs an image on trial; wait until that is decided".into());
+        return Plan::Leave("its image is unconfirmed; wait until it is confirmed or reverted".into());
     }
     if slots.version == file.version {
         return Plan::Done(file.version.clone());
@@ -267,8 +267,8 @@ mod tests {
         }
         let away = OsView { message: Some("not connected".into()), ..OsView::default() };
         for (view, why) in [
-            (view("a", "arm64-uefi", "1"), "no file is for its board, arm64-uefi"),
-            (trial, "it runs an image on trial; wait until that is decided"),
+            (view("a", "arm64-uefi", "1"), "no update file for board arm64-uefi"),
+            (trial, "its image is unconfirmed; wait until it is confirmed or reverted"),
             (away, "not connected"),
         ] {
             assert_eq!(plan(&view, &files), Plan::Leave(why.into()));
