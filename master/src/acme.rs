@@ -1,7 +1,7 @@
-//! Orders certificates from a server for ACME (RFC 8555), for the hosts of routes whose apps name none.
+//! Orders certificates from an ACME server (RFC 8555) for route hosts whose apps specify none.
 //!
-//! One order at a time: the gateways of all nodes prove to the server, on port 80, that the host is the
-//! cluster's. The account and the certificates are secrets of the cluster.
+//! Orders run one at a time. The gateways of all nodes respond to the HTTP-01 challenge on port 80.
+//! The account and the certificates are stored as cluster secrets.
 
 mod client;
 
@@ -29,52 +29,52 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Longest time for one order.
+/// Timeout for one order.
 const ORDER_MAX: Duration = Duration::from_secs(120);
-/// Pause after the first failure for a host; each further one in a row makes it five times as long. Public servers
-/// refuse accounts that fail more often.
+/// Backoff after the first failure for a host; each consecutive failure multiplies it by five.
+/// Public ACME servers block accounts that fail more often.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Time between two looks whether a certificate has to be renewed.
+/// Interval between checks for certificates that are due for renewal.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
 
-/// The server, as the settings name it.
+/// The configured ACME server.
 #[derive(Clone, Debug)]
 pub struct AcmeServer {
-    /// The address of its directory.
+    /// The directory URL.
     pub directory: String,
-    /// Where it sends warnings.
+    /// Contact email address for warnings from the server.
     pub mail: Option<String>,
-    /// A file with the certificate of the authority for its own HTTPS, in PEM.
+    /// PEM file with the CA certificate that verifies the server's own HTTPS certificate.
     pub authority: Option<PathBuf>,
 }
 
 #[derive(Debug, Error)]
 enum OrderError {
-    #[error("the server for ACME: {0}")]
+    #[error("ACME request failed: {0}")]
     Server(#[from] instant_acme::Error),
     #[error("{0}")]
     Client(#[from] client::ClientError),
-    #[error("the server for ACME does not accept a proof by HTTP")]
+    #[error("the ACME server does not offer the HTTP-01 challenge")]
     NoHttp,
-    #[error("the server for ACME was not convinced that the host leads here: {0}")]
+    #[error("the HTTP-01 challenge failed: {0}")]
     NotProven(String),
-    #[error("the server for ACME did not finish in time")]
+    #[error("the ACME order timed out")]
     Slow,
     #[error(transparent)]
     Vault(#[from] VaultError),
-    #[error("the account cannot be read: {0}")]
+    #[error("failed to read the ACME account: {0}")]
     Account(#[from] serde_json::Error),
 }
 
-/// Why a host has no certificate from the server yet.
+/// The last failed order for a host, and when to retry.
 struct Refusal {
     why: String,
     failures: u32,
     again: Instant,
 }
 
-/// See the module.
+/// Orders and renews ACME certificates. Runs on the leader.
 pub struct Acme {
     server: Option<AcmeServer>,
     dispatcher: Arc<Dispatcher>,
@@ -93,7 +93,7 @@ impl Acme {
         Acme { server, dispatcher, store, vault, refused: Mutex::default() }
     }
 
-    /// The certificates that gateways show, and why the server gave none.
+    /// Returns the certificates that gateways serve, with the last order error for each host.
     pub fn certificates(&self) -> Vec<HostCertificate> {
         let present = self.dispatcher.certificates().present().borrow().clone();
         let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
@@ -115,7 +115,7 @@ impl Acme {
         present.iter().filter(|(host, _)| *host != API_HOST).map(one).collect()
     }
 
-    /// Order what is missing or about to end, until `stop`.
+    /// Orders missing certificates and renews expiring ones until `stop`.
     pub async fn run(&self, stop: CancellationToken) {
         let Some(server) = &self.server else { return };
         self.refused.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -126,7 +126,7 @@ impl Acme {
                 let wait = match self.next(&known) {
                     Next::Order(host) => {
                         if let Some(certificate) = self.try_for(server, &host).await {
-                            // Else it would be ordered again.
+                            // Wait until the certificate is in use, or it would be ordered again.
                             let shown = present.wait_for(|present| {
                                 present.get(&host).is_some_and(|(_, one)| *one == certificate)
                             });
@@ -169,7 +169,7 @@ impl Acme {
         Next::Wait(look)
     }
 
-    /// Order a certificate and keep it; gives it.
+    /// Orders a certificate, stores it and returns it. Schedules a retry on failure.
     async fn try_for(&self, server: &AcmeServer, host: &str) -> Option<Secret> {
         let ordered = timeout(ORDER_MAX, self.order(server, host)).await;
         self.dispatcher.stop_proving();
@@ -185,7 +185,7 @@ impl Acme {
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let error = match done {
             Ok(certificate) => {
-                tracing::info!(host, "the server for ACME gave a certificate");
+                tracing::info!(host, "ACME certificate issued");
                 refused.remove(host);
                 return Some(certificate);
             }
@@ -193,14 +193,14 @@ impl Acme {
         };
         let failures = refused.get(host).map_or(0, |before| before.failures);
         let pause = PAUSE_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(PAUSE_MAX);
-        tracing::warn!(host, %error, seconds = pause.as_secs(), "no certificate yet; tried again later");
+        tracing::warn!(host, %error, seconds = pause.as_secs(), "failed to order ACME certificate, will retry");
         let again = Instant::now() + pause;
         let refusal = Refusal { why: error.to_string(), failures: failures + 1, again };
         refused.insert(host.into(), refusal);
         None
     }
 
-    /// Order a certificate: its chain and its private key, in PEM.
+    /// Orders a certificate and returns its chain and private key in PEM.
     async fn order(&self, server: &AcmeServer, host: &str) -> Result<Secret, OrderError> {
         let account = self.account(server).await?;
         let names = [Identifier::Dns(host.to_string())];
@@ -219,7 +219,7 @@ impl Acme {
         }
         let patience = RetryPolicy::default().timeout(ORDER_MAX);
         if order.poll_ready(&patience).await? != OrderStatus::Ready {
-            // Only a new look at the authorization says why.
+            // The reason is only available after fetching the authorization again.
             let order = account.order(order.url().to_string()).await?;
             return Err(OrderError::NotProven(why(order).await));
         }
@@ -228,7 +228,7 @@ impl Acme {
         Ok(Secret::new((chain + &key).into_bytes()))
     }
 
-    /// The cluster's account at this server, made at first need.
+    /// Returns the cluster's account on this server, creating it on first use.
     async fn account(&self, server: &AcmeServer) -> Result<Account, OrderError> {
         let client = || Client::new(server.authority.as_deref()).map(Box::new);
         let known = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
@@ -241,7 +241,8 @@ impl Acme {
         }
         let mail = server.mail.as_ref().map(|mail| format!("mailto:{mail}"));
         let contact: Vec<&str> = mail.iter().map(String::as_str).collect();
-        // The settings' documentation says that naming a server agrees to its terms.
+        // The documentation of the setting states that configuring a server accepts its terms of
+        // service.
         let new = NewAccount {
             contact: &contact,
             terms_of_service_agreed: true,
@@ -255,27 +256,28 @@ impl Acme {
     }
 }
 
-/// The account, as its secret has it.
+/// The ACME account as stored in its secret.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Kept {
-    /// The address of the server's directory.
+    /// The server's directory URL.
     server: String,
     account: AccountCredentials,
 }
 
 enum Next {
     Order(String),
-    /// Nothing to do for so long.
+    /// Nothing is due for this long.
     Wait(Duration),
 }
 
-/// The time until two thirds of a certificate's life are over.
+/// Returns the time until two thirds of a certificate's lifetime have elapsed.
 fn due_in(certificate: &Secret, now: i64) -> Duration {
     let due = validity(certificate.expose()).map(|(from, until)| until - (until - from) / 3 - now);
     Duration::from_secs(due.and_then(|due| u64::try_from(due).ok()).unwrap_or_default())
 }
 
-/// Whether a server can certify a host by HTTP: names without a dot, addresses and `*` are never.
+/// Returns whether HTTP-01 can validate a host. It cannot validate names without a dot, IP
+/// addresses or wildcards.
 fn can_be_certified(host: &str) -> bool {
     host.contains('.') && !host.contains('*') && host.parse::<IpAddr>().is_err()
 }
@@ -288,7 +290,7 @@ async fn why(mut order: instant_acme::Order) -> String {
             return error;
         }
     }
-    "it gave no reason".into()
+    "the server gave no reason".into()
 }
 
 #[cfg(test)]

@@ -26,19 +26,20 @@ const PART_BYTES_MAX: usize = 200;
 #[derive(Debug, Error)]
 pub enum ArtifactError {
     #[error(
-        "'{0}' cannot name an artifact: use parts of up to {PART_BYTES_MAX} bytes between single \
-         slashes, none of which starts with a dot"
+        "invalid artifact path '{0}': use segments of up to {PART_BYTES_MAX} bytes that are \
+         separated by single slashes and do not start with a dot"
     )]
     Path(String),
-    #[error("an artifact may have {ARTIFACT_BYTES_MAX} bytes at most")]
+    #[error("artifact exceeds the limit of {ARTIFACT_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("the artifacts of this node have {ARTIFACTS_BYTES_MAX} bytes already; delete some")]
+    #[error("the artifact store on this node has reached its limit of {ARTIFACTS_BYTES_MAX} \
+         bytes. Delete some artifacts")]
     Full,
     #[error("Artifact '{0}' does not exist")]
     Unknown(ArtifactPath),
-    #[error("'{0}' is or lies below another artifact")]
+    #[error("'{0}' conflicts with the path of another artifact")]
     Taken(ArtifactPath),
-    #[error("{doing} an artifact")]
+    #[error("failed to {doing} an artifact")]
     Io {
         doing: &'static str,
         #[source]
@@ -50,7 +51,7 @@ fn io_error(doing: &'static str) -> impl FnOnce(io::Error) -> ArtifactError {
     move |source| ArtifactError::Io { doing, source }
 }
 
-/// A path inside the store that cannot lead out of it.
+/// A relative path that cannot escape the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArtifactPath(String);
 
@@ -112,10 +113,10 @@ impl Artifacts {
         Ok(Self { files, incoming, used, next: AtomicU64::new(0), tree: Mutex::new(()) })
     }
 
-    /// Begin to receive a file.
+    /// Starts an upload.
     ///
     /// # Errors
-    /// The store is full, or the disk is.
+    /// The store or the disk is full.
     pub async fn begin(self: &Arc<Self>) -> Result<Incoming, ArtifactError> {
         self.reserve(FILE_BYTES_MIN)?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -123,7 +124,7 @@ impl Artifacts {
         let mut incoming =
             Incoming { store: self.clone(), path, file: None, bytes: 0, kept: false };
         let file = tokio::fs::File::create(&incoming.path).await;
-        incoming.file = Some(file.map_err(io_error("creating"))?);
+        incoming.file = Some(file.map_err(io_error("create"))?);
         Ok(incoming)
     }
 
@@ -136,10 +137,10 @@ impl Artifacts {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {
                 ArtifactError::Unknown(path.clone())
             }
-            _ => ArtifactError::Io { doing: "opening", source: error },
+            _ => ArtifactError::Io { doing: "open", source: error },
         };
         let file = tokio::fs::File::open(self.place(path)).await.map_err(unknown)?;
-        let about = file.metadata().await.map_err(io_error("reading"))?;
+        let about = file.metadata().await.map_err(io_error("read"))?;
         match about.is_file() {
             true => Ok((file, about.len())),
             false => Err(ArtifactError::Unknown(path.clone())),
@@ -154,7 +155,7 @@ impl Artifacts {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
         let place = self.place(path);
         let length = existing(&place).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
-        fs::remove_file(&place).map_err(io_error("removing"))?;
+        fs::remove_file(&place).map_err(io_error("remove"))?;
         self.release(counted(length));
         let above = place.ancestors().skip(1).take_while(|above| *above != self.files);
         for directory in above {
@@ -193,18 +194,18 @@ impl Artifacts {
             | io::ErrorKind::IsADirectory
             | io::ErrorKind::AlreadyExists
             | io::ErrorKind::DirectoryNotEmpty => ArtifactError::Taken(path.clone()),
-            _ => ArtifactError::Io { doing: "keeping", source: error },
+            _ => ArtifactError::Io { doing: "store", source: error },
         };
         fs::create_dir_all(parent).map_err(taken)?;
         let replaced = existing(&place);
         fs::rename(from, &place).map_err(taken)?;
-        File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error("keeping"))?;
+        File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error("store"))?;
         self.release(replaced.map_or(0, counted));
         Ok(replaced.is_some())
     }
 }
 
-/// A file that is arriving. If it is dropped before `keep`, it is deleted.
+/// An upload in progress. The file is deleted if this is dropped before it is committed.
 pub struct Incoming {
     store: Arc<Artifacts>,
     path: PathBuf,
@@ -226,7 +227,7 @@ impl Incoming {
         self.store.reserve(counted(after) - counted(self.bytes))?;
         self.bytes = after;
         let Some(file) = &mut self.file else { return Ok(()) };
-        file.write_all(chunk).await.map_err(io_error("writing"))
+        file.write_all(chunk).await.map_err(io_error("write"))
     }
 
     /// Store the file as an artifact; returns whether it replaced one.
@@ -235,13 +236,13 @@ impl Incoming {
     /// The path is taken by a directory, or writing fails.
     pub async fn keep(mut self, path: ArtifactPath) -> Result<bool, ArtifactError> {
         if let Some(mut file) = self.file.take() {
-            file.flush().await.map_err(io_error("writing"))?;
-            file.sync_all().await.map_err(io_error("writing"))?;
+            file.flush().await.map_err(io_error("write"))?;
+            file.sync_all().await.map_err(io_error("write"))?;
         }
         let (store, from) = (self.store.clone(), self.path.clone());
         let kept = tokio::task::spawn_blocking(move || store.keep(&from, &path)).await;
         let kept = kept.map_err(|error| ArtifactError::Io {
-            doing: "keeping",
+            doing: "store",
             source: io::Error::other(error),
         })?;
         self.kept = kept.is_ok();

@@ -1,10 +1,9 @@
 //! Backups: the identity, keys and state of a cluster in one file.
 //!
-//! A backup holds the replicated state as a snapshot, and in addition the keys that the state has
-//! only in sealed form: the authority's key, the join token and the data key. With these another
-//! node can become this cluster again. They are secrets, so the file is sealed with a passphrase
-//! (or left unencrypted if its owner explicitly asks for that). It contains no images, volumes or
-//! logs of tasks.
+//! A backup contains a snapshot of the replicated state, plus the keys that the state stores only
+//! encrypted: the CA key, the join token and the data key. Another node can restore the cluster
+//! from these. They are secrets, so the file is encrypted with a passphrase unless the user
+//! explicitly opts out. A backup contains no images, volumes or task logs.
 
 mod automatic;
 mod file;
@@ -28,50 +27,51 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum BackupError {
-    #[error("this is no backup of a bramble, or it is cut short")]
+    #[error("the file is not a bramble backup, or it is truncated")]
     NotABackup,
-    #[error("this backup has format {0}; this bramble knows formats up to {known}: upgrade it",
+    #[error("backup format {0} is not supported: this version reads formats up to {known}. \
+         Upgrade bramble",
         known = file::FORMAT)]
     Format(u32),
-    #[error("the backup is damaged: its content does not match its digest")]
+    #[error("the backup is damaged: checksum mismatch")]
     Damaged,
-    #[error("the backup is sealed: give its passphrase with --passphrase-file FILE")]
+    #[error("the backup is encrypted. Provide its passphrase with --passphrase-file FILE")]
     Sealed,
-    #[error("the backup does not open: it was sealed with another passphrase")]
+    #[error("cannot decrypt the backup: wrong passphrase")]
     Passphrase(#[source] SealError),
-    #[error("sealing the backup")]
+    #[error("failed to encrypt the backup")]
     Seal(#[source] SealError),
-    #[error("writing the backup")]
+    #[error("failed to encode the backup")]
     Encode(#[source] CodecError),
-    #[error("writing the backup")]
+    #[error("failed to write the backup")]
     Write(#[source] bramble_net::DurableError),
-    #[error("reading the backup")]
+    #[error("failed to read the backup")]
     Read(#[source] std::io::Error),
-    #[error("reading the backup")]
+    #[error("failed to decode the backup")]
     Decode(#[source] CodecError),
-    #[error("the backup holds no {0}: it cannot be restored")]
+    #[error("cannot restore the backup: it contains no {0}")]
     Lacks(&'static str),
-    #[error("the state of the cluster")]
+    #[error("failed to access the cluster state")]
     State(#[from] ConsensusError),
-    #[error("the cluster's data key")]
+    #[error("failed to read the cluster's data key")]
     DataKey(#[from] VaultError),
-    #[error("the cluster's own keys")]
+    #[error("failed to read the cluster's CA key or join token")]
     OwnKeys(#[from] AuthorityRoomError),
-    #[error("this node is no master: run `bramble backup` on one")]
+    #[error("this node is not a master. Run `bramble backup` on a master")]
     NoMaster,
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
-    #[error("the cluster's data key changed meanwhile: try again")]
+    #[error("the cluster's data key changed during the backup. Try again")]
     Meanwhile,
-    #[error("sealing the data key for the new node")]
+    #[error("failed to encrypt the data key for the new node")]
     Copy(#[source] SealError),
-    #[error("the cluster's authority in the backup")]
+    #[error("invalid cluster CA in the backup")]
     Authority(#[from] AuthorityError),
-    #[error("the join token in the backup")]
+    #[error("invalid join token in the backup")]
     Token(#[from] TokenError),
-    #[error("making a key for this node")]
+    #[error("failed to create a key for this node")]
     Key(#[from] IdentityError),
-    #[error("writing the node's keys")]
+    #[error("failed to write the node's keys")]
     Keys(#[from] FoundingError),
 }
 
@@ -88,14 +88,14 @@ pub struct Backup {
     /// A snapshot file, as [`crate::consensus`] writes them.
     #[serde(with = "octets")]
     pub snapshot: Vec<u8>,
-    /// The authority's key (PKCS#8) and certificate (DER).
+    /// The CA's key (PKCS#8) and certificate (DER).
     #[serde(default)]
     pub authority_key: Option<Secret>,
     #[serde(default, with = "octets")]
     pub authority_certificate: Vec<u8>,
     #[serde(default)]
     pub join_token: Option<Secret>,
-    /// The key with which secrets in the state are sealed; `None` if there never was one.
+    /// The key that encrypts the secrets in the state; `None` if the cluster never had one.
     #[serde(default)]
     pub data_key: Option<Secret>,
 }
@@ -121,7 +121,7 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// The bytes of an unsealed backup of the present state.
+    /// Returns an unencrypted backup of the current state.
     ///
     /// # Errors
     /// This master cannot decrypt the data key, or is shutting down.

@@ -1,9 +1,9 @@
-//! Keeps the open links of every node to this master, with the process behind each link.
+//! Tracks each node's open links to this master, and detects cloned nodes.
 //!
-//! Each bramble process chooses a random number at its start, its *life*. After a restart, the new
-//! life has the same address, or the earlier one no longer answers. A second life while the earlier
-//! one still answers means a cloned disk, and must not act for the node: two voters with one key
-//! would vote twice.
+//! Each bramble process picks a random incarnation number (`life`) at startup. After a restart,
+//! either the new incarnation has the same address or the previous one no longer responds. A second
+//! incarnation while the previous one still responds indicates a cloned disk. It must not act for
+//! the node, because two voters with one key would vote twice.
 
 use bramble_core::model::NodeId;
 use bramble_net::Dismissal;
@@ -18,31 +18,31 @@ use tokio::time::Instant;
 
 /// Largest number of links stored for each node; more than a node needs.
 const LINKS_MAX: usize = 16;
-/// Longest wait for an answer of the earlier process.
+/// Timeout for a response from the previous process.
 const SIGN_MAX: Duration = Duration::from_secs(1);
-/// Pause between two checks for that answer.
+/// Interval between checks for that response.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long the result for a second life is valid without another check.
+/// How long a detected clone is rejected without another probe.
 const VERDICT_HOLDS: Duration = Duration::from_secs(2);
 /// How long a clone is shown after its last contact.
 const SHOWN: Duration = Duration::from_secs(600);
 
-/// See the module.
+/// The open links and the accepted incarnation of each node.
 #[derive(Default)]
 pub struct Callers {
     links: Mutex<BTreeMap<NodeId, Vec<Caller>>>,
     clones: Mutex<BTreeMap<NodeId, Clone>>,
-    /// The latest accepted life of each node. It outlasts the node's links.
+    /// The latest accepted incarnation of each node. It outlives the node's links.
     lives: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 struct Caller {
     connection: Connection,
-    /// 0: not sent, or not confirmed yet.
+    /// The incarnation number, or 0 if it was not sent or is not confirmed yet.
     life: u64,
 }
 
-/// The latest second life of a node.
+/// The latest clone detected for a node.
 #[derive(Clone, Copy, Debug)]
 struct Clone {
     life: u64,
@@ -62,13 +62,14 @@ impl Callers {
         }
     }
 
-    /// End every link of a node.
+    /// Closes every link of a node.
     pub fn end(&self, node: &NodeId, dismissal: Dismissal) {
         let ended = self.links().remove(node).unwrap_or_default();
         ended.iter().for_each(|caller| dismissal.close(&caller.connection));
     }
 
-    /// Whether the process behind a link may act for its node: only if no other process does.
+    /// Returns whether the process behind a link may act for its node, which requires that no other
+    /// process does.
     pub async fn is_the_one(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
         if life == 0 {
             return true;
@@ -80,7 +81,7 @@ impl Callers {
         accepted
     }
 
-    /// The process that last acted for a node.
+    /// Returns the incarnation that last acted for a node.
     pub fn life(&self, node: &NodeId) -> Option<u64> {
         self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
     }
@@ -105,14 +106,14 @@ impl Callers {
         let before = self.clones().insert(node.clone(), seen);
         if before.is_none_or(|before| before.life != life) {
             tracing::error!(node_id = %node, %first, %second,
-                "two machines run with one node's key (a cloned disk?): the second is refused; \
-                give it a new identity with `bramble reset-identity` there");
+                "rejected a second host that uses this node's key (cloned disk?); run \
+                 `bramble reset-identity` on the second host");
         }
         false
     }
 
-    /// Links of other lives of a node at other addresses; if there are none, this life is stored as
-    /// the node's.
+    /// Returns the links of a node's other incarnations at other addresses. If there are none,
+    /// records this incarnation for the node.
     fn others(&self, node: &NodeId, life: u64, link: &Connection) -> Vec<Connection> {
         let mut links = self.links();
         let known = links.entry(node.clone()).or_default();
@@ -136,7 +137,7 @@ impl Callers {
         others
     }
 
-    /// Second lives that were seen recently.
+    /// Returns the recently detected clones.
     pub fn cloned(&self, name: impl Fn(&NodeId) -> String) -> Vec<CloneView> {
         let mut clones = self.clones();
         clones.retain(|_, seen| seen.at.elapsed() < SHOWN);
@@ -159,8 +160,8 @@ impl Callers {
     }
 }
 
-/// The address of a process that still answers on one of these links. QUIC acknowledges a datagram
-/// even if no program reads it, so the other side needs no code for this.
+/// Returns the address of a process that still responds on one of these links. QUIC acknowledges a
+/// datagram even if the application never reads it, so the peer needs no handler.
 async fn answering(links: &[Connection]) -> Option<SocketAddr> {
     let received = |link: &Connection| link.stats().udp_rx.datagrams;
     let before: Vec<u64> = links.iter().map(received).collect();
@@ -170,7 +171,7 @@ async fn answering(links: &[Connection]) -> Option<SocketAddr> {
             if link.close_reason().is_none() && received(link) > *before {
                 return Some(link.remote_address());
             }
-            // A datagram that cannot be sent means the same as one without an answer.
+            // A failed send is treated like a missing response.
             let _ = link.send_datagram(Bytes::from_static(b"?"));
         }
         if links.iter().all(|link| link.close_reason().is_some()) {

@@ -1,17 +1,16 @@
-//! The cluster's time: the time that the leader puts on commands, and with which every deadline is
-//! compared.
+//! Cluster time: the leader stamps it on commands, and every deadline is compared with it.
 //!
-//! Only this module reads the wall clock. Cluster time is a base plus the time since then on the
-//! monotonic clock, so a jump of the wall clock does not change it. The base is chosen when a
-//! master begins to lead: its wall clock, unless cluster time is ahead of that. If cluster time has
-//! once been in 2099, it continues from there.
+//! Only this module reads the wall clock. Cluster time is a base plus the monotonic time elapsed
+//! since, so wall clock jumps do not affect it. A master chooses the base when it becomes the
+//! leader: its wall clock, unless cluster time is already ahead. Cluster time that has once reached
+//! 2099 continues from there.
 //!
-//! The wall clock is used with care:
+//! The wall clock is not fully trusted:
 //! - A clock that shows a time before the first release of bramble is not set yet (a Raspberry Pi
-//!   at boot). Once it is set, the leader's time jumps forward to it, once.
-//! - A master that has followed a live leader has the time from that leader, and uses its own wall
-//!   clock only if that is ahead by at most [`LEAP_MAX`]: if a master whose clock is decades ahead
-//!   is elected, the deadlines must not all pass.
+//!   at boot). When it is set, the leader's time jumps forward to it, once.
+//! - A master that has followed a live leader takes the time from that leader, and uses its own
+//!   wall clock only if it is ahead by at most [`LEAP_MAX`]. Otherwise, electing a master whose
+//!   clock is decades ahead would expire every deadline.
 
 use bramble_core::model::Time;
 use std::fmt;
@@ -38,14 +37,14 @@ impl WallClock {
         Self(Arc::new(read))
     }
 
-    /// The present time of this clock.
+    /// Returns the current time.
     pub fn now(&self) -> Time {
         (self.0)()
     }
 }
 
 impl Default for WallClock {
-    /// This machine's clock.
+    /// Returns the host's clock.
     fn default() -> Self {
         Self::new(machine_time)
     }
@@ -57,7 +56,7 @@ impl fmt::Debug for WallClock {
     }
 }
 
-/// The present time of this machine's clock; 1970 if the clock shows an earlier time.
+/// Returns the host's current time, or 1970 if its clock shows an earlier time.
 fn machine_time() -> Time {
     static OFFSET_S: OnceLock<i64> = OnceLock::new();
     let offset = *OFFSET_S.get_or_init(|| {
@@ -114,7 +113,7 @@ impl ClusterClock {
         Self { wall, inner: Mutex::new(inner) }
     }
 
-    /// The present cluster time: never before the time of an applied entry.
+    /// Returns the current cluster time, which is never before the time of an applied entry.
     pub fn now(&self) -> Time {
         let mut inner = self.lock();
         if inner.awaits_wall {
@@ -123,7 +122,7 @@ impl ClusterClock {
                 inner.awaits_wall = false;
                 inner.dates = true;
                 if read > inner.now() {
-                    tracing::info!(?read, "the wall clock is set now; cluster time follows it");
+                    tracing::info!(?read, "wall clock was set, advancing cluster time");
                     inner.rebase(read);
                 }
             }
@@ -131,15 +130,15 @@ impl ClusterClock {
         inner.now()
     }
 
-    /// The date of this master's wall clock, which follows every correction and counts the time in
-    /// which the machine slept. Cluster time instead, if the clock is not set, or was more than a day
-    /// off when this master began to lead.
+    /// Returns the calendar time from this master's wall clock, which follows every correction and
+    /// includes time spent suspended. Falls back to cluster time if the wall clock is not set, or
+    /// was off by more than a day when this master became the leader.
     pub fn date(&self) -> Time {
         let now = self.now();
         if self.lock().dates { self.wall.now() } else { now }
     }
 
-    /// Note that an entry with this time was applied.
+    /// Records that an entry with this time was applied.
     pub(crate) fn observe(&self, applied: Time) {
         let mut inner = self.lock();
         if applied > inner.now() {
@@ -147,7 +146,7 @@ impl ClusterClock {
         }
     }
 
-    /// Note that another master leads; `applied` is its latest known time.
+    /// Records that another master is the leader; `applied` is its latest known time.
     pub(crate) fn follow(&self, applied: Time) {
         let mut inner = self.lock();
         inner.awaits_wall = false;
@@ -157,7 +156,7 @@ impl ClusterClock {
         }
     }
 
-    /// Note that this master begins to lead.
+    /// Records that this master became the leader.
     pub(crate) fn lead(&self) {
         let mut inner = self.lock();
         let (known, read) = (inner.now(), self.wall.now());
@@ -166,10 +165,11 @@ impl ClusterClock {
         inner.dates = read >= FIRST_BELIEVABLE && !(inner.told && off > leap_max_ms());
         if read <= known {
             if !inner.told && read >= FIRST_BELIEVABLE && known.since_ms(read) > leap_max_ms() {
-                tracing::warn!(?known, ?read, "cluster time is ahead of the wall clock, and stays");
+                tracing::warn!(?known, ?read, "cluster time is more than a day ahead of the wall clock, keeping \
+                     cluster time");
             }
         } else if inner.told && read.since_ms(known) > leap_max_ms() {
-            tracing::warn!(?known, ?read, "the wall clock is far ahead of cluster time; ignored");
+            tracing::warn!(?known, ?read, "wall clock is more than a day ahead of cluster time, ignoring the wall clock");
         } else {
             inner.rebase(read);
         }
@@ -283,7 +283,7 @@ mod tests {
             hand.store(date.0, Ordering::SeqCst);
             assert_eq!(clock.date(), date, "it is set, and set again");
         }
-        // One that was led by others does not believe a clock of its own that is far off.
+        // A former follower does not trust its own wall clock if that is far off.
         for (at, believed) in [(YEAR_MS, false), (3_600_000, true)] {
             let (_, wall) = settable(RIGHT.plus_ms(at));
             let clock = ClusterClock::new(wall, Time(0));

@@ -1,4 +1,4 @@
-//! What the leader's loops found out about apps, which the API shows. Never replicated.
+//! Diagnostics about apps that the leader's control loops provide to the API. Never replicated.
 
 use bramble_core::model::{AgentId, AppId, Offer, Time};
 use bramble_core::place::{Reason, Refused};
@@ -9,7 +9,7 @@ pub trait Findings: Send + Sync + 'static {
     /// Why instances of an app were not placed; `None`: they were not refused recently.
     fn refusals(&self, app_id: &AppId) -> Option<QueueEntry>;
 
-    /// Why an app's own metric cannot be read, if it scales itself by one.
+    /// Returns the error from reading an autoscaled app's custom metric.
     fn unread_metric(&self, app_id: &AppId) -> Option<String>;
 }
 

@@ -1,7 +1,7 @@
-//! Which agents have which images: the leader stores the reports from their sessions.
+//! Tracks which agents have which images, from the reports in their sessions with the leader.
 //!
-//! Like offers, this is not in the log: it is dropped with a session and reported again in the
-//! next. If it is wrong, an agent only asks a node that does not have the image.
+//! Like offers, this data is not replicated: it is dropped with a session and reported again in the
+//! next. A stale entry only makes an agent try a node that lacks the image.
 
 use bramble_core::model::AgentId;
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage};
@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Largest number of holders in one answer. The requesting agent tries them one after the other.
+/// Maximum number of holders in one response. The requesting agent tries them in order.
 const HOLDERS_TOLD_MAX: usize = 16;
 
 /// Images by agent.
@@ -29,7 +29,7 @@ impl HolderBook {
         self.held().insert(agent_id.clone(), images);
     }
 
-    /// An agent's session ended.
+    /// Forgets an agent's images when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
         self.held().remove(agent_id);
     }

@@ -1,13 +1,13 @@
-//! What other masters last answered this one: the control loops and the list of masters read it.
+//! The last responses from other masters, for the control loops and the list of masters.
 
 use bramble_core::model::NodeId;
 use tokio::time::Instant;
 
-/// See the module.
+/// Reports when each master last responded, and its feature level.
 pub trait LastAnswers: Send + Sync + 'static {
-    /// When a master last answered.
+    /// Returns when a master last responded.
     fn of(&self, node: &NodeId) -> Option<Instant>;
 
-    /// Its feature level; 0 for one that has not answered, or knows of none.
+    /// Returns a master's feature level, or 0 if it has not responded or predates feature levels.
     fn level(&self, node: &NodeId) -> u32;
 }

@@ -53,10 +53,11 @@ impl LogLevel {
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum LogLevelsError {
     #[error(
-        "{LOGGERS_MAX} loggers have a level of their own already; change one of these or restart"
+        "{LOGGERS_MAX} loggers already have their own level. Change one of those, or \
+         restart the node"
     )]
     Full,
-    #[error("this process's log has no levels that could be changed")]
+    #[error("the log levels of this process cannot be changed")]
     Fixed,
 }
 
@@ -65,8 +66,7 @@ pub trait LogLevels: Send + Sync {
     /// Every logger with a level of its own, [`ROOT_LOGGER`] among them.
     fn all(&self) -> BTreeMap<String, LogLevel>;
 
-    /// The most detailed level of this build: lines of further levels were left out when it was
-    /// compiled.
+    /// Returns the most verbose level in this build. More verbose levels are compiled out.
     fn most(&self) -> LogLevel;
 
     /// Change a logger's level, permanently or for `lasting`.

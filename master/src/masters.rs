@@ -1,8 +1,7 @@
-//! Which masters can answer requests, and how to connect to them, so that the API does not depend
-//! on consensus or network.
+//! Tells the API which masters can serve requests and how to connect to them, so that it does not
+//! depend on consensus or the network.
 //!
-//! The trait is here, with its implementations: [`Others`] on a master, [`Distant`] on a node that
-//! is not a master.
+//! The trait has two implementations: [`Others`] on a master, and [`Distant`] on any other node.
 
 mod answer;
 mod distant;
@@ -28,12 +27,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Pipe for T {}
 
 pub type BoxPipe = Box<dyn Pipe>;
 
-/// The masters that can answer requests now.
+/// The masters that can currently serve requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Lead {
-    /// This node leads, in this term, and its state is up to date.
+    /// This node is the leader in this term, and its state is up to date.
     Here { term: u64 },
-    /// Another master leads.
+    /// Another master is the leader.
     At(NodeId),
     /// No leader is known to this master.
     #[default]
@@ -54,7 +53,7 @@ impl Lead {
 }
 
 #[derive(Debug, Error)]
-#[error("{node} cannot be reached")]
+#[error("{node} is unreachable")]
 pub struct OpenError {
     pub node: NodeId,
     #[source]
@@ -66,7 +65,7 @@ pub type AbsenceFuture<'a> = Pin<Box<dyn Future<Output = String> + Send + 'a>>;
 
 /// The masters of the cluster, as this node sees them.
 pub trait Masters: Send + Sync + 'static {
-    /// The present leader, with a notification of every change.
+    /// Subscribes to changes of the leader.
     fn lead(&self) -> watch::Receiver<Lead>;
 
     /// Connect to the API of a master.
@@ -77,8 +76,8 @@ pub trait Masters: Send + Sync + 'static {
         None
     }
 
-    /// The reason why no master can answer, as a text for users: `no leader: 1 of 3 masters
-    /// answers`.
+    /// Explains to users why no master can serve requests, for example `no leader: 1 of 3 masters
+    /// is reachable`.
     fn absence(&self) -> AbsenceFuture<'_>;
 }
 

@@ -1,7 +1,7 @@
-//! Present offers: the leader's record of the free resources of every agent.
+//! Current offers: the leader's record of every agent's free resources.
 //!
-//! Nothing here is replicated. An offer describes an agent at one assignment generation; tasks that
-//! are placed later are subtracted here until the agent's next offer includes them, so that an old
+//! Nothing here is replicated. An offer describes an agent at one assignment generation. Tasks
+//! placed later are subtracted here until the agent's next offer includes them, so that an old
 //! offer cannot be used twice. `core::machine` checks again when it applies the assignment.
 
 use bramble_core::model::{AgentId, HeldDevice, Offer, Resources, without_ports};
@@ -65,12 +65,13 @@ impl OfferBook {
         self.changed.subscribe()
     }
 
-    /// Note that an agent's session began; only offers of `floor` or later generations count.
+    /// Starts tracking an agent when its session begins. Offers older than generation `floor` are
+    /// ignored.
     pub fn open(&self, agent_id: &AgentId, floor: u64) {
         self.seats().insert(agent_id.clone(), Seat { floor, ..Seat::default() });
     }
 
-    /// Note that an agent's session ended.
+    /// Drops an agent's offer when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
         self.seats().remove(agent_id);
         self.changed.send_modify(|n| *n += 1);

@@ -1,4 +1,4 @@
-//! HTTPS of a master's own API: a certificate for the machine by the cluster's authority for HTTPS.
+//! TLS for a master's API, with a node certificate issued by the cluster's HTTPS CA.
 
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
@@ -21,14 +21,14 @@ pub enum HttpsError {
     Authority(#[from] WebAuthorityError),
     #[error(transparent)]
     Vault(#[from] VaultError),
-    #[error("the secret {HTTPS_AUTHORITY} was removed meanwhile")]
+    #[error("the secret {HTTPS_AUTHORITY} was deleted concurrently")]
     Gone,
 }
 
-/// The cluster's authority for HTTPS, with the version of its secret. It is made at first need.
+/// Returns the cluster's HTTPS CA and the version of its secret. The CA is created on first use.
 ///
 /// # Errors
-/// It cannot be read or made.
+/// The CA cannot be read or created.
 pub async fn authority(store: &Store, vault: &Vault) -> Result<(u64, WebAuthority), HttpsError> {
     let find = |state: &State| {
         let version = state.secrets.get(HTTPS_AUTHORITY).map(|secret| secret.version);
@@ -45,24 +45,24 @@ pub async fn authority(store: &Store, vault: &Vault) -> Result<(u64, WebAuthorit
     Ok((version, WebAuthority::open(&found)?))
 }
 
-/// See the module.
+/// Issues and caches the API's certificate.
 pub struct OwnHttps {
     pub store: Arc<Store>,
     pub vault: Arc<Vault>,
-    /// The machine's name.
+    /// The node's name.
     pub name: String,
     pub made: Mutex<Option<Made>>,
 }
 
-/// The present certificate, and what it was made from.
+/// The current TLS configuration and the inputs it was built from.
 pub struct Made {
     from: (u64, Vec<String>, u64),
     config: Arc<ServerConfig>,
 }
 
 impl OwnHttps {
-    /// The settings for a new connection; `None` while the cluster has no authority for HTTPS, which it makes with
-    /// its first user.
+    /// Returns the TLS configuration for a new connection, or `None` until the cluster has an HTTPS
+    /// CA, which is created with the first user.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
         let now = self.store.now().0;
         let (version, authority) = self.store.read(|state| {
@@ -77,14 +77,14 @@ impl OwnHttps {
         let seconds = i64::try_from(now / 1000).unwrap_or_default();
         let issued = WebAuthority::open(&authority.ok()??)
             .and_then(|one| one.issue_for_api(&from.1, seconds));
-        let issued = issued.inspect_err(|error| tracing::warn!(%error, "the API has no HTTPS"));
+        let issued = issued.inspect_err(|error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"));
         let config = web_server_with(issued.ok()?.expose()).ok()?;
         *made = Some(Made { from, config: config.clone() });
         Some(config)
     }
 }
 
-/// Names and addresses at which clients ask a machine.
+/// Returns the DNS names and IP addresses at which clients reach a node.
 pub fn names_of(name: &str, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<String> {
     let name = name.to_ascii_lowercase();
     let local = (!name.contains('.')).then(|| format!("{name}.local"));

@@ -1,4 +1,4 @@
-//! The traits with which other modules let consensus prove that this master leads.
+//! Traits through which other modules confirm that this master is the leader.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use thiserror::Error;
 /// Resolves to whether this master leads.
 pub type ProofFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
-/// Proves that this master leads; its own assumption is not enough.
+/// Confirms leadership with a quorum, because the local view may be stale.
 pub trait Proof: Send + Sync {
     /// Prove that this master was the leader at some moment after the call, and that its store
     /// holds everything that was committed until then. `false` if that is not possible.
@@ -17,7 +17,7 @@ pub trait Proof: Send + Sync {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ReadError {
     /// Too few masters confirmed that they still follow this one.
-    #[error("this master cannot reach enough of the others to know that it still leads")]
+    #[error("this master cannot reach a quorum to confirm that it is still the leader")]
     NoQuorum,
     #[error("this master is not the leader")]
     NotLeader,

@@ -24,14 +24,15 @@ pub enum ProposeError {
     NotLeader,
     /// The command is larger than one message to followers may be.
     #[error(
-        "the change has {} MB and the cluster takes {} MB at once: send it in parts, with fewer apps each",
+        "the change is {} MB, which exceeds the limit of {} MB. Split it into requests with \
+         fewer apps",
         bytes.div_ceil(1_000_000),
         limit / 1_000_000
     )]
     TooLarge { bytes: usize, limit: usize },
     /// The log could not store the command (disk full or read-only, for example). The command may
     /// or may not be committed later; the message is a text for users.
-    #[error("the log did not take the command: {0}")]
+    #[error("failed to commit the change: {0}")]
     Unavailable(String),
 }
 
@@ -40,11 +41,11 @@ pub type ProposeFuture<'a> =
 
 /// Implemented by the module `consensus`; loops and API use it as `Arc<dyn Propose>`.
 pub trait Propose: Send + Sync + 'static {
-    /// Commit `command` with the leader's clock, apply it, and give what followed.
+    /// Commits `command` with the leader's timestamp, applies it, and returns the resulting events.
     fn propose(&self, command: Command) -> ProposeFuture<'_> {
         self.propose_for(command, None)
     }
 
-    /// The same for a client, whom events will name.
+    /// Like [`Propose::propose`], but names the requesting client in the events.
     fn propose_for(&self, command: Command, requester: Option<Requester>) -> ProposeFuture<'_>;
 }

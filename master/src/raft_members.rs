@@ -14,26 +14,27 @@ use thiserror::Error;
 pub struct Member {
     pub id: NodeId,
     pub standing: Standing,
-    /// How many entries its log is behind the leader's; `None` if it has not answered.
+    /// Number of entries by which the member lags behind the leader; `None` if it has not
+    /// responded.
     pub lag: Option<u64>,
 }
 
 #[derive(Debug, Error)]
 pub enum MembershipError {
-    #[error("this master does not lead")]
+    #[error("this master is not the leader")]
     NotLeading,
-    #[error("the masters did not agree in time")]
+    #[error("timed out waiting for a quorum to commit the membership change")]
     TimedOut,
-    #[error("the membership was not changed: {0}")]
+    #[error("failed to change the Raft membership: {0}")]
     Refused(String),
 }
 
 pub type ChangeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), MembershipError>> + Send + 'a>>;
 
-/// Whether another master leads now.
+/// Resolves to whether another master became the leader.
 pub type HandOver<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
-/// See the module.
+/// Reads and changes the Raft membership.
 pub trait Membership: Send + Sync + 'static {
     /// Every member, by id; empty if this master does not lead.
     fn members(&self) -> Vec<Member>;
@@ -55,8 +56,8 @@ pub trait Membership: Send + Sync + 'static {
     /// Make one change and wait until it is in effect.
     fn change(&self, change: Change) -> ChangeFuture<'_>;
 
-    /// Let another voter lead, and wait for that at most `most`. This master is not a candidate
-    /// again until [`Membership::stand_again`].
+    /// Transfers leadership to another voter, waiting at most `most`. This master does not campaign
+    /// again until [`Membership::stand_again`] is called.
     fn hand_over(&self, most: Duration) -> HandOver<'_>;
 
     /// Allow this master to be a candidate again.

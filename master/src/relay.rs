@@ -1,7 +1,6 @@
-//! The API of a node without a master: masters on other nodes answer everything about the cluster.
+//! The API on a node without a master. It forwards all cluster requests to masters on other nodes.
 //!
-//! It has no state of its own, except the node's own tasks, which it shows only while no master
-//! answers.
+//! Its only state is the node's own tasks, which it serves only while no master is reachable.
 
 use crate::api::{
     self, Abdicate, Api, ApiConfig, Listeners, OwnState, RELAYED_WAITING_MAX, ServeError, TlsSource,
@@ -50,7 +49,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Answer the API. Must be called inside a tokio runtime.
+    /// Starts serving the API. Must be called inside a tokio runtime.
     pub fn start(config: RelayConfig<'_>) -> Relay {
         let store = Arc::new(Store::new(State::default()));
         let nobody = Arc::new(Nobody);
@@ -79,20 +78,20 @@ impl Relay {
             callers: Arc::default(),
             verdict: config.verdict,
         };
-        // Other nodes never pass requests on to a node that is not a master.
+        // Other nodes never forward requests to a node that is not a master.
         let (_, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
         let stop = CancellationToken::new();
         let serving = api::serve(api, config.api, config.listeners, relayed, stop.clone());
         Relay { stop, api: tokio::spawn(serving) }
     }
 
-    /// Stop answering.
+    /// Stops the API server.
     pub async fn stop(self) {
         self.stop.cancel();
         match self.api.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the API did not end cleanly"),
-            Err(error) => tracing::error!(%error, "the API ended with a panic"),
+            Ok(Err(error)) => tracing::warn!(%error, "API server did not shut down cleanly"),
+            Err(error) => tracing::error!(%error, "API server panicked"),
         }
     }
 }

@@ -43,25 +43,26 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// Time between the answer to an abdication request and the abdication, so that the answer arrives.
+/// Delay between responding to a step-down request and stepping down, so that the response reaches
+/// the client.
 const ABDICATE_AFTER: Duration = Duration::from_millis(500);
-/// A master that answered within this time counts as connected.
+/// A master that responded within this time counts as connected.
 const PRESENT: Duration = Duration::from_secs(5);
-/// Longest wait for a leader at the start before that is logged.
+/// How long a single voter waits to elect itself at startup before the start fails.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
-/// How long a stopping leader waits until another master leads.
+/// How long a stopping leader waits for a new leader.
 const HAND_OVER_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Error)]
 pub enum MasterError {
-    #[error("the replicated log")]
+    #[error("failed to start the replicated log")]
     Consensus(#[from] ConsensusError),
-    #[error("the node's keys")]
+    #[error("failed to read the node's keys")]
     Keys(#[source] Box<FoundingError>),
-    #[error("writing the founding of the cluster")]
+    #[error("failed to bootstrap the cluster")]
     Found(#[source] ProposeError),
-    #[error("{data_dir} holds the keys of cluster {keys} and the log of cluster {log}; \
-        they do not belong together", data_dir = .data_dir.display())]
+    #[error("cluster mismatch: {data_dir} contains the keys of cluster {keys} but the Raft log \
+         of cluster {log}", data_dir = .data_dir.display())]
     OtherCluster { data_dir: PathBuf, keys: String, log: String },
 }
 
@@ -82,13 +83,13 @@ pub struct MasterConfig {
     pub agent_timeout: Duration,
     /// Whether this master, while it leads, moves tasks onto agents that arrived recently.
     pub rebalance: bool,
-    /// How long a voter may be silent before its vote goes to another master.
+    /// How long a voter may be unreachable before another master replaces it.
     pub voter_grace: Duration,
-    /// How long an update of all masters can be undone.
+    /// How long an update of all masters can be rolled back.
     pub update_grace: Duration,
-    /// Where certificates for HTTPS are ordered.
+    /// The ACME server from which HTTPS certificates are ordered.
     pub acme: Option<AcmeServer>,
-    /// Who is told what needs a person.
+    /// The URL that receives alerts.
     pub webhook: Option<String>,
 }
 
@@ -114,11 +115,11 @@ struct Running {
 }
 
 impl Master {
-    /// Open the log and answer the API: a founder once its cluster is in the log, another master at
-    /// once, because it may take long until it has a leader.
+    /// Opens the log and starts the API. A bootstrap node first commits its cluster to the log.
+    /// Other masters serve immediately, because electing a leader may take a long time.
     ///
     /// # Errors
-    /// The log cannot be opened or written, or log and keys belong to different clusters.
+    /// The log cannot be opened or written, or the log and the keys belong to different clusters.
     pub async fn start(mut config: MasterConfig) -> Result<Master, MasterError> {
         let key = config.keys.identity.key.clone();
         let own = key.node_id();
@@ -315,8 +316,8 @@ impl Master {
         })
     }
 
-    /// Whether a link may stay; if so, it is closed when its node is removed. If not, it is already
-    /// closed.
+    /// Returns whether a link is authorized. An authorized link is closed when its node is removed;
+    /// any other link is closed immediately.
     pub fn lets_in(&self, link: &Link) -> bool {
         let Some(peer) = &link.peer else { return true };
         if !self.member_links.lets_in(link, &peer.node_id) {
@@ -337,7 +338,7 @@ impl Master {
         peer.is_master() && matches!(role, Some(NodeRole::Full | NodeRole::Master))
     }
 
-    /// Answer an incoming link until it ends.
+    /// Dispatches an incoming link to the handler for its protocol.
     pub async fn answer(&self, link: Link) {
         if !self.lets_in(&link) {
             return;
@@ -354,7 +355,7 @@ impl Master {
                 let admission = self.answering.admission.clone();
                 tokio::spawn(async move {
                     if let Err(error) = answer_join(link, admission.as_ref()).await {
-                        tracing::info!(%error, "a node did not join");
+                        tracing::info!(%error, "node failed to join");
                     }
                 });
             }
@@ -373,7 +374,7 @@ impl Master {
         self.authority.token().ok()
     }
 
-    /// Whether this cluster can still be given up for another one.
+    /// Returns the state that tracks whether this cluster can still be abandoned for another one.
     pub fn provisional(&self) -> &Provisional {
         &self.provisional
     }
@@ -388,7 +389,7 @@ impl Master {
         self.consensus.failed().await
     }
 
-    /// Hand over leadership, stop answering, end every session, and release the log.
+    /// Transfers leadership, stops the API, ends every session and releases the log.
     pub async fn stop(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(Running { api, tasks }) = running else { return };
@@ -396,12 +397,12 @@ impl Master {
         self.stop.cancel();
         match api.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the API did not end cleanly"),
-            Err(error) => tracing::error!(%error, "the API ended with a panic"),
+            Ok(Err(error)) => tracing::warn!(%error, "API server did not shut down cleanly"),
+            Err(error) => tracing::error!(%error, "API server panicked"),
         }
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::error!(%error, "a part of the master ended with a panic");
+                tracing::error!(%error, "master task panicked");
             }
         }
         self.consensus.shutdown().await;
@@ -419,15 +420,15 @@ fn connected(dispatcher: Arc<Dispatcher>, peers: Arc<Peers>) -> Connected {
 async fn abdicate(consensus: Arc<Consensus>) {
     tokio::time::sleep(ABDICATE_AFTER).await;
     match consensus.abdicate().await {
-        Ok(()) => tracing::info!("this master gave up its leadership, as it was asked to"),
+        Ok(()) => tracing::info!("stepped down as leader on request"),
         Err(error) => {
             let error = &error as &dyn std::error::Error;
-            tracing::warn!(error, "this master could not give up its leadership");
+            tracing::warn!(error, "failed to step down as leader");
         }
     }
 }
 
-/// Write the founding into a new log; check that an existing one belongs to this cluster.
+/// Writes the bootstrap entry to a new log, or checks that an existing log belongs to this cluster.
 async fn found(
     config: &MasterConfig,
     store: &Store,
@@ -440,8 +441,8 @@ async fn found(
         let (data_dir, keys) = (config.data_dir.clone(), config.keys.cluster_id.clone());
         return Err(MasterError::OtherCluster { data_dir, keys, log });
     }
-    // Only the leader of a log without a founding can write it; a founder whose log has more
-    // entries gets the rest from other masters.
+    // Only the leader can write the bootstrap entry. A bootstrap node that is not the leader
+    // receives it from the other masters.
     let Some(founding) = config.keys.founding.as_ref().filter(|_| consensus.is_leader()) else {
         return Ok(());
     };
@@ -453,7 +454,7 @@ async fn found(
         Err(ProposeError::Rejected(Rejection::AlreadyFounded)) => return Ok(()),
         Err(error) => return Err(MasterError::Found(error)),
     }
-    // No master with an earlier program is in the new cluster.
+    // A new cluster has no masters that run an older version.
     let raised = consensus.propose(Command::RaiseLevel { level: LEVEL }).await;
     raised.map(|_| ()).map_err(MasterError::Found)
 }
@@ -519,7 +520,7 @@ impl Leading {
             self.dispatcher.dismiss();
             for (what, running) in loops {
                 if let Err(error) = running.await {
-                    tracing::error!(%error, what, "a part of the leader ended with a panic");
+                    tracing::error!(%error, what, "leader task panicked");
                 }
             }
             self.hub.publish(EventBody::SchedulerDisconnected {});
@@ -535,16 +536,16 @@ impl Leading {
         let (acme, ordering) = (self.acme.clone(), term.clone());
         let webhook = self.webhook.clone().run(term.clone());
         [
-            ("loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
+            ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
             (
-                "watch over agents",
+                "agent liveness",
                 tokio::spawn(async move { dispatcher.watch(timeout, ended).await }),
             ),
-            ("delivery of events", tokio::spawn(events::deliver(hub, store, term.clone()))),
-            ("authority", tokio::spawn(async move { authority.provide(provided).await })),
-            ("copies of images", tokio::spawn(copies)),
+            ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
+            ("CA maintenance", tokio::spawn(async move { authority.provide(provided).await })),
+            ("image replication", tokio::spawn(copies)),
             ("webhook", tokio::spawn(webhook)),
-            ("orders of certificates", tokio::spawn(async move { acme.run(ordering).await })),
+            ("ACME orders", tokio::spawn(async move { acme.run(ordering).await })),
         ]
     }
 }

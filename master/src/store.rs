@@ -49,13 +49,13 @@ impl Store {
         look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The present cluster time. Never before the time in the state; may be called while the state
-    /// is read.
+    /// Returns the current cluster time, which is never before the time in the state. May be called
+    /// while the state is being read.
     pub fn now(&self) -> Time {
         self.clock.now()
     }
 
-    /// The date for what people have put into a calendar: see [`ClusterClock::date`].
+    /// Returns the calendar time for user-defined schedules: see [`ClusterClock::date`].
     pub fn date(&self) -> Time {
         self.clock.date()
     }

@@ -43,15 +43,15 @@ impl AgentStream {
         }
     }
 
-    /// What the agent answers in one frame.
+    /// Reads the agent's single-frame response.
     pub(crate) async fn answer<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
         let failed = |reason: String| StreamError::Failed(reason);
         let answer = read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
-        answer?.ok_or_else(|| failed("the agent said nothing".into()))
+        answer?.ok_or_else(|| failed("the agent sent no response".into()))
     }
 
-    /// Send a request to a machine whose agent has no session with this node: a master without an
-    /// agent, or this machine itself.
+    /// Sends a request to a node that has no agent session with this node: a master without an
+    /// agent, or this node itself.
     pub(crate) async fn of_machine(
         links: &Links,
         node: &NodeId,
@@ -66,7 +66,7 @@ impl AgentStream {
 
 impl StreamError {
     pub(crate) fn silent(agent: &AgentId, what: &dyn std::fmt::Display) -> StreamError {
-        StreamError::Failed(format!("agent {agent} did not answer: {what}"))
+        StreamError::Failed(format!("agent {agent} did not respond: {what}"))
     }
 }
 

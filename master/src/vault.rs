@@ -1,10 +1,10 @@
 //! The vault: encrypts secrets before they are proposed, and decrypts them for the agents that need
 //! them.
 //!
-//! This module holds the cluster's data key in this master's memory. The leader makes the key at
-//! first need. The replicated state stores it, sealed for each master with a key derived from that
-//! master's node key: a disk without the node's key file is unreadable. No unencrypted value or key
-//! may ever be in a command, a log line or an answer.
+//! This module holds the cluster's data key in memory. The leader creates the key on first use. The
+//! replicated state stores one copy per master, encrypted with a key derived from that master's
+//! node key, so a disk is unreadable without the node key file. No plaintext value or key may ever
+//! appear in a command, a log line or a response.
 
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
@@ -23,26 +23,26 @@ const COPY_PURPOSE: &str = "data key of the cluster";
 #[derive(Debug, Error)]
 pub enum VaultError {
     #[error(
-        "this master has no copy of the cluster's data key, so it cannot read secrets; restore \
+        "cannot read secrets: this master has no copy of the cluster's data key. Restore \
          the identity directory that belongs to this data directory"
     )]
     NoCopy,
     #[error(
-        "this master's copy of the cluster's data key does not open; restore the identity \
-         directory that belongs to this data directory"
+        "failed to decrypt this master's copy of the cluster's data key. Restore the \
+         identity directory that belongs to this data directory"
     )]
     Copy(#[source] SealError),
-    #[error("a secret of the cluster does not open")]
+    #[error("failed to decrypt a cluster secret")]
     Secret(#[source] SealError),
-    #[error("making a data key")]
+    #[error("failed to create a data key")]
     Make(#[source] SealError),
-    #[error("sealing a secret")]
+    #[error("failed to encrypt a secret")]
     Seal(#[source] SealError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
-/// See the module.
+/// Encrypts and decrypts secrets with the cluster's data key.
 pub struct Vault {
     node_id: NodeId,
     copies: SealingKey,
@@ -155,7 +155,7 @@ impl Vault {
         self.copies.seal(&context, bytes.expose()).map_err(VaultError::Make)
     }
 
-    /// Make a new data key to replace the present one.
+    /// Generates a data key to replace the current one.
     ///
     /// # Errors
     /// The system provides no randomness.

@@ -1,5 +1,5 @@
-//! Tells an address of the operator when something needs a person: one POST for what is new, as chat programs and
-//! alert services take it.
+//! Delivers alerts to the operator's webhook. New alerts are sent in one POST request, in a format
+//! that chat and alerting services accept.
 
 use crate::offers::OfferBook;
 use crate::store::Store;
@@ -14,7 +14,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Time for which a problem has to last: a machine that starts anew is no news.
+/// How long a problem must persist before it is reported, so that a reboot does not trigger an
+/// alert.
 const LASTS: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Longest time for one request.
@@ -24,7 +25,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 /// Longest text of one request, in UTF-16 code units: Discord rejects a longer one.
 const TEXT_UNITS_MAX: usize = 2000;
 
-/// See the module. Only the leader runs it.
+/// Delivers alerts. Runs only on the leader.
 #[derive(Clone)]
 pub struct Webhook {
     pub url: Option<String>,
@@ -35,24 +36,24 @@ pub struct Webhook {
 /// The body of a request.
 #[derive(Serialize)]
 struct News<'a> {
-    /// For people; Slack, Mattermost and others show it.
+    /// Human-readable text, which Slack, Mattermost and others display.
     text: String,
-    /// The same under the name that Discord wants.
+    /// The same text under the field name that Discord expects.
     content: &'a str,
     cluster: Option<String>,
     problems: Vec<AttentionView>,
 }
 
-/// When a problem was first seen, and whether it was told.
+/// When each alert was first seen, and whether it has been delivered.
 type Known = BTreeMap<Attention, (Instant, bool)>;
 
 impl Webhook {
-    /// Tell each problem once, until `stop`. After a change of the leader, those that are left are told again.
+    /// Delivers each alert once, until `stop`. A new leader delivers the active alerts again.
     pub async fn run(self, stop: CancellationToken) {
         let Some(url) = &self.url else { return };
         let client = match http_client(Trust::System).timeout(REQUEST_MAX).build() {
             Ok(client) => client,
-            Err(error) => return tracing::error!(%error, "there is no webhook"),
+            Err(error) => return tracing::error!(%error, "failed to create HTTP client for the webhook"),
         };
         let mut known = Known::new();
         loop {
@@ -75,7 +76,7 @@ impl Webhook {
         }
     }
 
-    /// The problems that have lasted, and were not told yet.
+    /// Returns the alerts that have persisted long enough and are not delivered yet.
     fn due(&self, known: &mut Known) -> Vec<Attention> {
         let offers = self.offers.current().into_iter();
         let vitals = offers.map(|offer| (offer.agent_id, offer.vitals)).collect();
@@ -85,7 +86,7 @@ impl Webhook {
         for one in present {
             known.entry(one).or_insert((Instant::now(), false));
         }
-        // What a job was to do is not done by the next moment.
+        // A failed job does not resolve itself, so it is reported immediately.
         let lasts = |one: &Attention, since: &Instant| {
             one.concern == Concern::JobFailed || since.elapsed() >= LASTS
         };

@@ -1,4 +1,4 @@
-//! HTTPS to the server for ACME.
+//! HTTPS client for the ACME server.
 
 use bramble_net::{Trust, http_client};
 use bytes::Bytes;
@@ -17,17 +17,16 @@ const REQUEST_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Error)]
 pub(super) enum ClientError {
-    #[error("the authority of the server for ACME, {}: {source}", path.display())]
+    #[error("failed to read the ACME server's CA certificate {}: {source}", path.display())]
     Authority { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("making an HTTPS client: {0}")]
+    #[error("failed to create an HTTPS client: {0}")]
     Make(#[from] reqwest::Error),
 }
 
-/// See the module.
 pub(super) struct Client(reqwest::Client);
 
 impl Client {
-    /// Trusts the machine's authorities, and the one in this file.
+    /// Creates a client that trusts the system CAs and the CA in the file `authority`.
     pub fn new(authority: Option<&Path>) -> Result<Client, ClientError> {
         let mut extra = Vec::new();
         if let Some(path) = authority {
@@ -61,7 +60,7 @@ impl HttpClient for Client {
     }
 }
 
-/// An error with its causes, of which the last one says what is wrong.
+/// Formats an error with its chain of causes, because only the root cause is informative.
 fn describe(error: &reqwest::Error) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);

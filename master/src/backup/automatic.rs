@@ -1,6 +1,6 @@
 //! Automatic backups on a master's own disk, from which an operator restores a damaged log.
 //!
-//! They are sealed with a key that is derived from the node's, so they are of no use elsewhere.
+//! They are encrypted with a key derived from the node key, so other nodes cannot use them.
 
 use super::{Backup, BackupError, Backups, file};
 use crate::consensus::Image;

@@ -1,5 +1,4 @@
-//! The form of a backup's file: a head that is always readable, and the backup itself, sealed or
-//! not.
+//! The backup file format: a plaintext header followed by the backup, which may be encrypted.
 
 use super::{Backup, BackupError, octets};
 use bramble_core::model::{Sealed, Time};
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::num::NonZeroU32;
 
-/// Version of the file's form; this program reads this version and all earlier ones.
+/// File format version. bramble reads this version and all earlier ones.
 pub(super) const FORMAT: u32 = 1;
 /// Identifies a file as a backup.
 const MAGIC: &str = "bramble backup";
@@ -21,7 +20,7 @@ const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("not zero");
 /// Largest number of rounds in a file: a forged file must not keep a reader busy for ever.
 const ROUNDS_MAX: u32 = 20_000_000;
 
-/// The data on a backup that is readable without the passphrase.
+/// Backup metadata that is readable without the passphrase.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub cluster_id: String,
@@ -83,13 +82,14 @@ impl File {
     }
 }
 
-/// The data to which a sealed body is bound: with another head it cannot be decrypted.
+/// Returns the associated data of an encrypted body, so that decryption fails with a different
+/// header.
 fn context(header: &Header) -> [String; 5] {
     let Header { cluster_id, made_at, index, bramble } = header;
     [MAGIC.into(), cluster_id.clone(), made_at.0.to_string(), index.to_string(), bramble.clone()]
 }
 
-/// Write an unsealed file.
+/// Encodes an unencrypted backup file.
 pub(super) fn write(backup: &Backup) -> Result<Vec<u8>, BackupError> {
     let header = Header {
         cluster_id: backup.cluster_id.clone(),
@@ -101,10 +101,10 @@ pub(super) fn write(backup: &Backup) -> Result<Vec<u8>, BackupError> {
     File::new(header, None, body).encode()
 }
 
-/// Seal an unsealed file with a passphrase. Takes seconds of work.
+/// Encrypts a backup file with a passphrase. Takes seconds of CPU time.
 ///
 /// # Errors
-/// The file is not a backup, or is sealed already.
+/// The file is not a backup, or is already encrypted.
 pub fn seal(file: &[u8], passphrase: &Secret) -> Result<Vec<u8>, BackupError> {
     seal_in_rounds(file, passphrase, ROUNDS)
 }
@@ -134,10 +134,10 @@ pub fn is_sealed(file: &[u8]) -> Result<(Header, bool), BackupError> {
     File::read(file).map(|file| (file.header, file.sealing.is_some()))
 }
 
-/// Read a backup; with the passphrase, if it is sealed. Takes seconds of work then.
+/// Reads a backup. An encrypted backup needs the passphrase and takes seconds of CPU time.
 ///
 /// # Errors
-/// The file is not a backup, is damaged, has a later version, or is sealed with another passphrase.
+/// The file is not a backup, is damaged, has a newer format, or the passphrase is wrong.
 pub fn open(file: &[u8], passphrase: Option<&Secret>) -> Result<Backup, BackupError> {
     let file = File::read(file)?;
     let Some(sealing) = file.sealing else {

@@ -26,26 +26,27 @@ pub struct Restored {
     pub secrets: usize,
 }
 
-/// Write a node called `name` into `data_dir` that is the whole cluster of `backup`. `clock` is
-/// this machine's time. The node's certificate is written last: without it the node cannot start.
+/// Initializes `data_dir` as a node called `name` that is the only master of the cluster in
+/// `backup`. `clock` is this host's time. The node's certificate is written last, because the node
+/// cannot start without it.
 ///
 /// # Errors
-/// The backup is incomplete or its parts do not match; the directory already contains a log, or
-/// cannot be written.
+/// The backup is incomplete or inconsistent, or the directory already contains a log or cannot be
+/// written.
 pub async fn restore(
     data_dir: &Path,
     name: &str,
     backup: Backup,
     clock: Time,
 ) -> Result<Restored, BackupError> {
-    let authority_key = backup.authority_key.ok_or(BackupError::Lacks("authority"))?;
+    let authority_key = backup.authority_key.ok_or(BackupError::Lacks("CA key"))?;
     let ca = ClusterCa::from_parts(&authority_key, backup.authority_certificate)?;
     let token = backup.join_token.ok_or(BackupError::Lacks("join token"))?;
     let token: JoinToken = String::from_utf8_lossy(token.expose()).parse()?;
     let image = Image::decode(&backup.snapshot)?;
     let state = image.state();
     if state.cluster.is_none() {
-        return Err(BackupError::Lacks("state of a cluster"));
+        return Err(BackupError::Lacks("cluster state"));
     }
     if state.data_key.is_some() && backup.data_key.is_none() {
         return Err(BackupError::Lacks("data key"));

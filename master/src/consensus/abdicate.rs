@@ -1,7 +1,7 @@
-//! Gives up the leadership on request.
+//! Makes the leader step down on request.
 //!
-//! openraft 0.9 has no call to make a leader step down, and a leader ignores a request to start an
-//! election. This module sends the one message that has this effect.
+//! openraft 0.9 has no API for this, and a leader ignores a request to start an election. This
+//! module sends the one message that forces a step-down.
 
 use super::types::{Raft, RaftId, Vote};
 use openraft::ServerState;
@@ -10,27 +10,28 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Longest wait until raft has handled that message.
+/// Timeout for Raft to process the step-down message.
 const STEP_DOWN_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub enum AbdicateError {
-    #[error("this master does not lead")]
+    #[error("this master is not the leader")]
     NotLeading,
-    #[error("raft did not take the message to step down")]
+    #[error("Raft rejected the step-down request")]
     Refused(#[source] Box<RaftError<RaftId>>),
-    #[error("raft stopped")]
+    #[error("Raft has stopped")]
     Stopped(#[source] Box<Fatal<RaftId>>),
-    #[error("raft still leads after {STEP_DOWN_MAX:?}")]
+    #[error("this master is still the leader after {STEP_DOWN_MAX:?}")]
     StillLeading,
 }
 
-/// Make the leader a follower in a later term; a single voter leads again in the term after that.
+/// Turns the leader into a follower in a higher term. A single voter is re-elected in the term
+/// after that.
 ///
-/// A leader steps down when it receives a later term. It would refuse a vote request while its
-/// lease runs, so this sends an empty message from a leader that does not exist: without entries
-/// and without a commit index. The id of that leader is below every member's, so that any real
-/// candidate of the term takes precedence.
+/// A leader steps down when it sees a higher term. It would reject a vote request during its lease,
+/// so this sends an empty append request, with no entries and no commit index, from a leader that
+/// does not exist. That leader gets the lowest id that no member uses, so that real candidates of
+/// the term take precedence.
 pub(super) async fn abdicate(raft: &Raft, id: RaftId) -> Result<(), AbdicateError> {
     let seen = raft.metrics().borrow().clone();
     if seen.state != ServerState::Leader {
@@ -53,7 +54,7 @@ pub(super) async fn abdicate(raft: &Raft, id: RaftId) -> Result<(), AbdicateErro
     }
     let mut voters = seen.membership_config.voter_ids();
     if voters.all(|voter| voter == id) {
-        // There is no other voter; raft's own timer would do the same some seconds later.
+        // There is no other voter. Raft's own timer would start the election a few seconds later.
         raft.trigger().elect().await.map_err(|e| AbdicateError::Stopped(Box::new(e)))?;
     }
     Ok(())

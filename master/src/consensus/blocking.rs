@@ -1,7 +1,6 @@
-//! Runs work on files outside the threads of the async runtime. This module only chooses the
-//! thread.
+//! Runs blocking file I/O off the async runtime's threads.
 //!
-//! A simulation has one thread and a clock of its own: there the work is done on that thread.
+//! The simulation has a single thread and a virtual clock, so it runs the I/O inline.
 
 #[cfg(not(feature = "simulation"))]
 pub(super) use tokio::fs::File as SnapshotFile;

@@ -23,31 +23,31 @@ const CACHE_BYTES: u64 = 1024 * 1024;
 
 #[derive(Debug, Error)]
 pub enum DiskError {
-    #[error("opening the store in {path}")]
+    #[error("failed to open the store in {path}")]
     Open {
         path: PathBuf,
         #[source]
         source: sled::Error,
     },
-    #[error("opening {path} to sync it")]
+    #[error("failed to open {path} for syncing")]
     OpenToSync {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("reading from the store")]
+    #[error("failed to read from the store")]
     Read(#[source] sled::Error),
-    #[error("writing to the store")]
+    #[error("failed to write to the store")]
     Write(#[source] sled::Error),
-    #[error("flushing the store")]
+    #[error("failed to flush the store")]
     Flush(#[source] sled::Error),
-    #[error("syncing the store")]
+    #[error("failed to sync the store")]
     Sync(#[source] io::Error),
-    #[error("a value of {bytes} bytes is over the limit of {VALUE_BYTES_MAX}")]
+    #[error("a value of {bytes} bytes exceeds the limit of {VALUE_BYTES_MAX}")]
     ValueTooLarge { bytes: usize },
     /// After one failure everything fails until a restart: after a failed fsync the content of the
     /// disk is unknown, and a later success would say nothing about the lost pages.
-    #[error("the store failed earlier")]
+    #[error("the store is unavailable after an earlier failure")]
     FailedEarlier(#[source] Arc<DiskError>),
     #[error("the store was closed before it synced")]
     Closed,
@@ -300,7 +300,7 @@ impl Disk {
     /// Wait until everything written before is on the disk.
     pub async fn sync(self: &Arc<Self>) -> Result<(), DiskError> {
         let (sender, receiver) = oneshot::channel();
-        // A waiter that is gone needs no answer.
+        // The waiter may have been dropped.
         self.sync_then(move |result| drop(sender.send(result)));
         match receiver.await {
             Ok(Ok(())) => Ok(()),

@@ -1,9 +1,8 @@
-//! Detects repeated elections without a lasting leader, and changes raft's timing until one leader
-//! stays.
+//! Detects election storms, and switches Raft to longer timeouts until the leader is stable.
 //!
-//! Timeouts for a good network are too short while disks, links or processors are slow: the other
-//! masters do not hear the new leader in time, and the next candidate starts an election. Only this
-//! module changes the timing, except when the second member joins.
+//! Timeouts that suit a good network are too short when disks, links or CPUs are slow: followers
+//! miss the new leader's heartbeats, and the next candidate starts an election. Only this module
+//! changes the timing, except when the second member joins.
 
 use super::{Consensus, Profile};
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 /// term, a split vote another one.
 const STORM_TERMS: u64 = 6;
 const STORM_WITHIN: Duration = Duration::from_secs(12);
-/// If the same leader leads for this long, the usual timing is tried again.
+/// The normal timing is restored after the leader has been stable for this long.
 const CALM_AFTER: Duration = Duration::from_secs(600);
 
 /// The observed terms and leaders.
@@ -23,7 +22,7 @@ const CALM_AFTER: Duration = Duration::from_secs(600);
 struct ElectionTiming {
     /// When counting began, and in which term.
     counted_from: (Instant, u64),
-    /// Since when one leader has led, and in which term.
+    /// When the current leader was first observed, and in which term.
     steady_from: (Instant, u64),
 }
 
@@ -78,7 +77,8 @@ impl Consensus {
             let profile = self.profile();
             let outcome = match weather.see(Instant::now(), term, led) {
                 Verdict::Storm if profile == Some(Profile::Fast) => {
-                    tracing::warn!(term, "elections lead nowhere");
+                    tracing::warn!(term, "repeated elections without a stable leader, increasing election \
+                         timeouts");
                     self.set_profile(Profile::Slow).await
                 }
                 Verdict::Calm if profile == Some(Profile::Slow) => {
@@ -88,7 +88,7 @@ impl Consensus {
             };
             if let Err(error) = outcome {
                 // This only fails if raft has stopped, which also stops the node.
-                tracing::error!(error = &error as &dyn std::error::Error, "no timing to change");
+                tracing::error!(error = &error as &dyn std::error::Error, "failed to change raft timing");
                 return;
             }
             let calm = weather.steady_from.0 + CALM_AFTER;

@@ -1,8 +1,7 @@
-//! One run of raft on the log: raft itself, the queue of proposals, and the loop that supervises
-//! it.
+//! A running Raft instance with its proposal queue and supervisor.
 //!
-//! openraft reads its timing only at its start. To change the timing, one engine is stopped and the
-//! next is started on the same disk and store.
+//! openraft reads its timing only at startup. To change the timing, the engine is stopped and a new
+//! one is started on the same disk and store.
 
 use super::disk::Disk;
 use super::error::ConsensusError;
@@ -26,11 +25,11 @@ use tokio::task::JoinHandle;
 
 /// How long a stopping engine waits until openraft's tasks have released the log.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long waiting proposals may delay a change of timing.
+/// How long queued proposals may delay a timing change.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 const RELEASE_POLL: Duration = Duration::from_millis(2);
 
-/// The data from which every engine of a voter is built.
+/// The components that successive engines of a voter share.
 pub(super) struct Parts {
     pub id: RaftId,
     pub founds: bool,
@@ -66,7 +65,8 @@ impl Parts {
             .await
             .map_err(|e| ConsensusError::ReadMembership(Box::new(e)))?;
         let membership = membership.effective().membership();
-        // A log that is being replayed may name this master as the only voter of long ago.
+        // During replay, the log may contain an old membership in which this master is the only
+        // voter.
         let recovering = self.disk.watermark().is_recovering();
         let profile = profile.or(recovering.then(Profile::several));
         let profile = profile.unwrap_or_else(|| Profile::fitting(membership, self.id, self.founds));
@@ -145,7 +145,7 @@ impl Engine {
         let most = if drain { DRAIN_MAX } else { Duration::ZERO };
         let drained = tokio::time::timeout(most, &mut batching).await.is_ok();
         if let Err(error) = raft.shutdown().await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "raft did not end cleanly");
+            tracing::warn!(error = &error as &dyn std::error::Error, "raft did not shut down cleanly");
         }
         drop(raft);
         // A task that panicked has ended too.

@@ -1,4 +1,4 @@
-//! Errors when a voter is opened, founded or used.
+//! Errors from opening, bootstrapping or using a voter.
 
 use super::disk::DiskError;
 use super::lock::LockError;
@@ -15,15 +15,15 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum ConsensusError {
-    #[error("node id '{0}' is not the hex of a key hash")]
+    #[error("invalid node id '{0}': expected a hex-encoded key hash")]
     NodeIdMalformed(NodeId),
-    #[error("creating the directory {path}")]
+    #[error("failed to create directory {path}")]
     CreateDir {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("writing {path}")]
+    #[error("failed to write {path}")]
     Write {
         path: PathBuf,
         #[source]
@@ -36,48 +36,49 @@ pub enum ConsensusError {
     LogLost,
     #[error(transparent)]
     Lock(#[from] LockError),
-    #[error("opening the log")]
+    #[error("failed to open the Raft log")]
     OpenLog(#[source] DiskError),
-    #[error("reading the log")]
+    #[error("failed to read the Raft log")]
     ReadLog(#[source] LogError),
-    #[error("opening the snapshots")]
+    #[error("failed to open the Raft snapshots")]
     OpenSnapshots(#[source] SnapshotError),
     /// Entries up to `purged` were removed from the log because a snapshot contained them, but no
     /// such snapshot is left. Starting would lose acknowledged changes.
     #[error(
-        "the log begins after index {purged}, but no readable snapshot in {dir} reaches that far"
+        "the Raft log starts after index {purged}, but no readable snapshot in {dir} covers \
+         that index"
     )]
     SnapshotMissing { dir: PathBuf, purged: u64, snapshot: Option<u64> },
-    #[error("the timing of profile {profile} is not one raft accepts")]
+    #[error("invalid Raft timing in profile {profile}")]
     Timing {
         profile: &'static str,
         #[source]
         source: Box<openraft::ConfigError>,
     },
-    #[error("reading the stored membership")]
+    #[error("failed to read the stored Raft membership")]
     ReadMembership(#[source] Box<StorageError>),
-    #[error("starting raft from its log")]
+    #[error("failed to start Raft")]
     Start(#[source] Box<Fatal<RaftId>>),
-    #[error("founding the cluster")]
+    #[error("failed to bootstrap the cluster")]
     Found(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("the state of the cluster")]
+    #[error("failed to encode or decode the cluster state")]
     Image(#[source] SnapshotError),
-    #[error("{dir} holds a log already")]
+    #[error("{dir} already contains a Raft log")]
     NotEmpty { dir: PathBuf },
-    #[error("{dir} holds no state of a cluster: this node never was a master of one")]
+    #[error("{dir} contains no cluster state: this node has never been a master")]
     Empty { dir: PathBuf },
     #[error(
-        "node {0} is no master of the cluster its log tells of: it was removed, and what it holds \
-         is out of date; recover on another master, or restore a backup"
+        "node {0} was removed from the cluster's masters, so its log is out of date. \
+         Recover on another master, or restore a backup"
     )]
     NotAMaster(NodeId),
-    #[error("this node is the only master already: start it with `bramble up`")]
+    #[error("this node is already the only master. Start it with `bramble up`")]
     AloneAlready,
-    #[error("reading or writing the log")]
+    #[error("failed to read or write the Raft log")]
     Storage(#[source] Box<StorageError>),
-    #[error("writing the snapshot")]
+    #[error("failed to write the Raft snapshot")]
     WriteSnapshot(#[source] SnapshotError),
-    #[error("no leader within {0:?}")]
+    #[error("no leader elected within {0:?}")]
     NoLeader(Duration),
     #[error("raft stopped: {0}")]
     Failed(String),

@@ -1,8 +1,8 @@
-//! Decides when the store is current: once a quorum has confirmed, after the reader's request, that
-//! it still follows this leader.
+//! Linearizable reads: the store is current once a quorum has confirmed this leader after the read
+//! was requested.
 //!
-//! No leases are used: with clocks that drift, or a process that was paused, a lease could lead to
-//! stale answers. Instead, readers that wait at the same time share one round of heartbeats.
+//! Leader leases are not used, because clock drift or a paused process could cause stale reads.
+//! Instead, concurrent readers share one round of heartbeats.
 
 use super::Consensus;
 use super::types::{Raft, RaftId};
@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// How long a quorum may take to answer.
+/// Timeout for a quorum to acknowledge a round of heartbeats.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The rounds of one voter, one at a time.
+/// Runs one round of heartbeats at a time.
 #[derive(Default)]
 pub(super) struct Rounds {
-    /// Counts requests and beginnings of rounds, to compare their order.
+    /// Logical clock that orders read requests and the starts of rounds.
     moment: AtomicU64,
     /// When the last round began, and its result.
     last: Mutex<Option<(u64, Result<(), ReadError>)>>,

@@ -14,19 +14,19 @@ const LOCK_FILE: &str = "lock";
 pub enum LockError {
     #[error("{dir} is in use by {}", holder(.pid))]
     Held { dir: PathBuf, pid: Option<u32> },
-    #[error("opening the lock file {path}")]
+    #[error("failed to open lock file {path}")]
     Open {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("locking {path}")]
+    #[error("failed to lock {path}")]
     Take {
         path: PathBuf,
         #[source]
         source: Errno,
     },
-    #[error("writing the process id into {path}")]
+    #[error("failed to write the pid to {path}")]
     Write {
         path: PathBuf,
         #[source]

@@ -26,10 +26,10 @@ use thiserror::Error;
 
 /// Keys that a purge removes in one batch; this limits its memory.
 const PURGE_KEYS_MAX: usize = 512;
-/// The last entries that stay in memory: each is read for every follower, and to apply it, right after it was
-/// appended. One follows the other, so a few are enough.
+/// Number of recent entries cached in memory. Each entry is read right after it is appended, once
+/// per follower and once to apply it. Entries are written sequentially, so a few are enough.
 const RECENT_ENTRIES_MAX: usize = 8;
-/// Stored bytes of an entry that stays in memory.
+/// Largest stored size of a cached entry, in bytes.
 const RECENT_BYTES_MAX: usize = 1024 * 1024;
 /// Stored bytes of entries read at once for a follower; one entry is always read.
 const READ_BYTES_MAX: usize = 1024 * 1024;
@@ -40,9 +40,9 @@ pub enum LogError {
     Disk(#[from] DiskError),
     #[error(transparent)]
     Record(#[from] RecordError),
-    #[error("encoding a marker")]
+    #[error("failed to encode a log marker")]
     EncodeMarker(#[source] CodecError),
-    #[error("decoding a marker")]
+    #[error("failed to decode a log marker")]
     DecodeMarker(#[source] CodecError),
     #[error(transparent)]
     Damage(#[from] Damage),
@@ -64,7 +64,8 @@ pub(super) struct LogStore {
 struct Recent(VecDeque<(Entry, usize)>);
 
 impl Recent {
-    /// Add an entry with its stored size. What is too large, or does not follow the last one, drops the rest.
+    /// Adds an entry with its stored size. An entry that is too large or not contiguous clears the
+    /// cache.
     fn add(&mut self, entry: Entry, bytes: usize) {
         let follows =
             self.0.back().is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);

@@ -1,4 +1,4 @@
-//! Changes of raft's membership, one at a time. The autopilot decides the changes.
+//! Applies Raft membership changes, one at a time. The autopilot decides which changes to make.
 
 use super::Consensus;
 use super::profile::Profile;
@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest wait for a change: two log entries on a quorum of slow disks, and the time that a new
-/// member needs to get the log.
+/// Timeout for a change. It covers two log entries on a quorum of slow disks, plus the time for a
+/// new member to catch up.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
 /// The membership of a running voter.
@@ -84,7 +84,7 @@ async fn make(consensus: &Consensus, change: Change) -> Result<(), MembershipErr
     if let Change::AddLearner(_) = change
         && consensus.profile() == Some(Profile::Alone)
     {
-        // After that, the next leader (most likely this master again) decides again.
+        // This restarts Raft. The next leader, most likely this master, then repeats the change.
         return consensus.set_profile(Profile::several()).await.map_err(|e| refused(&e));
     }
     let raft: Raft = consensus.raft().map_err(|_| MembershipError::NotLeading)?;

@@ -100,8 +100,8 @@ pub struct ConsensusConfig {
     pub node: NodeId,
     /// The file that records what the log has acknowledged; `None`: lost entries go unnoticed.
     pub watermark: Option<PathBuf>,
-    /// Whether this node founds the cluster if there is no log yet; otherwise it waits for other
-    /// masters.
+    /// Whether this node bootstraps the cluster if there is no log yet. Otherwise it waits for
+    /// other masters.
     pub founds: bool,
     /// `None`: the profile for the stored membership.
     pub profile: Option<Profile>,
@@ -218,10 +218,10 @@ impl Consensus {
         Ok((Arc::new(consensus), store))
     }
 
-    /// Make this node the only voter of a new log; `false` if there is already a log.
+    /// Makes this node the only voter of a new log. Returns `false` if a log already exists.
     ///
     /// # Errors
-    /// [`ConsensusError::Found`] if raft refuses.
+    /// [`ConsensusError::Found`] if Raft rejects the initialization.
     pub async fn found(&self) -> Result<bool, ConsensusError> {
         let raft = self.raft()?;
         let initialized =
@@ -246,21 +246,21 @@ impl Consensus {
         read(&self.parts).as_ref().is_some_and(|parts| parts.disk.watermark().is_recovering())
     }
 
-    /// Whether this master leads and its store is up to date.
+    /// Returns whether this master is the leader and its store is up to date.
     pub fn is_leader(&self) -> bool {
         self.leadership.borrow().here
     }
 
-    /// Stop leading; a single voter leads again in a later term.
+    /// Steps down as the leader. A single voter is re-elected in a later term.
     ///
     /// # Errors
-    /// This master does not lead, or raft did not step down.
+    /// This master is not the leader, or Raft did not step down.
     pub async fn abdicate(&self) -> Result<(), AbdicateError> {
         let raft = self.raft().map_err(|_| AbdicateError::NotLeading)?;
         abdicate::abdicate(&raft, self.id).await
     }
 
-    /// The present leader, with a notification of every change.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
@@ -283,13 +283,13 @@ impl Consensus {
             reason = self.failed() => Err(ConsensusError::Failed(reason)),
             known = tokio::time::timeout(timeout, known) => match known {
                 Ok(Some(leader)) => Ok(leader),
-                Ok(None) => Err(ConsensusError::Failed("it was shut down".to_string())),
+                Ok(None) => Err(ConsensusError::Failed("the master was shut down".to_string())),
                 Err(_) => Err(ConsensusError::NoLeader(timeout)),
             },
         }
     }
 
-    /// Why raft stopped for good, if it did.
+    /// Returns the reason if Raft has stopped permanently.
     pub fn failure(&self) -> Option<String> {
         self.failure.borrow().clone()
     }
@@ -309,7 +309,7 @@ impl Consensus {
         }
     }
 
-    /// Answer another master's request.
+    /// Handles a request from another master.
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
         let elector = read(&self.engine).as_ref().map(|engine| engine.elector.clone());
         match elector {
@@ -326,13 +326,13 @@ impl Consensus {
         }
     }
 
-    /// Take part in no election as a candidate, or allow it again.
+    /// Stops (`true`) or resumes (`false`) campaigning in elections. The master still votes.
     pub fn abstain(&self, on: bool) {
         self.standing.abstain(on);
     }
 
-    /// Hand the leadership over before this master stops: it is no longer a candidate, and steps
-    /// down. Returns whether another master leads, at the latest after `most`.
+    /// Transfers leadership before this master stops: disables campaigning and steps down. Returns
+    /// whether another master became the leader within `most`.
     pub async fn leave(&self, most: Duration) -> bool {
         let Some(seen) = self.metrics() else { return false };
         let mut voters = seen.membership_config.voter_ids();
@@ -341,26 +341,26 @@ impl Consensus {
         }
         self.abstain(true);
         if let Err(error) = self.abdicate().await {
-            tracing::info!(%error, "leadership was not handed over");
+            tracing::info!(%error, "failed to step down for leadership transfer");
             return false;
         }
         let mut leadership = self.leadership();
         let other = leadership
             .wait_for(|seen| seen.leader.as_ref().is_some_and(|leader| *leader != self.node));
         match tokio::time::timeout(most, other).await {
-            Ok(_) => tracing::info!("leadership was handed over"),
+            Ok(_) => tracing::info!("leadership transferred"),
             Err(_) => {
-                tracing::warn!("no other master leads yet");
+                tracing::warn!("stepped down, but no new leader was elected in time");
                 return false;
             }
         }
         true
     }
 
-    /// Change raft's timing. If this master leads, it does not lead for a moment.
+    /// Changes Raft's timing. A leader briefly loses leadership.
     ///
     /// # Errors
-    /// Raft cannot be started again; then [`Consensus::failed`] returns too.
+    /// Raft cannot be restarted. [`Consensus::failed`] then returns too.
     pub async fn set_profile(&self, profile: Profile) -> Result<(), ConsensusError> {
         if self.profile() == Some(profile) {
             return Ok(());
@@ -369,11 +369,11 @@ impl Consensus {
         let Some(parts) = read(&self.parts).clone() else { return Err(shut_down()) };
         let engine = self.engine.write().unwrap_or_else(PoisonError::into_inner).take();
         let Some(engine) = engine else { return Err(shut_down()) };
-        tracing::info!(from = ?engine.profile, to = ?profile, "raft changes its timing");
+        tracing::info!(from = ?engine.profile, to = ?profile, "restarting raft with new timing");
         engine.stop(true).await;
         let started = match parts.released().await {
             true => parts.start(Some(profile)).await,
-            false => Err(ConsensusError::Failed("the log is still in use".into())),
+            false => Err(ConsensusError::Failed("the Raft log is still in use".into())),
         };
         match started {
             Ok(engine) => {
@@ -387,7 +387,7 @@ impl Consensus {
         }
     }
 
-    /// The bytes of a snapshot of the present state.
+    /// Returns an encoded snapshot of the current state.
     ///
     /// # Errors
     /// The voter was shut down, or encoding failed.
@@ -407,7 +407,7 @@ impl Consensus {
         let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
         let (Some(parts), Some(lock)) = (parts, lock) else { return };
         if !parts.released().await {
-            tracing::warn!("the log is still in use; its directory stays locked until exit");
+            tracing::warn!("raft log still in use, keeping its directory locked until exit");
             std::mem::forget(lock);
             return;
         }
@@ -449,7 +449,7 @@ fn read<T>(lock: &RwLock<T>) -> std::sync::RwLockReadGuard<'_, T> {
 }
 
 fn shut_down() -> ConsensusError {
-    ConsensusError::Failed("it was shut down".to_string())
+    ConsensusError::Failed("the master was shut down".to_string())
 }
 
 impl Propose for Consensus {
@@ -458,7 +458,7 @@ impl Propose for Consensus {
             if let Some(proposer) = self.proposer() {
                 return proposer.propose(command, requester).await;
             }
-            // A change of timing ends in a moment, a shutdown does not.
+            // Wait for a timing change to finish. After a shutdown there is still no proposer.
             drop(self.switching.lock().await);
             match self.proposer() {
                 Some(proposer) => proposer.propose(command, requester).await,

@@ -24,7 +24,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::Instant;
 
-/// Pause before a peer that could not be reached is tried again.
+/// Delay before an unreachable peer is retried.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(200);
 
 /// A request from one master to another.
@@ -51,7 +51,7 @@ pub struct SnapshotChunk {
     pub done: bool,
 }
 
-/// The answer; its variant matches the request.
+/// The response to a [`RaftRequest`], with the matching variant.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RaftReply {
     Append(AppendEntriesResponse<RaftId>),
@@ -67,29 +67,28 @@ pub enum RaftReply {
     Readmitted,
 }
 
-/// Why a call to a peer gave no answer.
+/// Why a request to a peer failed.
 #[derive(Debug, Error)]
 pub enum PeerError {
-    #[error("there is no link to {0}")]
+    #[error("no connection to {0}")]
     NoLink(NodeId),
-    #[error("{0} cannot take part in Raft now")]
+    #[error("{0} cannot participate in Raft right now")]
     Declined(NodeId),
-    #[error("calling {peer}")]
+    #[error("request to {peer} failed")]
     Call {
         peer: NodeId,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("{peer} answered a {asked} with something else")]
+    #[error("{peer} sent an unexpected response to the {asked} request")]
     WrongReply { peer: NodeId, asked: &'static str },
 }
 
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<RaftReply, PeerError>> + Send + 'a>>;
 
-/// Sends one request to a peer and returns the answer.
+/// Sends one request to a peer and returns the response.
 pub trait PeerLink: Send + Sync + 'static {
-    /// Send a request to `peer`. The future may be dropped at any time, if the answer is no longer
-    /// needed.
+    /// Sends a request to `peer`. The future may be dropped at any time.
     fn call<'a>(&'a self, peer: &'a NodeId, request: RaftRequest) -> PeerFuture<'a>;
 }
 
@@ -103,7 +102,7 @@ impl PeerLink for NoPeers {
     }
 }
 
-/// Answer a peer's request; `grants` is whether a candidate with the given log would get a vote.
+/// Handles a peer's request. `grants` decides a pre-vote from the candidate's last log id.
 pub(super) async fn answer(
     raft: &Raft,
     request: RaftRequest,

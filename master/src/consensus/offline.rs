@@ -1,10 +1,10 @@
-//! Changes the directory of a voter that is not running: creates it from a backup, or makes the
-//! voter the only one of a cluster whose other masters are lost.
+//! Offline operations on a stopped voter's directory: restoring it from a backup, and making it the
+//! only voter after the other masters are lost.
 //!
-//! Both write one snapshot in which this node is the only voter, at a much higher index: agents
-//! refuse assignments that are older than their last ones, and those may be newer than the state
-//! here. At the next start, openraft drops the log before that snapshot. The snapshot's file is
-//! written last, and appears only when it is complete: until then nothing has changed.
+//! Both write one snapshot in which this node is the only voter, at a much higher index. The jump
+//! is needed because agents reject assignments older than their last ones, which may be newer than
+//! this state. At the next start, openraft drops the log before that snapshot. The snapshot file is
+//! written last and atomically, so nothing has changed until it exists.
 
 use super::ConsensusConfig;
 use super::disk::{self, Disk};
@@ -183,7 +183,7 @@ fn leap(applied: u64, clock: Time) -> u64 {
     applied.saturating_add(LEAP).max(clock.0.saturating_mul(INDEXES_PER_MS))
 }
 
-/// Remove every master but `keep`. Tasks on their machines count as away from now on, and are
+/// Removes every master except `keep`. Tasks on the removed nodes become unreachable, and are
 /// replaced according to their app's strategy.
 fn only_master(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, String)> {
     let lost = |node: &Node| node.role != NodeRole::Agent && node.id != *keep;
@@ -200,7 +200,7 @@ fn only_master(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, Str
         state.removed.insert(node.clone(), record);
         let agent_id: AgentId = node.agent();
         let command = Command::SetReachable { agent_id, reachable: false };
-        // One that was a master only is no agent, which is all that can be refused.
+        // The command is only rejected for a master-only node, which has no agent to mark.
         let _ = machine::apply(
             state,
             &command::Entry { index, now: state.now, command: command.into(), requester: None },

@@ -1,22 +1,22 @@
-//! Decides how many entries one message to a follower contains.
+//! Adapts the number of entries per append request to each follower.
 //!
-//! openraft gives up a message to a follower after one heartbeat, and sends the same entries again.
-//! Entries that a slow SD card or link cannot handle in that time would be sent for ever, and a new
-//! master would never get a long log. So the size of the messages depends on which ones were
-//! answered in time.
+//! openraft abandons a request after one heartbeat interval and resends the same entries. A batch
+//! that a slow SD card or link cannot handle in that time would be resent forever, and a new master
+//! would never catch up on a long log. The batch size therefore depends on which requests completed
+//! in time.
 
 use std::time::Duration;
 
-/// Entries in the first message of many.
+/// Initial batch size in entries.
 const FIRST: usize = 64;
-/// An answer within the allowed time divided by this number makes the next portion larger.
+/// The limit doubles if a full batch completes within the timeout divided by this number.
 const QUICK: u32 = 4;
 
 /// The largest number of entries for one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Portion {
     most: usize,
-    /// Entries sent and not yet answered; 0 for a heartbeat.
+    /// Unacknowledged entries; 0 for a heartbeat.
     on_the_way: usize,
 }
 
@@ -27,7 +27,8 @@ impl Default for Portion {
 }
 
 impl Portion {
-    /// How many of `entries` to send now. If the last message was never answered, it was too large.
+    /// Returns how many of `entries` to send now. Halves the limit if the last request got no
+    /// response.
     pub fn of(&mut self, entries: usize) -> usize {
         if self.on_the_way > 0 {
             self.most = (self.on_the_way / 2).max(1);
@@ -37,7 +38,7 @@ impl Portion {
         sent
     }
 
-    /// Note that the last message was answered after `took`, with `allowed` as the limit.
+    /// Records that the last request completed after `took`, with a timeout of `allowed`.
     pub fn answered(&mut self, took: Duration, allowed: Duration) {
         if self.on_the_way == self.most && took <= allowed / QUICK {
             self.most = self.most.saturating_mul(2);
@@ -59,13 +60,13 @@ mod tests {
         assert_eq!(portion.of(1000), 64);
         portion.answered(quick, ALLOWED);
         assert_eq!(portion.of(1000), 128);
-        // An answer just in time does not increase the number.
+        // A response just within the timeout does not raise the limit.
         portion.answered(Duration::from_millis(40), ALLOWED);
         assert_eq!(portion.of(1000), 128);
-        // Without an answer the number is halved each time.
+        // Each missing response halves the limit.
         assert_eq!((portion.of(1000), portion.of(1000)), (64, 32));
         portion.answered(quick, ALLOWED);
-        // A heartbeat changes nothing, answered or not.
+        // A heartbeat changes nothing, with or without a response.
         assert_eq!((portion.of(0), portion.of(0)), (0, 0));
         portion.answered(quick, ALLOWED);
         assert_eq!(portion.of(1000), 64);

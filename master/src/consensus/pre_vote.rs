@@ -1,11 +1,10 @@
-//! Starts an election only after a quorum has said that it would vote for this master (pre-vote:
-//! Ongaro's thesis, 9.6).
+//! Pre-vote (Ongaro's thesis, section 9.6): a master starts an election only after a quorum has
+//! confirmed that it would grant its votes.
 //!
-//! openraft starts an election whenever its own timer ends. A master that has no links yet after a
-//! restart, or that hears no other master, would then raise the term again and again, and each time
-//! remove a leader that all others follow. So with several voters openraft's timer is off, and a
-//! master without a leader asks the others first. Each wait is random, so that two masters with the
-//! same wait do not split every vote.
+//! openraft starts an election whenever its timer fires. A master that is partitioned, or has no
+//! links yet after a restart, would keep raising the term and depose a healthy leader each time.
+//! With several voters, openraft's timer is therefore disabled, and a master without a leader
+//! requests pre-votes first. Delays are randomized to avoid repeated split votes.
 
 use super::log_store::LogStore;
 use super::network::{self, PeerLink, RaftReply, RaftRequest};
@@ -26,16 +25,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long to wait before an election. Each wait is random.
+/// The randomized delay before an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timing {
     /// For this time after a leader's last message, openraft grants no votes.
     pub lease: Duration,
-    /// Longest further wait; the shortest between two attempts is a quarter of it.
+    /// Maximum additional delay. The minimum delay between two attempts is a quarter of this.
     pub spread: Duration,
 }
 
-/// When this master last followed a leader, and whether it may be a candidate at all.
+/// When this master last heard from a leader and last voted, and whether it may campaign.
 #[derive(Default)]
 pub(super) struct Standing {
     heard: Mutex<Option<Instant>>,
@@ -44,7 +43,7 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    /// Note that a leader's message was accepted now.
+    /// Records that a message from the leader was accepted.
     pub fn heard(&self) {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
@@ -53,7 +52,7 @@ impl Standing {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Note that another candidate has this master's vote, and gets time to win.
+    /// Records a vote for another candidate, which gets time to win the election.
     pub fn voted(&self) {
         *self.voted.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
@@ -62,7 +61,7 @@ impl Standing {
         *self.voted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Set whether this master must not be a candidate.
+    /// Stops (`true`) or resumes (`false`) campaigning.
     pub fn abstain(&self, on: bool) {
         self.abstains.store(on, Ordering::Relaxed);
     }
@@ -113,7 +112,7 @@ impl Candidacy {
             && !self.standing.abstains.load(Ordering::Relaxed)
     }
 
-    /// Ask every other voter; returns whether a quorum would vote for this master.
+    /// Requests a pre-vote from every other voter, and returns whether a quorum granted it.
     async fn canvass(&self, seen: &Metrics) -> bool {
         let quorums = seen.membership_config.membership().get_joint_config();
         let mut granted = BTreeSet::from([self.own]);
@@ -124,7 +123,7 @@ impl Candidacy {
             Ok(last) => last,
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                tracing::warn!(error, "this master's log cannot be read to stand for election");
+                tracing::warn!(error, "cannot start election: failed to read the raft log");
                 return false;
             }
         };
@@ -151,7 +150,7 @@ impl Candidacy {
     }
 }
 
-/// Answers the other masters, with raft and with this master's own record of leaders.
+/// Handles Raft requests from other masters, including pre-votes.
 #[derive(Clone)]
 pub(super) struct Elector {
     pub raft: Raft,
@@ -163,7 +162,7 @@ pub(super) struct Elector {
 }
 
 impl Elector {
-    /// Answer a request.
+    /// Handles a request.
     pub async fn answer(&self, request: RaftRequest) -> RaftReply {
         if let Some(reply) = rejoin::intercept(self.log.disk(), &request).await {
             return reply;
@@ -190,8 +189,8 @@ impl Elector {
         reply
     }
 
-    /// Whether a candidate with this log would get this master's vote: this master follows no
-    /// leader, and the candidate's log contains everything that this one does.
+    /// Returns whether to grant a pre-vote: this master has no live leader, and the candidate's log
+    /// is at least as up to date as its own.
     fn grants(&self, candidates: Option<LogId>) -> bool {
         let Some(lease) = self.lease else { return false };
         let (state, acknowledged) = {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Bytes in one chunk of a snapshot for a follower: well under a frame's 8 MiB.
 const SNAPSHOT_CHUNK_BYTES: u64 = 1024 * 1024;
-/// Time for a follower to write and install a whole snapshot on a slow card, in milliseconds.
+/// Timeout for a follower to write and install a snapshot on a slow SD card, in milliseconds.
 const SNAPSHOT_INSTALL_MS: u64 = 30_000;
 /// Entries in one message to a follower.
 const PAYLOAD_ENTRIES_MAX: u64 = 300;
@@ -32,8 +32,8 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// The timing for `membership` as seen by `me`, if nothing else was measured. Without members,
-    /// a node that does not found a cluster waits until another leader adds it.
+    /// Returns the initial profile for `membership` as seen by `me`. A node that has no members and
+    /// does not bootstrap a cluster waits for a leader to add it.
     pub(super) fn fitting(membership: &Membership<RaftId, Peer>, me: RaftId, founds: bool) -> Self {
         let mut members = membership.nodes().map(|(id, _)| *id);
         match (members.next(), members.next()) {
@@ -43,8 +43,8 @@ impl Profile {
         }
     }
 
-    /// The normal timing of several voters. A processor that QEMU emulates pauses for too long
-    /// for it.
+    /// Returns the default profile for several voters. A CPU emulated by QEMU stalls too long for
+    /// the fast one.
     pub(super) fn several() -> Self {
         if is_emulated() { Profile::Slow } else { Profile::Fast }
     }
@@ -115,7 +115,7 @@ impl Profile {
     }
 }
 
-/// Whether this machine's processor is emulated. Only x86 processors report that.
+/// Returns whether the host's CPU is emulated. Only x86 CPUs report this.
 #[cfg(target_arch = "x86_64")]
 fn is_emulated() -> bool {
     let hypervisor = raw_cpuid::CpuId::new().get_hypervisor_info();

@@ -1,16 +1,16 @@
-//! The proof that this master leads, for leases.
+//! Confirms this master's leadership before it grants leases.
 
 use super::Consensus;
 use crate::proof::{Proof, ProofFuture};
 use std::time::Duration;
 
-/// Longest wait until a quorum confirms that this master leads. Agents renew their leases early
-/// enough for this.
+/// Timeout for a quorum to confirm leadership. Agents renew their leases early enough to allow for
+/// it.
 const PROOF_MAX: Duration = Duration::from_secs(2);
 
 impl Proof for Consensus {
-    /// Start a round of heartbeats now and wait until a quorum answers, then until all entries that
-    /// were committed are applied (Raft, section 6.4).
+    /// Sends a round of heartbeats, waits for a quorum to respond, and then waits until all
+    /// committed entries are applied (Raft, section 6.4).
     fn prove(&self) -> ProofFuture<'_> {
         Box::pin(async {
             let Ok(raft) = self.raft() else { return false };

@@ -54,7 +54,7 @@ impl Proposer {
         (Self { queue: sender, space }, Batcher { queue, raft, store })
     }
 
-    /// Have `command` committed and applied.
+    /// Submits `command` and waits until it is committed and applied.
     pub async fn propose(
         &self,
         command: Command,
@@ -96,7 +96,8 @@ impl Batcher {
         }
     }
 
-    /// Take what waits, up to the limits of an entry; the one that no longer fits comes second.
+    /// Collects queued proposals up to the limits of one entry. Also returns the first proposal
+    /// that did not fit.
     fn gather(&mut self, first: Waiting) -> ((Vec<Asked>, Vec<Answer>), Option<Waiting>) {
         let mut bytes = first.bytes;
         let (mut commands, mut answers) =
@@ -148,7 +149,7 @@ impl Batcher {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(Failure::from(error)),
             Err(_) => Err(Failure::Unavailable(format!(
-                "no quorum of masters took it within {} s; it may still be committed",
+                "no quorum of masters acknowledged it within {} s; it may still be committed",
                 COMMIT_TIMEOUT.as_secs()
             ))),
         }

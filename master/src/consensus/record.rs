@@ -1,7 +1,7 @@
-//! The stored form of a log entry: its keys, its parts, its bytes. Without IO.
+//! The storage format of a log entry: keys, parts and encoding. Performs no I/O.
 //!
 //! An entry is one CBOR value split into parts of at most [`VALUE_BYTES_MAX`] bytes. The first part
-//! begins with the format's version and the number of parts, so that a missing part is noticed.
+//! begins with the format version and the number of parts, so that a missing part is detected.
 
 use super::disk::VALUE_BYTES_MAX;
 use super::types::{Entry, LogId, TypeConfig};
@@ -10,7 +10,7 @@ use openraft::{CommittedLeaderId, EntryPayload};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Version of the stored form; this program reads this version and all earlier ones.
+/// Storage format version. bramble reads this version and all earlier ones.
 const RECORD_VERSION: u8 = 1;
 /// Version byte and 16-bit number of parts.
 const HEAD_BYTES: usize = 3;
@@ -31,25 +31,26 @@ pub(super) const ENTRIES_END: &[u8] = &[ENTRY_PREFIX + 1];
 
 #[derive(Debug, Error)]
 pub enum RecordError {
-    #[error("encoding log entry {index}")]
+    #[error("failed to encode log entry {index}")]
     Encode {
         index: u64,
         #[source]
         source: CodecError,
     },
-    #[error("decoding log entry {index}")]
+    #[error("failed to decode log entry {index}")]
     Decode {
         index: u64,
         #[source]
         source: CodecError,
     },
-    #[error("log entry {index} needs {parts} parts of {VALUE_BYTES_MAX} bytes: too many")]
+    #[error("log entry {index} is too large: it needs {parts} parts of {VALUE_BYTES_MAX} bytes")]
     TooLarge { index: u64, parts: usize },
-    #[error("log entry {index} has version {version}, this program knows {RECORD_VERSION}")]
+    #[error("log entry {index} has format version {version}, but this bramble supports \
+         {RECORD_VERSION}")]
     Version { index: u64, version: u8 },
     #[error("log entry {index} has {found} of {expected} parts")]
     Parts { index: u64, found: usize, expected: usize },
-    #[error("a key of {0} bytes is none of a log entry")]
+    #[error("invalid log entry key of {0} bytes")]
     Key(usize),
 }
 

@@ -85,7 +85,7 @@ impl PeerLink for WatchedLink {
             if !matches!(reply, RaftReply::LogLost) {
                 self.lost().remove(peer);
             } else if self.lost().insert(peer.clone()) {
-                tracing::warn!(node_id = %peer, "a master has lost its Raft log");
+                tracing::warn!(node_id = %peer, "master reports that it lost its raft log");
             }
             Ok(reply)
         })

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use thiserror::Error;
 
-/// Version of the file's form; this program reads this version and all earlier ones.
+/// File format version. bramble reads this version and all earlier ones.
 const SNAPSHOT_FORMAT: u32 = 1;
 /// How many snapshots are kept, including the newest.
 const SNAPSHOTS_KEPT: usize = 2;
@@ -29,24 +29,24 @@ const INDEX_DIGITS: usize = 20;
 
 #[derive(Debug, Error)]
 pub enum SnapshotError {
-    #[error("{operation} {path}")]
+    #[error("failed to {operation} {path}")]
     File {
         operation: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("encoding a snapshot")]
+    #[error("failed to encode a snapshot")]
     Encode(#[source] CodecError),
-    #[error("decoding a snapshot of {bytes} bytes")]
+    #[error("failed to decode a snapshot of {bytes} bytes")]
     Decode {
         bytes: usize,
         #[source]
         source: CodecError,
     },
-    #[error("a snapshot has format {0}, this program knows {SNAPSHOT_FORMAT}")]
+    #[error("snapshot has format {0}, but this bramble supports {SNAPSHOT_FORMAT}")]
     Format(u32),
-    #[error("a snapshot's content does not match its digest")]
+    #[error("snapshot checksum mismatch")]
     Digest,
 }
 
@@ -159,14 +159,14 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// Open the directory, remove unfinished files, and read the newest readable snapshot.
     pub fn open(dir: &Path) -> Result<(Self, Option<Contents>), SnapshotError> {
-        create_dir(dir).map_err(at("creating", dir))?;
+        create_dir(dir).map_err(at("create", dir))?;
         let mut files = Vec::new();
-        for entry in fs::read_dir(dir).map_err(at("listing", dir))? {
-            let path = entry.map_err(at("listing", dir))?.path();
+        for entry in fs::read_dir(dir).map_err(at("list", dir))? {
+            let path = entry.map_err(at("list", dir))?.path();
             let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
             let name = name.unwrap_or_default();
             if name.ends_with(UNFINISHED_SUFFIX) {
-                fs::remove_file(&path).map_err(at("removing", &path))?;
+                fs::remove_file(&path).map_err(at("remove", &path))?;
             } else if let Some(index) = name.strip_suffix(SUFFIX).and_then(|n| n.parse().ok()) {
                 files.push((index, path));
             }
@@ -183,7 +183,7 @@ impl Snapshots {
                     tracing::error!(
                         path = %path.display(),
                         error = &error as &dyn std::error::Error,
-                        "a snapshot is unreadable; trying the one before it"
+                        "failed to read snapshot, trying the previous one"
                     );
                     set_aside(path)?;
                     files.pop();
@@ -208,17 +208,17 @@ impl Snapshots {
         }
         let path = self.dir.join(format!("{index:0INDEX_DIGITS$}{SUFFIX}"));
         let unfinished = self.dir.join(format!("{index:0INDEX_DIGITS$}{UNFINISHED_SUFFIX}"));
-        let mut file = File::create(&unfinished).map_err(at("creating", &unfinished))?;
-        file.write_all(bytes).map_err(at("writing", &unfinished))?;
-        file.sync_all().map_err(at("syncing", &unfinished))?;
-        fs::rename(&unfinished, &path).map_err(at("renaming to", &path))?;
-        sync_dir(&self.dir).map_err(at("syncing", &self.dir))?;
+        let mut file = File::create(&unfinished).map_err(at("create", &unfinished))?;
+        file.write_all(bytes).map_err(at("write", &unfinished))?;
+        file.sync_all().map_err(at("sync", &unfinished))?;
+        fs::rename(&unfinished, &path).map_err(at("rename the snapshot to", &path))?;
+        sync_dir(&self.dir).map_err(at("sync", &self.dir))?;
         kept.files.retain(|(i, _)| *i < index);
         kept.files.push((index, path));
         kept.newest = Some(meta.clone());
         while kept.files.len() > SNAPSHOTS_KEPT {
             let (_, old) = kept.files.remove(0);
-            fs::remove_file(&old).map_err(at("removing", &old))?;
+            fs::remove_file(&old).map_err(at("remove", &old))?;
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ impl Snapshots {
         Some((kept.newest.clone()?, kept.files.last()?.1.clone()))
     }
 
-    /// The index up to which every kept snapshot includes the log, once there are enough snapshots.
+    /// Returns the index that every retained snapshot covers, once there are enough snapshots.
     pub fn purgeable(&self) -> Option<u64> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         (kept.files.len() == SNAPSHOTS_KEPT).then(|| kept.files[0].0)
@@ -243,31 +243,31 @@ impl Snapshots {
         let path = self.dir.join(RECEIVED_FILE);
         match fs::remove_file(&path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(at("removing", &path)(e));
+                return Err(at("remove", &path)(e));
             }
             _ => {}
         }
         let mut options = File::options();
         let file = options.read(true).write(true).create_new(true).open(&path);
-        file.map_err(at("creating", &path))
+        file.map_err(at("create", &path))
     }
 
     /// Remove the file of a snapshot that was received and installed.
     pub fn remove_received(&self) -> Result<(), SnapshotError> {
         let path = self.dir.join(RECEIVED_FILE);
-        fs::remove_file(&path).map_err(at("removing", &path))
+        fs::remove_file(&path).map_err(at("remove", &path))
     }
 }
 
 fn load(path: &Path) -> Result<Contents, SnapshotError> {
-    Contents::decode(&fs::read(path).map_err(at("reading", path))?)
+    Contents::decode(&fs::read(path).map_err(at("read", path))?)
 }
 
 /// Rename an unreadable snapshot, so that the next start ignores it and an operator can examine it.
 fn set_aside(path: &Path) -> Result<(), SnapshotError> {
     let mut aside = path.as_os_str().to_owned();
     aside.push(".unreadable");
-    fs::rename(path, &aside).map_err(at("renaming", path))
+    fs::rename(path, &aside).map_err(at("rename", path))
 }
 
 fn at(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError + use<> {

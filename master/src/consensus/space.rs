@@ -17,13 +17,13 @@ const ENTRY_BYTES: u64 = 1024 * 1024;
 #[derive(Debug, Error)]
 pub(super) enum SpaceError {
     #[error(
-        "the disk of {dir} is full: {free} bytes free, {reserve} are kept in reserve; remove files, \
-         images or apps there"
+        "the disk of {dir} is full: {free} bytes free, {reserve} reserved. Remove files, \
+         images or apps on that node"
     )]
     Full { dir: PathBuf, free: u64, reserve: u64 },
     #[error("the disk of {dir} is read-only")]
     ReadOnly { dir: PathBuf },
-    #[error("querying the disk of {dir}: {errno}")]
+    #[error("failed to query free space of {dir}: {errno}")]
     Query { dir: PathBuf, errno: Errno },
 }
 

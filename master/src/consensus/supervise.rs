@@ -1,6 +1,7 @@
-//! Supervises raft: who leads, whether raft has failed, when to take a snapshot and purge the log.
+//! Supervises Raft: publishes leadership changes and failures, and triggers snapshots and log
+//! purges.
 //!
-//! This module decides when to compact the log, and tells the clock which master's time counts. It
+//! This module also tells the cluster clock whether to use this master's time or the leader's. It
 //! never changes the state.
 
 use super::snapshot::Snapshots;
@@ -18,16 +19,16 @@ use tokio::sync::watch;
 /// Log bytes after which a snapshot is taken even if there are too few entries for one.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// If a quorum has not answered a leader for this many milliseconds, it no longer counts as the
-/// leader, although raft would let it lead until it hears of another.
+/// A leader that gets no acknowledgement from a quorum for this many milliseconds stops acting as
+/// the leader. Raft itself would keep it in that role until it sees another leader.
 const QUORUM_SILENT_MAX_MS: u64 = 2_000;
 
-/// The leader that this master knows.
+/// The current leader as known to this master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub term: u64,
     pub leader: Option<NodeId>,
-    /// This master leads, and its store contains everything that was committed before its term.
+    /// Whether this master is the leader and has applied everything committed before its term.
     pub here: bool,
 }
 
@@ -42,7 +43,7 @@ pub(super) struct Supervisor {
     pub space: Space,
 }
 
-/// The data that the loop keeps between two passes.
+/// State carried between iterations of the supervisor loop.
 #[derive(Default)]
 struct Memory {
     /// The term in which this master leads, and the log index that its store must reach first.
@@ -80,9 +81,9 @@ impl Supervisor {
         }
     }
 
-    /// Use this master's time as the cluster's, or take the time from the leader. It is not enough
-    /// that raft reports to be the leader: after a restart it does so for a moment if it led
-    /// before, although another master may lead now.
+    /// Makes the cluster clock use this master's time or follow the leader's. Raft's leader state
+    /// alone is not enough: a former leader briefly reports it after a restart, even if another
+    /// master is the leader now.
     fn set_clock(&self, seen: &Metrics, now: &Leadership) {
         let known = self.leadership.borrow().clone();
         if now.here && !(known.here && known.term == now.term) {
@@ -117,7 +118,7 @@ impl Supervisor {
             known.here = false;
         });
         if let Some(reason) = reason {
-            tracing::error!(reason, "raft stopped; this master must be restarted");
+            tracing::error!(reason, "raft stopped, this master must be restarted");
             self.failure.send_replace(Some(reason));
         }
     }
@@ -136,7 +137,7 @@ impl Supervisor {
                     // raft.
                     tracing::debug!(
                         error = &error as &dyn std::error::Error,
-                        "a due snapshot waits for room"
+                        "not enough disk space, postponing raft snapshot"
                     );
                 }
             }
@@ -184,7 +185,8 @@ impl Memory {
     }
 }
 
-/// Whether raft still reports this master as the leader although the other voters do not answer.
+/// Returns whether Raft still reports this master as the leader although it has lost contact with a
+/// quorum.
 fn is_deserted(seen: &Metrics) -> bool {
     let silent = seen.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_SILENT_MAX_MS);
     let others = seen.membership_config.voter_ids().any(|voter| voter != seen.id);

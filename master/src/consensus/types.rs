@@ -1,7 +1,7 @@
-//! The types with which openraft is configured, and the content of a log entry and its answer.
+//! openraft's type configuration, the payload of a log entry and its result.
 //!
-//! Nothing here depends on storage or network. These types are stored on disk and sent between
-//! different versions: only add to them, and keep the tests with golden files passing.
+//! Nothing here depends on storage or the network. These types are stored on disk and exchanged
+//! between versions, so only add to them and keep the golden file tests passing.
 
 use super::error::ConsensusError;
 use bramble_core::command::{Command, Rejection, Requester};

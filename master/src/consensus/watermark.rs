@@ -50,11 +50,11 @@ pub(super) fn next_index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
 
-/// Reads the whole log, and returns its present watermark. `snapshot` is the last entry of the
+/// Reads the whole log and returns its current watermark. `snapshot` is the last entry of the
 /// newest snapshot.
 ///
-/// A log that is ahead of `stored` is intact: the process stopped between the two syncs, or an older
-/// release has used the log.
+/// A log that is ahead of `stored` is intact: the process stopped between the two syncs, or an
+/// older release has used the log.
 pub(super) fn verify(
     log: &LogStore,
     snapshot: Option<LogId>,

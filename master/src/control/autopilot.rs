@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two checks while there are other masters; a single master only reacts to changes.
+/// Poll interval while there are other masters. A single master only reacts to state changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Time without contact after which a master gets no vote.
+/// A master that has not responded for this long is not promoted to voter.
 const UNSURE_AFTER: Duration = Duration::from_secs(2);
-/// How many entries a learner may be behind when it gets a vote.
+/// Maximum number of entries by which a learner may lag to be promoted to voter.
 const LAG_MAX: u64 = 100;
 
 /// Adjust the membership until `stop`.
@@ -32,11 +32,11 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             };
             match changed {
                 Ok(()) => {
-                    // The earlier voters were needed until this point.
-                    tracing::info!(?change, "the masters changed");
+                    // The previous voters were needed for the quorum until this point.
+                    tracing::info!(?change, "raft membership changed");
                     continue;
                 }
-                Err(error) => tracing::warn!(%error, "the masters do not change yet"),
+                Err(error) => tracing::warn!(%error, "failed to change raft membership, will retry"),
             }
         }
         let idle = alone && control.membership.members().len() < 2;
@@ -57,7 +57,8 @@ fn masters(control: &Control) -> BTreeSet<NodeId> {
     })
 }
 
-/// The present status of all masters. `since`: when this leader began; it has no earlier contacts.
+/// Returns the current status of all masters. `since` is when this master became the leader;
+/// earlier contacts do not count.
 fn look(control: &Control, admitted: &BTreeSet<NodeId>, since: Instant) -> Vec<Seen> {
     let members: BTreeMap<NodeId, Member> =
         control.membership.members().into_iter().map(|m| (m.id.clone(), m)).collect();

@@ -1,5 +1,5 @@
-//! Gives apps the number of instances that their load needs, with the rules of `core::scaling`.
-//! While no app asks for it, nothing is measured.
+//! Autoscaling: adjusts each app's instance count to its load, using the rules in `core::scaling`.
+//! Nothing is measured unless an app has a scaling policy.
 
 use super::load::{load, measure};
 use super::{Control, metric};
@@ -31,7 +31,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 changed = changes.changed() => if changed.is_err() { return },
             }
         } else {
-            // All at once: a metric that hangs keeps no other app waiting.
+            // Read concurrently, so that a hanging metric endpoint does not delay other apps.
             let metrics = policies.iter().map(|(app, policy)| async move {
                 let Some(metric) = &policy.metric else { return Ok(0.0) };
                 metric::read(control, app, metric).await
@@ -54,11 +54,11 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 consider(control, app, policy, past, &load).await;
             }
             for (app, why) in control.view.remember_unread(unread) {
-                tracing::warn!(%app, %why, "a metric cannot be read");
+                tracing::warn!(%app, %why, "failed to read autoscaling metric");
             }
             before = present;
         }
-        // Also after a change: a burst of them asks once.
+        // Sleep even after a state change, so that a burst of changes causes one measurement.
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -66,7 +66,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     }
 }
 
-/// The apps that scale themselves.
+/// Returns the scaling policies of autoscaled apps.
 fn policies(state: &State) -> BTreeMap<AppId, Policy> {
     if state.level < level::SCALING {
         return BTreeMap::new();
@@ -75,8 +75,8 @@ fn policies(state: &State) -> BTreeMap<AppId, Policy> {
     state.apps.iter().filter_map(|(id, record)| Some((id.clone(), of(record)?))).collect()
 }
 
-/// Whether every node would start an app again that went to zero. That came with jobs: older gateways
-/// neither count connections nor hold them.
+/// Returns whether every node can wake an app that was scaled to zero. This was introduced together
+/// with jobs; older gateways neither count nor hold connections.
 fn all_can_wake(control: &Control) -> bool {
     control.store.read(|state| state.level >= level::JOBS)
         && control.offers.current().iter().all(|offer| offer.knows_jobs)
@@ -92,10 +92,10 @@ async fn consider(control: &Control, app: &AppId, policy: &Policy, past: &mut Pa
     let Some((version, instances, leave)) = looked else { return };
     let next = past.next(policy, now, instances, load);
     let Some(Scaling { instances: wanted, reason }) = next.filter(|_| !leave) else { return };
-    tracing::info!(app_id = %app, from = instances, to = wanted, %reason, "an app scales itself");
+    tracing::info!(app_id = %app, from = instances, to = wanted, %reason, "autoscaling app");
     let command = scale(app, version, wanted, reason);
     if let Err(error) = control.propose.propose(command).await {
-        tracing::warn!(app_id = %app, %error, "an app could not scale itself");
+        tracing::warn!(app_id = %app, %error, "failed to autoscale app");
     }
 }
 

@@ -15,12 +15,11 @@ use uuid::Uuid;
 /// Largest number of commands that are proposed at the same time.
 const PROPOSALS_AT_ONCE: usize = 64;
 
-/// Milliseconds before a new leader takes deployments back, or stops tasks, because of a deadline:
-/// the reports that agents could not send without a leader must arrive first.
+/// Milliseconds before a new leader rolls back deployments or stops tasks because of a deadline.
+/// Status updates that agents could not send without a leader must arrive first.
 const JUDGE_AFTER_MS: u64 = 10_000;
 
-/// How long the leader itself must have known that an agent is away before the agent's leases count
-/// as over.
+/// How long this leader must have seen an agent as unreachable before its leases count as expired.
 const LEASES_OVER: Duration = Duration::from_millis(LEASE_MS + LEASE_MARGIN_MS);
 
 /// Random ids from the running leader, which `core` gets as a parameter.
@@ -48,7 +47,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             continue;
         }
         if let Err(error) = propose_all(control, look.commands).await {
-            tracing::warn!(%error, "the deployer waits before it looks again");
+            tracing::warn!(%error, "failed to commit deployment changes, will retry");
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(Duration::from_millis(RETRY_MS)) => {}
@@ -59,12 +58,12 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
 
 struct Look {
     commands: Vec<Command>,
-    /// The time until a deadline that gives no notification.
+    /// Time until the next deadline, which triggers no notification of its own.
     pause: Option<Duration>,
 }
 
-/// Since when this leader has known that agents are away. For tasks that must not run twice the
-/// replicated time is not enough: wall clocks can be changed, this monotonic one cannot.
+/// When this leader first saw each agent as unreachable. Tasks that must not run twice cannot rely
+/// on the replicated time: wall clocks can be changed, but this monotonic clock cannot.
 #[derive(Default)]
 struct Away(BTreeMap<AgentId, Instant>);
 
@@ -82,17 +81,16 @@ impl Away {
         self.0.get(id).is_some_and(|since| now >= *since + LEASES_OVER)
     }
 
-    /// The time from `now` until the next agent's leases are over. Use the same `now` as for the
-    /// leases that are over: a lease that ended between two different times would be missed until
-    /// the next event.
+    /// Returns the time from `now` until the next agent's leases expire. Pass the same `now` as to
+    /// the expiry check, or a lease that expires between the two would be missed until the next
+    /// event.
     fn pause(&self, now: Instant) -> Option<Duration> {
         let left = |since: &Instant| (*since + LEASES_OVER).checked_duration_since(now);
         self.0.values().filter_map(left).filter(|left| !left.is_zero()).min()
     }
 }
 
-/// The commands that are needed now: first for deployments, then for apps that no deployment
-/// touches.
+/// Computes the commands that are due: first for deployments, then for apps outside any deployment.
 fn look(control: &Control, judges_from: Instant, away: &mut Away) -> Look {
     let until_judging = judges_from.saturating_duration_since(Instant::now());
     control.store.read(|state| {
@@ -106,7 +104,7 @@ fn look(control: &Control, judges_from: Instant, away: &mut Away) -> Look {
             let back = judged.then(|| deploy::give_up(deployment, state, now, &mut RandomIds));
             match back.flatten() {
                 Some(back) => {
-                    tracing::info!(deployment_id = %deployment.id, "its time is over: going back");
+                    tracing::info!(deployment_id = %deployment.id, "deployment deadline exceeded, rolling back");
                     commands.push(back);
                 }
                 None => {
@@ -155,7 +153,7 @@ async fn propose_all(
     // Propose in order, but without waiting for each one: commands that are proposed together share
     // one write to disk. Otherwise a thousand new apps would need a thousand writes.
     let proposals = commands.into_iter().map(|command| {
-        tracing::debug!(?command, "the deployer proposes");
+        tracing::debug!(?command, "proposing deployment command");
         control.propose.propose(command)
     });
     let mut proposals = stream::iter(proposals).buffered(PROPOSALS_AT_ONCE);

@@ -1,4 +1,4 @@
-//! What the loops found out, for the API.
+//! Diagnostics that the control loops collect for the API.
 
 use crate::findings::{Findings, QueueEntry};
 use bramble_core::model::{AppId, Offer, Time};
@@ -38,7 +38,7 @@ impl LoopFindings {
         *entries = fresh;
     }
 
-    /// Store why metrics could not be read in this pass; gives those that could be read before.
+    /// Stores the metric errors of this pass, and returns those that are new.
     pub(super) fn remember_unread(&self, fresh: BTreeMap<AppId, String>) -> Vec<(AppId, String)> {
         let mut unread = self.unread_metrics.lock().unwrap_or_else(PoisonError::into_inner);
         let new = fresh.iter().filter(|(app, _)| !unread.contains_key(*app));

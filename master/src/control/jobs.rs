@@ -5,10 +5,9 @@ use bramble_core::jobs;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Shortest pause between two looks at all jobs, so that a burst of changes does not keep a small
-/// machine busy.
+/// Minimum interval between passes, so that a burst of changes does not keep a small host busy.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longest pause, so that a clock that was set is noticed.
+/// Maximum interval between passes, so that clock adjustments are noticed.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Start and stop runs until `stop`.
@@ -30,7 +29,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 let had = !look.commands.is_empty();
                 for command in look.commands {
                     if let Err(error) = control.propose.propose(command).await {
-                        tracing::warn!(%error, "runs of jobs wait");
+                        tracing::warn!(%error, "failed to start or stop job runs, will retry");
                         failed = true;
                         break;
                     }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two checks while the level could be higher.
+/// Poll interval while the cluster's level is below this binary's.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Check until the cluster has this program's level, or until `stop`.
+/// Polls until the cluster has this binary's level, or until `stop`.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut since = None;
     while control.store.read(|state| state.level) < LEVEL {
@@ -26,8 +26,8 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         };
         if able && since.elapsed() >= control.update_grace {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {
-                Ok(_) => tracing::info!(level = LEVEL, "every master can do what is new"),
-                Err(error) => tracing::warn!(%error, "the feature level is not raised yet"),
+                Ok(_) => tracing::info!(level = LEVEL, "cluster feature level raised"),
+                Err(error) => tracing::warn!(%error, "failed to raise cluster feature level, will retry"),
             }
         }
         tokio::select! {
@@ -37,7 +37,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     }
 }
 
-/// Whether every master of the cluster has reported at least this program's level.
+/// Returns whether every master has reported at least this binary's level.
 fn all_able(control: &Control, state: &State) -> bool {
     let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
     let others: BTreeSet<&NodeId> = masters.map(|node| &node.id).collect();

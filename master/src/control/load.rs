@@ -1,4 +1,4 @@
-//! What apps have to do, from the counters of gateways and cgroups.
+//! Computes the load of apps from gateway and cgroup counters.
 
 use super::Control;
 use bramble_core::model::{AgentId, AppId, Goal, State, TaskId, Time};
@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An agent that takes longer tells nothing this time.
+/// An agent that takes longer to respond is skipped in this round.
 const ANSWER_MAX: Duration = Duration::from_millis(800);
-/// Milliseconds in which a new task may use its cpus to start, not for its load.
+/// Milliseconds during which a new task's CPU usage is attributed to startup rather than load.
 const STARTS_MS: u64 = 30_000;
 
-/// What an agent told, and when. `None`: it did not answer.
+/// An agent's counters and when they were read. `None` if the agent did not respond.
 pub(super) type Told = (AgentId, Instant, Option<Measured>);
 
-/// Ask all agents for their counters.
+/// Collects the counters of all connected agents.
 pub(super) async fn measure(control: &Control) -> Vec<Told> {
     let agents = control.streams.connected();
     let ask = async |agent: AgentId| {
@@ -32,7 +32,7 @@ pub(super) async fn measure(control: &Control) -> Vec<Told> {
     join_all(agents.into_iter().map(ask)).await
 }
 
-/// What an app had to do between two measurements.
+/// Computes an app's load between two measurements.
 pub(super) fn load(
     state: &State,
     now: Time,
@@ -70,7 +70,7 @@ pub(super) fn load(
         let (answered, ms) =
             (new.requests.checked_sub(old.requests), new.total_ms.checked_sub(old.total_ms));
         let (Some(answered), Some(ms)) = (answered, ms) else {
-            // Its gateway began anew.
+            // The agent's gateway restarted, which reset its counters.
             load.complete = false;
             continue;
         };
@@ -90,7 +90,7 @@ pub(super) fn load(
             }
         }
     }
-    // New tasks count as if they did no more than the others.
+    // Cap the CPU usage of new tasks at the average of the others.
     let usual = settled.iter().sum::<f64>() / settled.len().max(1) as f64;
     let used =
         settled.iter().chain(fresh.iter().map(|own| if *own > usual { &usual } else { own }));
@@ -115,7 +115,8 @@ mod tests {
     use bramble_core::model::{App, AppRecord, Instance, InstanceId, Task, TaskState};
     use bramble_protocol::usage::TaskUse;
 
-    /// The load of an app whose task began at 0 on `pi`, and computes all the time, as `agent` tells it.
+    /// Returns the load, as reported by `agent`, of an app whose CPU-bound task started at time 0
+    /// on `pi`.
     fn told_by(agent: &str, stage: TaskState, now: Time) -> Load {
         let (app, task_id) = (AppId::new("/a"), TaskId::new("a"));
         let mut state = State::default();

@@ -1,4 +1,4 @@
-//! Reads a number that the instances of an app tell themselves, in Prometheus' text format.
+//! Scrapes a custom metric from an app's instances, in the Prometheus text format.
 
 use super::Control;
 use bramble_core::model::{AppId, TaskState};
@@ -11,32 +11,32 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Longest time for an answer: one that hangs counts as none.
+/// Timeout for one scrape.
 const ANSWER_MAX: Duration = Duration::from_millis(800);
-/// Longest answer in bytes.
+/// Maximum response size in bytes.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Requests to tasks go to them alone.
+/// Ignores proxies and redirects, so that requests only reach the tasks.
 static CLIENT: LazyLock<Option<Client>> = LazyLock::new(|| {
     let client =
         http_client(Trust::System).redirect(Policy::none()).no_proxy().timeout(ANSWER_MAX).build();
-    client.inspect_err(|error| tracing::error!(%error, "no metrics of apps are read")).ok()
+    client.inspect_err(|error| tracing::error!(%error, "failed to create HTTP client for app metrics")).ok()
 });
 
-/// A metric of all instances that run together. The error names the first one that does not tell it.
+/// Aggregates a metric over all running instances. The error names the first instance that failed.
 pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Result<f64, String> {
     let urls: Vec<Result<String, String>> = control.store.read(|state| {
         let tasks = state.instances_of(app).filter_map(|instance| instance.task.as_ref());
         let running = tasks.filter(|task| task.state == TaskState::Running);
         running
             .map(|task| {
-                // Machines reach each other by addresses: not every name is known everywhere.
+                // Use IP addresses, because host names may not resolve on every node.
                 let host = match address(state, &task.agent_id) {
                     Some(IpAddr::V6(ip)) => format!("[{ip}]"),
                     Some(ip) => ip.to_string(),
                     None => task.reached_at().to_string(),
                 };
-                let port = task.ports.first().ok_or("the app has no port to ask at")?;
+                let port = task.ports.first().ok_or("the app has no port to scrape")?;
                 Ok(format!("http://{host}:{port}{}", metric.path))
             })
             .collect()
@@ -57,16 +57,16 @@ pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Res
 async fn get(url: &str) -> Result<String, String> {
     let why = |error: reqwest::Error| match error.status() {
         Some(status) => format!("status {status}"),
-        None if error.is_timeout() => format!("no answer within {ANSWER_MAX:?}"),
-        None => "no answer".into(),
+        None if error.is_timeout() => format!("no response within {ANSWER_MAX:?}"),
+        None => "no response".into(),
     };
-    let client = CLIENT.as_ref().ok_or("no client")?;
+    let client = CLIENT.as_ref().ok_or("no HTTP client")?;
     let answer = client.get(url).send().await.and_then(Response::error_for_status);
     let (mut answer, mut text) = (answer.map_err(why)?, Vec::new());
     while let Some(chunk) = answer.chunk().await.map_err(why)? {
         text.extend_from_slice(&chunk);
         if text.len() > BYTES_MAX {
-            return Err(format!("more than {} MiB", BYTES_MAX >> 20));
+            return Err(format!("response exceeds {} MiB", BYTES_MAX >> 20));
         }
     }
     Ok(String::from_utf8_lossy(&text).into_owned())
@@ -85,11 +85,11 @@ fn value(text: &str, name: &str) -> Result<f64, String> {
     });
     let amount = |told: &str| match told.parse::<f64>() {
         Ok(number) if number.is_finite() && number >= 0.0 => Ok(number),
-        _ => Err(format!("{name} is {told:?}, which is no amount")),
+        _ => Err(format!("{name} is {told:?}, expected a non-negative number")),
     };
     let amounts = series.map(amount).collect::<Result<Vec<f64>, String>>()?;
     match amounts.is_empty() {
-        true => Err(format!("has no {name}")),
+        true => Err(format!("metric {name} not found")),
         false => Ok(amounts.iter().sum()),
     }
 }

@@ -32,7 +32,7 @@ pub struct Control {
     pub propose: Arc<dyn Propose>,
     pub offers: Arc<OfferBook>,
     pub view: Arc<LoopFindings>,
-    /// To ask agents what apps use.
+    /// Used to query agents for the resource usage of apps.
     pub streams: Arc<dyn OpenStream>,
     /// Whether tasks move onto agents that arrived recently, only to balance the load.
     pub rebalance: bool,
@@ -40,15 +40,14 @@ pub struct Control {
     pub own: NodeId,
     pub membership: Arc<dyn Membership>,
     pub heard: Arc<dyn LastAnswers>,
-    /// Silence after which a voter's vote goes to another master.
+    /// How long a voter may be unreachable before another master replaces it.
     pub voter_grace: Duration,
-    /// How long all masters must run a new program before the cluster uses its new features: until
-    /// then the update can be undone.
+    /// How long all masters must run a new version before the cluster enables its features. Until
+    /// then the update can be rolled back.
     pub update_grace: Duration,
 }
 
-/// Milliseconds before a loop looks again after the log refused a command, so that a full disk
-/// does not make it spin.
+/// Milliseconds before a loop retries a failed proposal, so that a full disk does not make it spin.
 const RETRY_MS: u64 = 500;
 
 /// Run every loop until `stop`.

@@ -1,4 +1,4 @@
-//! The placer: matches waiting instances with present offers. Only this loop makes assignments.
+//! The scheduler: matches pending instances with current offers. Only this loop makes assignments.
 
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::offers::Pending;
@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Milliseconds between two passes while an instance waits for room that may become free without an
-/// event (another process closes a port, for example).
+/// Milliseconds between passes while an instance waits for resources that may be freed without an
+/// event, such as a port that another process closes.
 const LOOK_AGAIN_MS: u64 = 5_000;
 
-/// Milliseconds before the placer runs again after a placement was refused: by then the agent's
-/// next offer or the state is up to date.
+/// Milliseconds before the scheduler retries a rejected placement. By then the agent's offer or the
+/// state is up to date.
 const REFUSED_MS: u64 = 50;
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
@@ -90,7 +90,7 @@ async fn assign(
             let mut refused = false;
             for event in &committed.events {
                 if let Event::AssignmentRefused { instance_id, reason, .. } = event {
-                    tracing::debug!(%instance_id, ?reason, "a placement no longer held");
+                    tracing::debug!(%instance_id, ?reason, "stale placement rejected");
                     refused = true;
                 }
             }
@@ -103,7 +103,7 @@ async fn assign(
             refused.then_some(Duration::from_millis(REFUSED_MS))
         }
         Err(error) => {
-            tracing::warn!(%error, "the placer waits before it looks again");
+            tracing::warn!(%error, "failed to commit placements, will retry");
             retry
         }
     }

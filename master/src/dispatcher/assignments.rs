@@ -1,4 +1,4 @@
-//! The assignments that one agent has got, and the difference to the present state.
+//! Tracks the assignments sent to an agent, and computes the diff to the current state.
 
 use crate::vault::Vault;
 use bramble_core::model::{AgentId, Assignment, Goal, State, TaskId, TaskNetwork, Time};
@@ -21,8 +21,8 @@ impl SentAssignments {
         *self = Self::default();
     }
 
-    /// The next set for `agent_id`, or `None` if nothing has changed. Tasks that are to be stopped go on while
-    /// `is_led_to` says that clients are still sent to them.
+    /// Returns the next set for `agent_id`, or `None` if nothing has changed. A task that is due to
+    /// stop keeps running while the callback reports that traffic is still routed to it.
     pub(super) fn next(
         &mut self,
         state: &State,
@@ -49,7 +49,7 @@ impl SentAssignments {
                 let app = state.assigned_app(instance);
                 let Some(mut assignment) = app.and_then(|app| taskenv::assignment(app, instance))
                 else {
-                    tracing::error!(task_id = %task.id, "a task's app version is not kept");
+                    tracing::error!(task_id = %task.id, "cannot assign task: its app version is no longer retained");
                     continue;
                 };
                 if assignment.spec.network != TaskNetwork::Host {
@@ -103,7 +103,7 @@ fn secrets(state: &State, put: &[Assignment], vault: &Vault) -> BTreeMap<String,
             Ok(None) => {}
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                tracing::error!(secret = source, error, "an agent is told without a secret");
+                tracing::error!(secret = source, error, "failed to decrypt secret, sending assignment without it");
             }
         }
     }

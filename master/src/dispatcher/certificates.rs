@@ -1,5 +1,5 @@
-//! The certificates for HTTPS that gateways show: of an app's secret, ordered from a server for ACME, or by the
-//! cluster's authority for HTTPS.
+//! The HTTPS certificates that gateways serve. Each comes from an app's secret, an ACME server or
+//! the cluster's HTTPS CA.
 
 use super::Dispatcher;
 use crate::own_https::{HttpsError, authority, names_of};
@@ -33,26 +33,26 @@ enum CertificateError {
 pub enum Origin {
     /// The secret that an app names.
     Secret(String),
-    /// A server for ACME.
+    /// An ACME server.
     Ordered,
-    /// The cluster's authority for HTTPS.
+    /// The cluster's HTTPS CA.
     Cluster,
 }
 
-/// See the module.
+/// Resolves and caches the certificate of each host.
 #[derive(Default)]
 pub struct Certificates {
     known: Mutex<Known>,
-    /// The present ones by host.
+    /// The current certificates by host.
     present: watch::Sender<Arc<BTreeMap<String, (Origin, Secret)>>>,
 }
 
 #[derive(Default)]
 struct Known {
-    /// What the present ones were made from.
+    /// The inputs from which the current certificates were built.
     sources: Sources,
     present: Arc<BTreeMap<String, Secret>>,
-    /// By the authority with this version of its secret.
+    /// Certificates issued by the cluster's HTTPS CA, each with the version of the CA's secret.
     issued: BTreeMap<String, Issued>,
 }
 
@@ -67,7 +67,7 @@ struct Issued {
 #[derive(Default, PartialEq, Eq)]
 struct Sources {
     hosts: BTreeMap<String, Option<String>>,
-    /// Names and addresses of all nodes, if users may ask their API by HTTPS.
+    /// Names and addresses of all nodes, if their API is served over HTTPS.
     nodes: Vec<String>,
     versions: Vec<Option<u64>>,
 }
@@ -79,7 +79,7 @@ impl Sources {
         for route in ports.filter_map(|port| port.http.as_ref()) {
             for host in &route.hosts {
                 let secret = hosts.entry(host.clone()).or_default();
-                // Of several apps at one host, any may bring the certificate.
+                // If several apps share a host, any of them may provide the certificate.
                 *secret = secret.take().or_else(|| route.certificate.clone());
             }
         }
@@ -97,7 +97,7 @@ impl Sources {
 }
 
 impl Certificates {
-    /// The present certificates by host, with where they are from.
+    /// Subscribes to the current certificates by host, with their origins.
     pub fn present(&self) -> watch::Receiver<Arc<BTreeMap<String, (Origin, Secret)>>> {
         self.present.subscribe()
     }
@@ -118,7 +118,7 @@ impl Certificates {
             match known.certificate(dispatcher, host, secret.as_deref()).await {
                 Ok(certificate) => _ = present.insert(host.clone(), certificate),
                 Err(error) => {
-                    tracing::warn!(host, %error, "a host has no certificate for HTTPS");
+                    tracing::warn!(host, %error, "no HTTPS certificate for host");
                     whole = false;
                 }
             }
@@ -127,13 +127,14 @@ impl Certificates {
             match known.issue(dispatcher, API_HOST, &sources.nodes).await {
                 Ok(one) => _ = present.insert(API_HOST.into(), (Origin::Cluster, one)),
                 Err(error) => {
-                    tracing::warn!(%error, "the API of agents has no certificate");
+                    tracing::warn!(%error, "failed to issue HTTPS certificate for the agent API");
                     whole = false;
                 }
             }
         }
         known.issued.retain(|host, _| host == API_HOST || sources.hosts.contains_key(host));
-        // The authority may be new. What is missing is made with the next change of the state.
+        // Read the sources again, because the CA may have just been created. Missing certificates
+        // are retried at the next state change.
         known.sources = match whole {
             true => dispatcher.store.read(|state| Sources::of(table, state)),
             false => Sources::default(),
@@ -174,13 +175,13 @@ impl Known {
         match found {
             Ok(found) => Ok(found),
             Err(error) => {
-                tracing::warn!(host, %error, "a host has no certificate of its own");
+                tracing::warn!(host, %error, "failed to load host certificate, falling back to the cluster CA");
                 Ok((Origin::Cluster, self.issue(dispatcher, host, &[host.to_string()]).await?))
             }
         }
     }
 
-    /// A certificate by the cluster's authority for HTTPS, which is made at first need.
+    /// Issues a certificate from the cluster's HTTPS CA, which is created on first use.
     async fn issue(
         &mut self,
         dispatcher: &Dispatcher,

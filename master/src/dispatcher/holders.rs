@@ -1,4 +1,4 @@
-//! The addresses of nodes that have an image, for other agents: as this master sees their sessions.
+//! Finds the addresses of nodes that have an image, based on their sessions with this master.
 
 use super::Dispatcher;
 use bramble_core::model::{AgentId, NodeId};
@@ -26,7 +26,7 @@ pub(super) fn of(
     dispatcher.store.read(|state| {
         let holder = |(node_id, address): (NodeId, SocketAddr)| {
             let role = state.nodes.get(&node_id)?.role;
-            // A loopback address of this machine is useless on another machine.
+            // This host's loopback address is useless on another host.
             let useful = near || !address.ip().is_loopback();
             let addresses = useful.then_some(address).into_iter().collect();
             Some(Sighting { node_id, role, addresses })

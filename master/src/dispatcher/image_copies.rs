@@ -63,7 +63,7 @@ impl Dispatcher {
         reference: &str,
         digests: &[String],
     ) -> Result<(), StreamError> {
-        tracing::info!(agent_id = %agent, image = reference, "copying an image to a second node");
+        tracing::info!(agent_id = %agent, image = reference, "copying image to a second node");
         let request =
             StreamRequest::FetchImage { reference: reference.into(), digests: digests.to_vec() };
         let fetched = timeout(COPY_TIMEOUT, self.open(agent, request)).await;

@@ -1,8 +1,8 @@
-//! Leases of tasks that must not run twice: an agent's request is answered only after this master
-//! has proven, after the request, that it leads.
+//! Leases for tasks that must not run twice. A lease is granted only after this master has
+//! confirmed its leadership, and the confirmation must start after the request.
 //!
-//! This module ensures that order and shares proofs between requests. `core::lease` explains how
-//! long a lease lasts, and why a replacement is safe after it.
+//! This module enforces that order and shares confirmations between requests. `core::lease`
+//! explains how long a lease lasts, and why it is safe to replace a task after it expires.
 
 use super::{Dispatcher, Down};
 use crate::proof::Proof;
@@ -45,7 +45,7 @@ impl Prover {
     }
 }
 
-/// Answer one agent's requests for a lease, until its session ends.
+/// Handles one agent's lease requests until its session ends.
 pub(super) async fn grant(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
@@ -53,7 +53,8 @@ pub(super) async fn grant(
     outbox: mpsc::Sender<Down>,
 ) {
     while let Some(asked_ms) = asked.recv().await {
-        // An agent that is recorded as away is being replaced: its return must be recorded first.
+        // The tasks of an unreachable agent are being replaced, so its return must be recorded
+        // first.
         let here = || dispatcher.store.read(|state| !state.away.contains_key(agent_id));
         if dispatcher.prover.prove().await && here() {
             let lease = Down::Say(ToAgent::Lease { asked_ms, ttl_ms: LEASE_MS });
@@ -61,7 +62,7 @@ pub(super) async fn grant(
                 return;
             }
         } else {
-            tracing::debug!(%agent_id, "no lease: this master is not sure to lead");
+            tracing::debug!(%agent_id, "lease denied: leadership not confirmed or agent marked unreachable");
         }
     }
     std::future::pending().await

@@ -1,4 +1,4 @@
-//! What an agent says in its session, and what the master does about it.
+//! Handles the frames that an agent sends in its session.
 
 use super::session::Down;
 use super::{DispatchError, Dispatcher, holders};
@@ -9,8 +9,8 @@ use bramble_protocol::message::{StatusKey, ToAgent, ToMaster};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 
-/// Frames that are read while earlier ones are being committed. Their statuses then take one commit:
-/// when hundreds of tasks start or end, a commit for each would fall behind.
+/// Frames read ahead while earlier ones are being committed. Their statuses share one commit,
+/// because one commit each would fall behind when hundreds of tasks start or exit.
 const FRAMES_AHEAD_MAX: usize = 64;
 
 /// Read the agent's frames until it closes its side.
@@ -63,8 +63,8 @@ async fn follow(
     Ok(())
 }
 
-/// The same frames, but all statuses in one, which is the first: an offer counts on the statuses
-/// that were said before it.
+/// Merges all statuses into one frame and puts it first, because an offer depends on the statuses
+/// sent before it.
 fn merged(said: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
     let (mut statuses, mut frames) = (Vec::new(), Vec::new());
     for frame in said {
@@ -79,7 +79,7 @@ fn merged(said: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
     frames
 }
 
-/// Do what a frame asks for; gives the answer, if there is one.
+/// Handles a frame and returns the response, if any.
 async fn act(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
@@ -90,7 +90,7 @@ async fn act(
         ToMaster::Hello { .. } => return Err(DispatchError::NoHello),
         ToMaster::Offer(offer) if offer.agent_id == *agent_id => dispatcher.offers.put(offer),
         ToMaster::Offer(offer) => {
-            tracing::warn!(%agent_id, other = %offer.agent_id, "an offer for another agent");
+            tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
         ToMaster::Serves(number) => dispatcher.followed.send_modify(|followed| {
             followed.entry(agent_id.clone()).and_modify(|known| *known = number);
@@ -103,7 +103,7 @@ async fn act(
             return Ok(Some(Down::Say(ToAgent::Acknowledge(keys))));
         }
         ToMaster::VolumesRemoved(ids) => {
-            tracing::info!(%agent_id, volumes = ids.len(), "given up volumes are gone");
+            tracing::info!(%agent_id, volumes = ids.len(), "agent removed released volumes");
             let agent_id = agent_id.clone();
             dispatcher.propose.propose(Command::ForgetVolumes { agent_id, ids }).await?;
         }

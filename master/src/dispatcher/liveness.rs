@@ -1,9 +1,10 @@
-//! Decides which agents are away. Only this module proposes the absence of an agent; a new leader
-//! starts counting again.
+//! Failure detection for agents. Only this module marks an agent as unreachable, and a new leader
+//! restarts all timers.
 //!
-//! An agent that closed its session intentionally gets a long time: it is being restarted, and its
-//! tasks keep running. If an agent is silent, other nodes look for it after two seconds (see
-//! `reachability`), and it is away if none of them reaches it once its dropout tolerance has passed.
+//! An agent that closed its session cleanly gets a long grace period, because it is restarting and
+//! its tasks keep running. A silent agent is probed by other nodes after two seconds (see
+//! `reachability`). It is marked unreachable if no node reaches it once its dropout tolerance has
+//! elapsed.
 
 use super::Dispatcher;
 use super::reachability::Verdict;
@@ -17,29 +18,30 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Pause before an absence is proposed again after the log has refused it.
+/// Delay before a failed reachability change is proposed again.
 const RETRY: Duration = Duration::from_secs(1);
-/// Pause between two checks of the packets that sessions have received.
+/// Interval between checks of the sessions' packet counters.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Silence after which this master looks for an agent: agents send a sign of life every second.
+/// Silence after which an agent is probed. Agents send a heartbeat every second.
 const SUSPECT_AFTER: Duration = Duration::from_millis(2_250);
-/// Silence after which the result of this master alone is enough, if no other node could check.
+/// Silence after which this master's own probe is sufficient, if no other node could probe the
+/// agent.
 const UNSEEN_AFTER: Duration = Duration::from_secs(4);
-/// How long an agent is not checked again after a node has reached it.
+/// How long an agent is not probed again after a node has reached it.
 const VOUCHED_FOR: Duration = Duration::from_secs(5);
 /// An election shows that the previous leader has been silent for this long already.
 const ELECTION: Duration = Duration::from_millis(500);
 
-/// The data on an agent that is being watched.
+/// The liveness state of one agent.
 #[derive(Clone, Copy, Debug)]
 struct Watched {
-    /// When the agent was last heard, or first missed.
+    /// The last contact with the agent, or when it was first found missing.
     heard: Instant,
     /// The number of packets that its session had received then.
     packets: u64,
     /// Since when the agent has no session.
     absent: Option<Instant>,
-    /// The agent is not checked before this time.
+    /// The agent is not probed before this time.
     vouched_until: Option<Instant>,
     asking: bool,
 }
@@ -51,7 +53,7 @@ impl Dispatcher {
         let mut watched: BTreeMap<AgentId, Watched> = BTreeMap::new();
         let mut inquiries = JoinSet::new();
         let mut retry = None;
-        // Agents that no node could reach, each with the process that it had then.
+        // Agents that no node could reach, each with its incarnation at that time.
         let mut missed: BTreeMap<AgentId, u64> = BTreeMap::new();
         self.look(&mut watched, Instant::now());
         for of in watched.values_mut().filter(|of| of.absent.is_some()) {
@@ -68,7 +70,7 @@ impl Dispatcher {
             for agent_id in overdue(&watched, timeout, now) {
                 settled &= self.tell(&agent_id, false).await;
             }
-            // An agent may have returned while its absence was being written to the log.
+            // An agent may have reconnected while it was being marked unreachable.
             for agent_id in self.returned() {
                 settled &= self.tell(&agent_id, true).await;
             }
@@ -104,8 +106,7 @@ impl Dispatcher {
         }
     }
 
-    /// Record which agents were heard and which have no session, except those that are already
-    /// away.
+    /// Updates the last contact and session status of every agent that is not already unreachable.
     fn look(&self, watched: &mut BTreeMap<AgentId, Watched>, now: Instant) {
         let known: BTreeSet<AgentId> = self.store.read(|state| {
             let here = state.agents.keys().filter(|id| !state.away.contains_key(*id));
@@ -139,13 +140,13 @@ impl Dispatcher {
         let left = self.left();
         for (id, of) in watched.iter_mut() {
             if of.absent.is_some() && left.contains(id) {
-                // The agent closed its session intentionally: no node needs to look for it.
+                // The agent closed its session cleanly, so it needs no probe.
                 of.heard = now;
             }
         }
     }
 
-    /// Act on the result of an inquiry.
+    /// Handles the result of a probe.
     async fn take(
         &self,
         agent_id: &AgentId,
@@ -167,8 +168,7 @@ impl Dispatcher {
             }
             Verdict::Gone => true,
             Verdict::UnseenFromHere => {
-                // Without other nodes to ask, the answer comes at once: wait before the next
-                // inquiry.
+                // With no other nodes to ask, the probe returns immediately, so delay the next one.
                 of.vouched_until = Some(Instant::now() + LOOK_EVERY);
                 silent >= UNSEEN_AFTER
             }
@@ -184,7 +184,7 @@ impl Dispatcher {
         if gone && silent < tolerance {
             of.vouched_until = Some(Instant::now() + (tolerance - silent).min(VOUCHED_FOR));
         } else if gone {
-            // The session is dropped first: an open session means that its agent is here.
+            // Drop the session first, because an open session marks its agent as reachable.
             self.drop_session(agent_id);
             self.tell(agent_id, false).await;
         }
@@ -194,8 +194,8 @@ impl Dispatcher {
         self.callers.life(&NodeId::new(agent_id.as_str()))
     }
 
-    /// Record the missed agents that are back with the same process: their network failed, not their
-    /// power.
+    /// Records a dropout for each missed agent that returned with the same incarnation: it lost its
+    /// network, not its power.
     async fn record_dropouts(
         &self,
         missed: &mut BTreeMap<AgentId, u64>,
@@ -209,16 +209,16 @@ impl Dispatcher {
         for (agent_id, life) in back {
             let recordable = self.store.read(|state| state.level >= level::SETTINGS);
             if recordable && self.life(&agent_id) == Some(life) {
-                tracing::info!(%agent_id, "an agent returned from a network dropout");
+                tracing::info!(%agent_id, "agent returned from a network dropout");
                 if let Err(error) = self.propose.propose(Command::RecordDropout { agent_id }).await
                 {
-                    tracing::warn!(%error, "failed to record a dropout");
+                    tracing::warn!(%error, "failed to record network dropout");
                 }
             }
         }
     }
 
-    /// Agents that have a session but are recorded as away.
+    /// Returns the agents that have a session but are marked unreachable.
     fn returned(&self) -> Vec<AgentId> {
         let sessions = self.sessions();
         self.store.read(|state| {
@@ -227,14 +227,14 @@ impl Dispatcher {
         })
     }
 
-    /// Record in the cluster whether an agent is here. Returns whether that worked.
+    /// Commits an agent's reachability, and returns whether that succeeded.
     async fn tell(&self, agent_id: &AgentId, reachable: bool) -> bool {
-        tracing::warn!(%agent_id, reachable, "an agent is away, or here again");
+        tracing::warn!(%agent_id, reachable, "agent reachability changed");
         let command = Command::SetReachable { agent_id: agent_id.clone(), reachable };
         match self.propose.propose(command).await {
             Ok(_) => true,
             Err(error) => {
-                tracing::warn!(%agent_id, %error, "an agent's absence was not recorded");
+                tracing::warn!(%agent_id, %error, "failed to record agent reachability");
                 false
             }
         }
@@ -253,7 +253,7 @@ fn due(watched: &BTreeMap<AgentId, Watched>, timeout: Duration, now: Instant) ->
     watched.values().filter_map(moments).flatten().filter(|at| *at > now).min()
 }
 
-/// Agents that have to be checked now; they are marked as being checked.
+/// Returns the agents that are due for a probe, and marks them as being probed.
 fn suspects(watched: &mut BTreeMap<AgentId, Watched>, now: Instant) -> Vec<AgentId> {
     let mut suspects = Vec::new();
     for (id, of) in watched.iter_mut() {

@@ -50,37 +50,37 @@ use tokio_util::sync::CancellationToken;
 const TURNED_AWAY: u32 = 1;
 const REPLACED: u32 = 2;
 const NOT_LEADING: u32 = 3;
-/// Longest wait until all gateways answer with a proof.
+/// Timeout for all gateways to start serving an ACME challenge.
 const PROVE_MAX: Duration = Duration::from_secs(5);
-/// Longest wait until an agent has received the message that this master does not lead.
+/// Timeout for redirecting an agent to the leader.
 const NOT_LEADING_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Error)]
 pub enum DispatchError {
-    #[error("the peer showed no certificate of this cluster")]
+    #[error("the peer presented no certificate for this cluster")]
     Unidentified,
     #[error("node {0} is not admitted to this cluster, or was removed from it")]
     NotAdmitted(NodeId),
     #[error("node {0} was admitted as a master only")]
     NotAnAgent(NodeId),
-    #[error("node {node} spoke as agent {agent}")]
+    #[error("node {node} identified itself as agent {agent}")]
     WrongAgent { node: NodeId, agent: AgentId },
-    #[error("the agent's first frame was no hello")]
+    #[error("the agent's first frame was not a hello")]
     NoHello,
-    #[error("the agent said no hello in time")]
+    #[error("timed out waiting for the agent's hello")]
     NoHelloInTime,
     #[error("{}", Dismissal::Cloned.reason())]
     Cloned,
     #[error(
-        "a node named {name} is connected already ({other}), and constraints by hostname could \
-         not tell the two apart: give this one another --name"
+        "a node named {name} is already connected ({other}), and hostname constraints could \
+         not distinguish the two. Give this node another --name"
     )]
     NameTaken { name: String, other: AgentId },
-    #[error("the session's stream")]
+    #[error("connection to the agent was closed or lost")]
     Stream(#[from] quinn::ConnectionError),
-    #[error("a frame of the session")]
+    #[error("failed to read or write a session frame")]
     Frame(#[from] FrameError),
-    #[error("a command of the session")]
+    #[error("failed to commit a command for the session")]
     Propose(#[from] ProposeError),
 }
 
@@ -96,9 +96,9 @@ pub struct Dispatcher {
     prover: Prover,
     services: ServiceFeed,
     certificates: Certificates,
-    /// The number of the table that each gateway follows.
+    /// The version of the service table that each gateway has applied.
     followed: watch::Sender<BTreeMap<AgentId, u64>>,
-    /// What gateways answer to a server for ACME.
+    /// The ACME challenge response that gateways serve.
     proof: watch::Sender<Option<HostProof>>,
     leadership: watch::Receiver<Leadership>,
     directory: Arc<Directory>,
@@ -120,7 +120,7 @@ pub struct Dispatcher {
 struct Session {
     number: u64,
     line: AgentLink,
-    /// Cancelled when this master no longer leads: the session ends, but other streams on the
+    /// Cancelled when this master loses leadership. The session ends, but other streams on the
     /// connection continue.
     dismissed: CancellationToken,
 }
@@ -174,13 +174,14 @@ impl Dispatcher {
         self
     }
 
-    /// Check silent agents over these links, as the master of node `own`.
+    /// Probes silent agents over these links, as the master on node `own`.
     pub fn looking_with(mut self, links: Arc<Links>, own: NodeId) -> Self {
         (self.links, self.own) = (Some(links), Some(own));
         self
     }
 
-    /// Let all gateways answer with this proof. Returns when they do, or after a while: some may not answer at all.
+    /// Makes all gateways serve this ACME challenge response. Returns once they do, or after a
+    /// timeout, because some may never respond.
     pub async fn prove(&self, proof: HostProof) {
         let mut followed = self.followed.subscribe();
         self.proof.send_replace(Some(proof.clone()));
@@ -196,11 +197,11 @@ impl Dispatcher {
                 }
             }
         };
-        // The server for ACME may ask a node that follows.
+        // Continue after a timeout: the ACME server may still reach an up-to-date node.
         let _ = tokio::time::timeout(PROVE_MAX, all).await;
     }
 
-    /// Gateways answer with no proof any more.
+    /// Stops serving the ACME challenge response.
     pub fn stop_proving(&self) {
         self.proof.send_replace(None);
     }
@@ -222,8 +223,8 @@ impl Dispatcher {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// End every session: this master no longer leads, and its agents have to find the new leader.
-    /// Logs, commands and images on their connections continue to their end.
+    /// Ends every session after this master has lost leadership, so that agents reconnect to the
+    /// new leader. Log, exec and image streams on their connections run to completion.
     pub fn dismiss(&self) {
         for session in self.sessions().values() {
             session.dismissed.cancel();
@@ -236,7 +237,7 @@ impl Dispatcher {
 
     fn certify(&self, agent_id: &AgentId) -> Result<(Vec<u8>, Vec<u8>), String> {
         let node_id = NodeId::new(agent_id.as_str());
-        let authority = self.authority.as_ref().ok_or("no authority is here")?;
+        let authority = self.authority.as_ref().ok_or("the CA is not available on this master")?;
         authority.certify(&node_id).map_err(|error| error.to_string())
     }
 
@@ -247,7 +248,7 @@ impl Dispatcher {
         }
     }
 
-    /// Tell an agent which master leads instead of this one.
+    /// Redirects an agent to the current leader.
     async fn turn_away(
         &self,
         connection: &quinn::Connection,
@@ -276,7 +277,7 @@ impl Dispatcher {
             let told =
                 tokio::time::timeout(NOT_LEADING_MAX, self.turn_away(&link.connection, peer));
             if !matches!(told.await, Ok(Ok(()))) {
-                line.close(NOT_LEADING, "this master does not lead");
+                line.close(NOT_LEADING, "this master is not the leader");
             }
             return;
         }
@@ -284,7 +285,7 @@ impl Dispatcher {
         self.hold(peer, line, accepted).await;
     }
 
-    /// Hold a session of `peer` on the streams from `accepted`, until it ends.
+    /// Runs a session for `peer` on the streams from `accepted` until it ends.
     async fn hold<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         &self,
         peer: Option<&NodeId>,
@@ -294,7 +295,7 @@ impl Dispatcher {
         let agent_id = match self.admitted(peer) {
             Ok(agent_id) => agent_id,
             Err(error) => {
-                tracing::warn!(%error, "an agent was turned away");
+                tracing::warn!(%error, "agent rejected");
                 line.close(TURNED_AWAY, &error.to_string());
                 return;
             }
@@ -302,7 +303,7 @@ impl Dispatcher {
         let opened = match session::open(self, &agent_id, &line, accepted).await {
             Ok(opened) => opened,
             Err(error) => {
-                tracing::warn!(%agent_id, %error, "an agent was turned away");
+                tracing::warn!(%agent_id, %error, "agent rejected");
                 turn_out(&line, &error);
                 return;
             }
@@ -313,14 +314,14 @@ impl Dispatcher {
             self.left().insert(agent_id.clone());
         }
         match ended {
-            Ok(()) => tracing::info!(%agent_id, "an agent's session ended"),
+            Ok(()) => tracing::info!(%agent_id, "agent disconnected"),
             // Treated like the loss of leadership: the agent reports everything again to the next
             // leader.
             Err(DispatchError::Propose(error)) if !matches!(error, ProposeError::Rejected(_)) => {
-                tracing::info!(%agent_id, %error, "an agent's session ended");
+                tracing::info!(%agent_id, %error, "agent disconnected");
             }
             Err(error) => {
-                tracing::info!(%agent_id, %error, "an agent's session ended");
+                tracing::info!(%agent_id, %error, "agent disconnected");
                 turn_out(&line, &error);
             }
         }
@@ -361,7 +362,7 @@ impl Dispatcher {
         let older = self.sessions().insert(agent_id.clone(), session);
         self.changed.send_modify(|n| *n += 1);
         if let Some(older) = older.filter(|older| !older.dismissed.is_cancelled()) {
-            older.line.close(REPLACED, "a newer session of this agent began");
+            older.line.close(REPLACED, "replaced by a newer session of this agent");
         }
         (number, dismissed)
     }
@@ -376,7 +377,7 @@ impl Dispatcher {
         }
         self.offers.close(agent_id);
         self.holders.close(agent_id);
-        // `liveness` decides whether the agent is away: it may return in a moment.
+        // `liveness` decides whether the agent is unreachable, because it may reconnect shortly.
         self.changed.send_modify(|n| *n += 1);
     }
 
@@ -384,7 +385,7 @@ impl Dispatcher {
     fn drop_session(&self, agent_id: &AgentId) {
         let session = self.sessions().get(agent_id).map(|s| (s.number, s.line.clone()));
         if let Some((number, line)) = session {
-            line.close(REPLACED, "nothing was heard of this agent");
+            line.close(REPLACED, "agent missed its heartbeats");
             self.leave(agent_id, number);
         }
     }
@@ -406,8 +407,8 @@ impl Dispatcher {
         }
     }
 
-    /// The link to a machine that is reached without a session: a master that runs no agent, or
-    /// this machine.
+    /// Returns the link to a node that is reached without a session: a master without an agent, or
+    /// this node.
     fn without_session(&self, id: &AgentId) -> Option<(&Arc<Links>, NodeId)> {
         let node_id = NodeId::new(id.as_str());
         let role = self.store.read(|state| state.nodes.get(&node_id).map(|node| node.role));

@@ -1,7 +1,7 @@
-//! Finds out whether a silent agent is gone, or only this master cannot hear it.
+//! Determines whether a silent agent is down or only unreachable from this master.
 //!
-//! Other agents are asked to contact it from their machines. So one slow or broken link does not
-//! make an agent count as gone, but a machine without power does within seconds.
+//! Other agents probe it from their nodes. One slow or broken link therefore does not mark an agent
+//! as down, while a node without power is detected within seconds.
 
 use super::Dispatcher;
 use bramble_core::model::{AgentId, NodeId};
@@ -10,19 +10,19 @@ use bramble_protocol::message::{Sighting, StreamRequest};
 use futures_util::future::join_all;
 use std::time::Duration;
 
-/// Largest number of agents that are asked.
+/// Maximum number of agents that probe a silent agent.
 const NEIGHBOURS_MAX: usize = 3;
-/// Longest wait for a neighbour: its own check takes about a second.
+/// Timeout for an indirect probe. The probe itself takes about a second.
 const NEIGHBOUR_MAX: Duration = Duration::from_millis(1500);
 
 /// The result for a silent agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// A node reaches the agent, or at least its machine: its tasks keep running.
+    /// Some node reaches the agent, or at least its host, so its tasks keep running.
     Lives,
-    /// Other nodes checked, and none reaches it.
+    /// Other nodes probed the agent, and none reached it.
     Gone,
-    /// No other node could check, and this master does not reach it.
+    /// This master cannot reach the agent, and no other node could probe it.
     UnseenFromHere,
 }
 
@@ -39,7 +39,7 @@ pub(super) fn weigh(own: Probed, neighbours: &[Probed]) -> Verdict {
 }
 
 impl Dispatcher {
-    /// Check an agent from this machine and from others.
+    /// Probes an agent from this node and from other nodes.
     pub(super) async fn inquire(&self, agent_id: &AgentId) -> Verdict {
         let node_id = NodeId::new(agent_id.as_str());
         let seen = self.directory.sightings().into_iter().find(|s| s.node_id == node_id);
@@ -50,7 +50,8 @@ impl Dispatcher {
                 None => Probed::Unknown,
             }
         };
-        // The silent one may be on this machine, but those that are asked are on others.
+        // The silent agent may be on this host, but the probing agents need addresses that work
+        // from other hosts.
         let told =
             self.directory.gossip(&NodeId::new("")).into_iter().find(|s| s.node_id == node_id);
         let neighbours = match &told {
@@ -60,11 +61,11 @@ impl Dispatcher {
         let asked = neighbours.into_iter().map(|neighbour| self.ask(neighbour, told.as_ref()));
         let (own, neighbours) = tokio::join!(own, join_all(asked));
         let verdict = weigh(own, &neighbours);
-        tracing::info!(%agent_id, ?own, ?neighbours, ?verdict, "a silent agent was looked for");
+        tracing::info!(%agent_id, ?own, ?neighbours, ?verdict, "probed unresponsive agent");
         verdict
     }
 
-    /// Agents with sessions on machines other than the silent agent's and this one.
+    /// Returns connected agents on hosts other than the silent agent's and this one.
     fn neighbours(&self, silent: &AgentId, sighting: &Sighting) -> Vec<AgentId> {
         let elsewhere = |id: &AgentId| {
             let node_id = NodeId::new(id.as_str());
@@ -86,7 +87,7 @@ impl Dispatcher {
                 self.open_stream(neighbour, StreamRequest::Probe(sighting)).await.ok()?;
             read_frame::<Probed>(&mut stream.receive).await.ok().flatten()
         };
-        // If a neighbour does not answer, that says nothing about the silent agent.
+        // A neighbour that does not respond says nothing about the silent agent.
         let looked = tokio::time::timeout(NEIGHBOUR_MAX, looked).await;
         looked.ok().flatten().unwrap_or(Probed::Unknown)
     }

@@ -1,5 +1,5 @@
-//! The service table that agents follow. It is computed once for all of them, and not for every change of the
-//! state.
+//! Builds the service table for agents. It is computed once for all agents, and state changes are
+//! coalesced.
 
 use bramble_core::model::{NodeId, NodeRole, State, TaskId, Time};
 use bramble_core::services::{self, Backend, HostProof, NodeAddress, Readiness, ServiceTable};
@@ -10,16 +10,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shortest time between two tables: in a busy cluster, each has many changes.
+/// Minimum interval between tables, so that each table covers many changes in a busy cluster.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// The pause after a table, compared with the time that it took.
+/// The interval after a table, as a multiple of the time it took to build.
 const PAUSE_SHARE: u32 = 10;
 
-/// How long a task that is to be stopped waits for gateways to learn of it.
+/// How long a draining task waits for gateways to stop routing to it.
 const FOLLOW_MAX: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Caches the latest service table.
 #[derive(Default)]
 pub(super) struct ServiceFeed {
     latest: Mutex<Option<Latest>>,
@@ -29,11 +29,11 @@ struct Latest {
     table: Arc<ServiceTable>,
     number: u64,
     index: u64,
-    /// No other one is made before.
+    /// The table is not rebuilt before this time.
     lasts_until: Instant,
-    /// When time alone changes it.
+    /// When the table changes without a state change.
     due: Option<Instant>,
-    /// Tasks about to be stopped: the first table that says so, and when it was made.
+    /// Draining tasks, each with the number and build time of the first table that marked it.
     draining: BTreeMap<TaskId, (u64, Instant)>,
 }
 
@@ -41,15 +41,16 @@ struct Latest {
 pub(super) struct Present {
     pub table: Arc<ServiceTable>,
     pub number: u64,
-    /// When to look again.
+    /// When to check for a new table.
     pub again: Option<Instant>,
-    /// It may be out of date until then.
+    /// Whether the table may be out of date until the next check.
     pub stale: bool,
 }
 
 impl ServiceFeed {
-    /// Whether gateways may still lead clients to a task that is about to be stopped; then also until when, at
-    /// most. `follows` is the number of the table that the slowest gateway follows; `None`: there is no gateway.
+    /// Returns until when, at the latest, gateways may still route to a draining task, or `None` if
+    /// none does. `follows` is the table number that the slowest gateway has applied, or `None` if
+    /// there are no gateways.
     pub fn is_led_to(&self, task_id: &TaskId, follows: Option<u64>) -> Option<Instant> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (number, since) = latest.as_ref()?.draining.get(task_id)?;
@@ -57,14 +58,14 @@ impl ServiceFeed {
         (follows? < *number && Instant::now() < until).then_some(until)
     }
 
-    /// The number of the latest table, if it has this proof.
+    /// Returns the number of the latest table if it contains this ACME challenge response.
     pub fn number_with(&self, proof: &HostProof) -> Option<u64> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = latest.as_ref().filter(|known| known.table.proof.as_ref() == Some(proof));
         latest.map(|known| known.number)
     }
 
-    /// The present table.
+    /// Returns the current table.
     pub fn table(
         &self,
         state: &State,
@@ -91,10 +92,10 @@ impl ServiceFeed {
         let (services, next) = services::services(state, &before.services, time);
         let due = next.map(|next| now + Duration::from_millis(next.since_ms(time)));
         let table = ServiceTable { services, nodes, proof };
-        // The same one, so that nobody has to compare them.
+        // Reuse the same allocation, so that callers can compare pointers.
         let (table, number) = match table == *before && last != 0 {
             true => (before, last),
-            // Larger than those of earlier leaders, by the cluster's clock.
+            // Cluster time makes the number larger than those of previous leaders.
             false => (table.into(), time.0.max(last + 1)),
         };
         let is_draining = |task: &Backend| task.readiness == Readiness::Draining;

@@ -30,7 +30,7 @@ const LAST_FRAME_MAX: Duration = Duration::from_secs(2);
 /// Largest number of waiting requests for a lease: more are dropped, because the next one comes
 /// soon.
 const LEASES_MAX: usize = 1;
-/// Largest number of volumes in one order to remove them; the next ones follow when these are gone.
+/// Maximum number of volumes per removal request. The rest follow once these are removed.
 const VOLUMES_TOLD_MAX: usize = 1000;
 
 pub(super) enum Down {
@@ -46,18 +46,18 @@ pub(super) struct Opened<S, R> {
     gateway: GatewayKind,
 }
 
-/// What the gateway of an agent's node does.
+/// The capabilities of the gateway on an agent's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GatewayKind {
-    /// It is of an older version.
+    /// An older version without a gateway.
     None,
-    /// It answers names.
+    /// Serves DNS.
     Names,
-    /// It leads connections as well.
+    /// Serves DNS and routes connections.
     Serves,
 }
 
-/// Removes a gateway from those that are waited for.
+/// Guard that removes a gateway from the set that table updates wait for.
 struct Followed<'a>(&'a Dispatcher, &'a AgentId);
 
 impl Drop for Followed<'_> {
@@ -101,7 +101,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
 ) -> Result<(), DispatchError> {
     let Opened { mut send, receive, agent, gateway } = opened;
     let level = dispatcher.store.read(|state| state.level);
-    tracing::info!(%agent_id, name = %agent.name, "an agent's session began");
+    tracing::info!(%agent_id, name = %agent.name, "agent connected");
     let register = Command::RegisterAgent { agent: agent.clone() };
     let floor = dispatcher.propose.propose(register).await?.index;
     dispatcher.offers.open(agent_id, floor);
@@ -141,14 +141,15 @@ async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -
     }
 }
 
-/// Returns once a session that has to end has had its time to finish the present frame.
+/// Returns once a cancelled session has had time to finish its current frame.
 async fn overdue(dismissed: &CancellationToken) {
     dismissed.cancelled().await;
     tokio::time::sleep(LAST_FRAME_MAX).await;
 }
 
-/// The authority that issued this connection's certificate, if it is the present one; else empty,
-/// and the agent gets a new certificate. A simulated connection has no certificate to replace.
+/// Returns the current CA certificate if it issued this connection's certificate. Otherwise returns
+/// an empty value, and the agent gets a new certificate. A simulated connection has no certificate
+/// to replace.
 fn issuer(dispatcher: &Dispatcher, line: &AgentLink) -> Vec<u8> {
     let present = dispatcher.present_ca().unwrap_or_default();
     let current = line.connection().is_none_or(|link| frame::issued_by(link, &present));
@@ -175,7 +176,7 @@ async fn hello(
     Ok((agent, life, gateway))
 }
 
-/// Follow the state: send the changes for this agent, and the messages from the reading side.
+/// Sends this agent its state changes and the responses queued by the reading side.
 async fn tell(
     dispatcher: &Dispatcher,
     (agent_id, gateway): (&AgentId, GatewayKind),
@@ -214,9 +215,8 @@ async fn tell(
                     issuer.clone_from(&ca);
                     frame::write_chunked(&mut send, &ToAgent::Identity { certificate, ca }).await?;
                 }
-                // This master does not have the authority's key yet; it tries again after the next
-                // change.
-                Err(error) => tracing::info!(%agent_id, error, "not certified anew yet"),
+                // This master does not have the CA key yet. It retries after the next state change.
+                Err(error) => tracing::info!(%agent_id, error, "failed to renew agent certificate, will retry"),
             }
         }
         let (vault, own) = (&dispatcher.vault, dispatcher.own.as_ref());
@@ -225,13 +225,13 @@ async fn tell(
         let present = dispatcher
             .store
             .read(|state| dispatcher.services.table(state, &told_masters, own, shown, time));
-        // A task is stopped once no gateway leads clients to it any more.
+        // A task is stopped only after every gateway has stopped routing to it.
         let slowest = followed.borrow_and_update().values().min().copied();
         let (set, look_again) = {
             let led_until = Cell::new(present.again);
             let is_led_to = |task: &TaskId| {
                 let until = match present.stale {
-                    // The next table says so, at the latest.
+                    // The table is stale, so keep the task running until the next table is built.
                     true => present.again.filter(|_| slowest.is_some()),
                     false => dispatcher.services.is_led_to(task, slowest),
                 };
@@ -243,7 +243,7 @@ async fn tell(
         };
         if let Some(set) = set {
             tracing::debug!(%agent_id, generation = set.generation, put = set.put.len(),
-                remove = set.remove.len(), "assignments go down");
+                remove = set.remove.len(), "sending assignments");
             frame::write_chunked(&mut send, &ToAgent::Assignments(set)).await?;
         }
         // Sent after the assignments: then the agent knows that the tasks which used these volumes
@@ -251,7 +251,7 @@ async fn tell(
         let given_up = dispatcher.store.read(|state| given_up(state, agent_id));
         if given_up != told_given_up {
             if !given_up.is_empty() {
-                tracing::info!(%agent_id, volumes = ?given_up, "volumes are given up");
+                tracing::info!(%agent_id, volumes = ?given_up, "asking agent to remove released volumes");
                 frame::write_chunked(&mut send, &ToAgent::RemoveVolumes(given_up.clone())).await?;
             }
             told_given_up = given_up;

@@ -20,7 +20,7 @@ impl Dispatcher {
         packets: Arc<AtomicU64>,
     ) {
         if !self.leadership.borrow().here {
-            // An agent that is gone meanwhile asks another master.
+            // If the agent has already disconnected, it tries another master.
             let _ = write_frame(&mut send, &self.who_leads(Some(peer))).await;
             return;
         }

@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Largest number of bytes in a callback's URL.
 const URL_BYTES_MAX: usize = 1024;
-/// Longest time for one delivery: connecting, sending, and the status of the answer.
+/// Timeout for one delivery: connecting, sending and receiving the response status.
 const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
-/// Pause after a receiver's first failure; each further failure in a row doubles it.
+/// Backoff after a receiver's first failure. Each consecutive failure doubles it.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Largest number of attempts to deliver one event.
@@ -30,27 +30,28 @@ const ATTEMPTS_MAX: u32 = 5;
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum CallbackUrlError {
-    #[error("callbackUrl is missing; give it as ?callbackUrl=http://HOST:PORT/PATH")]
+    #[error("callbackUrl is missing; pass it as ?callbackUrl=http://HOST:PORT/PATH")]
     Missing,
     #[error("callbackUrl is longer than {max} bytes")]
     TooLong { max: usize },
-    #[error("callbackUrl '{0}' is no URL")]
+    #[error("callbackUrl '{0}' is not a valid URL")]
     Malformed(String),
-    #[error("callbackUrl '{0}' is not http; only plain http is posted to")]
+    #[error("callbackUrl '{0}' is not http; only plain HTTP is supported")]
     NotHttp(String),
-    #[error("callbackUrl '{0}' holds a user name; such credentials would be shown to everyone")]
+    #[error("callbackUrl '{0}' contains a user name; credentials in the URL would be visible to \
+         everyone")]
     Credentials(String),
 }
 
 #[derive(Debug, Error)]
 enum DeliveryError {
-    #[error("no answer within {seconds} seconds", seconds = DELIVERY_TIME_MAX.as_secs())]
+    #[error("no response within {seconds} seconds", seconds = DELIVERY_TIME_MAX.as_secs())]
     Timeout,
-    #[error("connecting")]
+    #[error("failed to connect")]
     Connect(#[source] io::Error),
-    #[error("posting")]
+    #[error("request failed")]
     Http(#[from] hyper::Error),
-    #[error("building the request")]
+    #[error("failed to build the request")]
     Request(#[from] http::Error),
 }
 
@@ -167,21 +168,21 @@ async fn insist(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
         match posted.map_err(|_| DeliveryError::Timeout).and_then(|posted| posted) {
             Ok(status) => {
                 if !status.is_success() {
-                    // The receiver got the event; sending it again would not change the answer.
-                    tracing::info!(host, status = status.as_u16(), "a callback refused an event");
+                    // The receiver got the event, so a retry would get the same response.
+                    tracing::info!(host, status = status.as_u16(), "callback rejected event");
                 }
                 *pause = PAUSE_MIN;
                 return;
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
-                tracing::info!(host, attempt, %error, cause, "a callback was not reached");
+                tracing::info!(host, attempt, %error, cause, "failed to deliver event to callback");
                 tokio::time::sleep(*pause).await;
                 *pause = (*pause * 2).min(PAUSE_MAX);
             }
         }
     }
-    tracing::warn!(host, event = notice.event_type(), "a callback misses an event");
+    tracing::warn!(host, event = notice.event_type(), "dropping event for callback after repeated failures");
 }
 
 async fn post(to: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError> {
@@ -192,7 +193,7 @@ async fn post(to: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(json))?;
     let driven = async {
-        // Errors of the connection are also in the answer.
+        // Connection errors also surface in the response.
         let _ = connection.await;
         std::future::pending::<Infallible>().await
     };

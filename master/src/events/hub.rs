@@ -15,12 +15,12 @@ pub const EVENTS_BUFFERED_MAX: usize = 1024;
 /// Largest number of open event streams; callbacks have their own limit.
 pub const STREAMS_MAX: usize = 256;
 
-/// The events for a listener.
+/// Selects the events that a listener receives.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// By type; empty = all that Marathon has.
+    /// Event types to include. Empty means all of Marathon's types.
     pub types: BTreeSet<String>,
-    /// Also those that Marathon does not have: some of its clients end at a type that they do not know.
+    /// Whether to include bramble-specific types, which crash some Marathon clients.
     pub own: bool,
 }
 
@@ -66,7 +66,7 @@ impl Hub {
         Self { inner: Mutex::default(), clock }
     }
 
-    /// The present time for events.
+    /// Returns the current time for events.
     pub(super) fn now(&self) -> Time {
         self.clock.now()
     }
@@ -97,7 +97,7 @@ impl Hub {
         Stream { hub: self.clone(), number, receiver, remote: None }
     }
 
-    /// Tell every listener, without waiting for any.
+    /// Sends events to every listener without blocking.
     pub(super) fn tell(&self, notices: impl IntoIterator<Item = Notice>) {
         let mut inner = self.lock();
         for notice in notices {
@@ -145,12 +145,12 @@ impl Inner {
             match (listener.sender.try_send(notice.clone()), &listener.cut) {
                 (Ok(()), _) => true,
                 (Err(TrySendError::Full(_)), Some(cut)) => {
-                    tracing::info!("an event stream is cut: its client reads too slowly");
+                    tracing::info!("closing event stream: client is too slow");
                     cut.cancel();
                     false
                 }
                 (Err(TrySendError::Full(_)), None) => {
-                    tracing::debug!(event = notice.event_type(), "a callback misses an event");
+                    tracing::debug!(event = notice.event_type(), "dropping event for callback: queue is full");
                     true
                 }
                 (Err(TrySendError::Closed(_)), _) => false,

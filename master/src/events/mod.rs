@@ -34,9 +34,9 @@ pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: Cancel
                 hub.tell(told.into_iter().map(|told| Notice::new(told, at)));
             }
             Err(RecvError::Lagged(missed)) => {
-                // A client would not notice a gap in a stream. If the stream ends instead, the
-                // client opens it again, and first reads the present state.
-                tracing::warn!(missed, "events were lost; every stream is closed");
+                // A client cannot detect a gap in a stream. Closing the stream makes it reconnect
+                // and read the current state first.
+                tracing::warn!(missed, "events were dropped, closing all event streams");
                 hub.cut_all();
             }
             Err(RecvError::Closed) => return,
@@ -44,7 +44,7 @@ pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: Cancel
     }
 }
 
-/// Send the event that this master leads now. `master` is its API's `host:port`.
+/// Publishes the event that this master became the leader. `master` is the `host:port` of its API.
 pub fn leads(hub: &Hub, store: &Store, master: &str) {
     let (framework_id, fresh) = store.read(|state| {
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id.clone());
@@ -59,7 +59,7 @@ pub fn leads(hub: &Hub, store: &Store, master: &str) {
 }
 
 impl Hub {
-    /// Send an event that does not come from the log, with the present time.
+    /// Publishes an event that does not come from the log, stamped with the current time.
     pub fn publish(&self, body: EventBody) {
         self.tell([Notice::of(body, self.now())]);
     }

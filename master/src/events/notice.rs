@@ -53,7 +53,7 @@ impl Notice {
         };
         let body = heavy.as_ref().unwrap_or(&self.body);
         serde_json::to_vec(&EventJson::new(body, self.at)).unwrap_or_else(|error| {
-            tracing::error!(%error, "an event could not be written as JSON");
+            tracing::error!(%error, "failed to encode event as JSON");
             b"{}".to_vec()
         })
     }

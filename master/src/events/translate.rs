@@ -23,7 +23,7 @@ pub(super) struct TranslatedEvents {
     pub deployment: Option<Arc<Deployment>>,
 }
 
-/// Say what followed from one log entry.
+/// Translates the events of one log entry.
 pub(super) fn translate(events: Vec<Event>) -> Vec<TranslatedEvents> {
     let mut telling = Telling { told: Vec::new(), group: None, checks: Vec::new(), request: None };
     for event in events {
@@ -236,7 +236,7 @@ impl Telling {
         }
     }
 
-    /// The state of a task is unknown, because its agent is away.
+    /// Reports a task whose state is unknown because its agent is unreachable.
     fn unreachable(&mut self, instance: &Instance) {
         let Some(task) = &instance.task else { return };
         let status = status_update(instance, task);
@@ -266,7 +266,8 @@ impl Telling {
                 health_check: Box::new(health_check(check)),
             });
         }
-        // The task was not to stop, but was unhealthy: so its agent has killed it for that reason.
+        // The task was unhealthy and not due to stop, so its agent killed it for failing health
+        // checks.
         let killed = was != TaskState::Killed && task.state == TaskState::Killed;
         if killed && instance.goal == Goal::Running && was_healthy == Some(false) {
             self.say(unhealthy_kill(instance, task));
@@ -361,14 +362,16 @@ fn unhealthy_kill(instance: &Instance, task: &Task) -> EventBody {
     }
 }
 
-/// What is told of a request for one app or pod. Marathon tells nothing of a restart or the removal of an app.
+/// Returns the event for a request on one app or pod. Marathon has no such event for a restart or
+/// for the removal of an app.
 fn requested(by: &Requester, change: &AppChange, deployment: &Deployment) -> Option<EventBody> {
     let Requester { client_ip, uri, .. } = by.clone();
     Some(match change {
         AppChange::Create(app) if app.pod.is_some() => EventBody::PodCreated { client_ip, uri },
         AppChange::Update(app) if app.pod.is_some() => EventBody::PodUpdated { client_ip, uri },
         AppChange::Create(app) | AppChange::Update(app) => {
-            // As stored, with version and service ports; a change of nothing stores nothing.
+            // Report the stored definition, with version and service ports. A no-op change stores
+            // nothing.
             let stored = deployment.target.apps.get(&app.id);
             let app_definition = Box::new(match stored {
                 Some(app) => canonical(app),

@@ -1,4 +1,4 @@
-//! Accepts the requests that other nodes pass on.
+//! Accepts API requests that other nodes forward.
 
 use super::Relayed;
 use super::pipe::QuicPipe;
@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 /// Code of a link that is closed because its node is not a member of the cluster.
 const CLOSE_STRANGER: u32 = 1;
 
-/// Pass on every stream of a link until it ends, or its node is removed from the cluster.
+/// Hands each stream of a link to the API until the link closes or its node is removed from the
+/// cluster.
 pub async fn answer(link: Link, store: Arc<Store>, relayed: mpsc::Sender<Relayed>) {
     let Some(peer) = &link.peer else { return };
     let node = &peer.node_id;
@@ -18,7 +19,7 @@ pub async fn answer(link: Link, store: Arc<Store>, relayed: mpsc::Sender<Relayed
         let streams = link.connection.accept_bi().await;
         // Checked for every stream: the certificate of a removed node is still valid.
         if !store.read(|state| state.nodes.contains_key(node)) {
-            tracing::info!(%node, "a node that was not admitted may pass nothing on");
+            tracing::info!(%node, "rejected forwarded request from a node that is not a member");
             link.connection.close(CLOSE_STRANGER.into(), b"not admitted");
             return;
         }

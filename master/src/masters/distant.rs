@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Largest number of masters that are tried for one request.
 const MASTERS_TRIED_MAX: usize = 8;
-/// Pause before addresses whose node is not known are asked again.
+/// Delay before unidentified seed addresses are retried.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// How a node without its own master reaches the masters.
@@ -53,7 +53,7 @@ async fn ask_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
                 Err(error) => {
                     unknown += 1;
                     let error: &dyn std::error::Error = &error;
-                    tracing::debug!(%address, error, "no master answers at an address");
+                    tracing::debug!(%address, error, "no master responds at seed address");
                 }
             }
         }
@@ -85,7 +85,7 @@ async fn follow(
     let mut changes = directory.changes();
     loop {
         changes.mark_unchanged();
-        // Masters do not answer a node that the cluster has dismissed.
+        // Masters do not serve a node that the cluster has rejected.
         let parted = verdict.borrow_and_update().is_some();
         let now = Lead::Masters(if parted { Vec::new() } else { masters(&directory) });
         sender.send_if_modified(|known| {
@@ -122,9 +122,9 @@ impl Masters for Distant {
         let verdict = *self.verdict.borrow();
         let said = match (verdict, known) {
             (Some(dismissal), _) => dismissal.told(),
-            (None, 0) => "no master is known to this node yet".to_string(),
-            (None, 1) => "the one master known to this node does not answer".to_string(),
-            (None, more) => format!("none of the {more} masters known to this node answers"),
+            (None, 0) => "this node has not discovered a master yet".to_string(),
+            (None, 1) => "the only master known to this node is unreachable".to_string(),
+            (None, more) => format!("all {more} masters known to this node are unreachable"),
         };
         Box::pin(std::future::ready(said))
     }

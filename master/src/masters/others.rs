@@ -1,4 +1,4 @@
-//! The masters for a node that is one of them: it knows the leader from raft.
+//! [`Masters`] for a node that is itself a master, and therefore learns the leader from Raft.
 
 use super::pipe::QuicPipe;
 use super::{AbsenceFuture, BoxPipe, Lead, Masters, OpenError, OpenFuture};
@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-/// Longest wait for a master's answer.
+/// Timeout for pinging a master.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a count of masters is reused, so that many writes at once need only one count.
 const COUNT_KEPT: Duration = Duration::from_secs(2);
 
-/// Asks whether the API at the other end of a pipe answers.
+/// Checks whether the API at the other end of a pipe responds.
 pub type Ping = fn(BoxPipe) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// The connections of this master to the others.
@@ -46,7 +46,7 @@ impl Others {
         Self { ping, own, links, store, lead, counted: Mutex::default() }
     }
 
-    /// Count the masters that answer.
+    /// Pings the other masters and describes how many are reachable.
     async fn count(&self) -> String {
         let masters: Vec<NodeId> = self.store.read(|state| {
             let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
@@ -67,18 +67,18 @@ impl Others {
     }
 }
 
-/// The reason why there is no leader, if `answering` of the `known` masters answer, including this
-/// one.
+/// Explains why there is no leader when `answering` of the `known` masters are reachable, including
+/// this one.
 fn told(answering: usize, known: usize) -> String {
-    let verb = if answering == 1 { "answers" } else { "answer" };
+    let verb = if answering == 1 { "is" } else { "are" };
     match known {
-        // This master does not even know itself: it was admitted, but has got nothing from the
+        // This master is not in its own state: it was admitted, but has received nothing from the
         // leader since.
-        0 => "no leader: this node has joined its cluster and was not told anything since. If the \
-              machine that let it in is gone for good, and no other master runs, `bramble \
-              reset-identity --yes` lets this node begin anew"
+        0 => "no leader: this node joined the cluster but has received no state since. If \
+             the master that admitted it is permanently lost and no other master is running, \
+             run `bramble reset-identity --yes` to start over"
             .into(),
-        known => format!("no leader: {answering} of {known} masters {verb}"),
+        known => format!("no leader: {answering} of {known} masters {verb} reachable"),
     }
 }
 
@@ -126,7 +126,7 @@ impl Masters for Others {
 
     fn absence(&self) -> AbsenceFuture<'_> {
         Box::pin(async move {
-            // Locked during the count: other callers wait and get the same answer.
+            // Hold the lock during the count, so that concurrent callers share the result.
             let mut counted = self.counted.lock().await;
             match &*counted {
                 Some((at, said)) if at.elapsed() < COUNT_KEPT => said.clone(),
@@ -156,8 +156,8 @@ mod tests {
 
     #[test]
     fn who_was_told_nothing_is_told_the_way_out() {
-        assert_eq!(told(1, 3), "no leader: 1 of 3 masters answers");
-        assert_eq!(told(2, 4), "no leader: 2 of 4 masters answer");
+        assert_eq!(told(1, 3), "no leader: 1 of 3 masters is reachable");
+        assert_eq!(told(2, 4), "no leader: 2 of 4 masters are reachable");
         assert!(told(1, 0).contains("`bramble reset-identity --yes`"));
     }
 

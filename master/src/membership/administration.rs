@@ -1,5 +1,5 @@
-//! Changes of the cluster itself by users: removing nodes and replacing the join token. The leader
-//! decides; another master passes the request on.
+//! Cluster administration: removing nodes and rotating the join token. The leader decides; other
+//! masters forward the request.
 
 use crate::consensus::Leadership;
 use crate::membership::authority::{Authority, AuthorityRoomError};
@@ -25,15 +25,16 @@ const OTHER_LEADER_MAX: Duration = Duration::from_secs(10);
 pub enum AdministrationError {
     #[error("node '{0}' does not exist")]
     Unknown(String),
-    #[error("'{name}' could be any of: {}", candidates.join(", "))]
+    #[error("'{name}' is ambiguous; it matches: {}", candidates.join(", "))]
     Ambiguous { name: String, candidates: Vec<String> },
-    #[error("there is no leader at this moment: try again")]
+    #[error("the cluster has no leader right now. Try again")]
     NoLeader,
-    #[error("no other master can lead: wait until `bramble masters` shows one that is ready")]
+    #[error("no other master can take over as the leader. Wait until `bramble masters` shows \
+         one that is ready")]
     NoHeir,
-    #[error("it is the only master that votes: wait until `bramble masters` shows another voter")]
+    #[error("cannot remove the only voter. Wait until `bramble masters` shows another voter")]
     OnlyVoter,
-    #[error("the leader refuses: {0}")]
+    #[error("the leader did not complete the request: {0}")]
     Refused(String),
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -41,7 +42,7 @@ pub enum AdministrationError {
     Authority(#[from] AuthorityRoomError),
 }
 
-/// See the module.
+/// Removes nodes and rotates the join token.
 pub struct Administration {
     pub own: NodeId,
     pub store: Arc<Store>,
@@ -59,7 +60,8 @@ impl Administration {
     /// There is no such node, it is the last master, or there is no leader that can decide now.
     pub async fn remove(&self, name: &str) -> Result<RemovedNode, AdministrationError> {
         let node_id = match (self.find(name), self.removed(name)) {
-            // The answer to an earlier request may have been lost with the node that passed it on.
+            // The response to an earlier request may have been lost with the node that forwarded
+            // it.
             (Err(AdministrationError::Unknown(_)), Some(removed)) => return Ok(removed),
             (found, _) => found?,
         };
@@ -88,7 +90,7 @@ impl Administration {
         let (name, master, tasks) = self.about(&node_id);
         let request = PeerRequest::Remove { node_id: node_id.clone() };
         match self.peers.ask(&leader, &request).await {
-            // The leader closed its links to this node before it could answer.
+            // The leader closed its links to this node before it could respond.
             Err(LinkError::Dismissal { dismissal: Dismissal::Removed, .. })
                 if node_id == self.own =>
             {
@@ -97,7 +99,7 @@ impl Administration {
             }
             Ok(PeerReply::Removed(removed)) => Ok(removed),
             Ok(PeerReply::Refused(reason)) => Err(AdministrationError::Refused(reason)),
-            Ok(_) => Err(AdministrationError::Refused("it answered something else".into())),
+            Ok(_) => Err(AdministrationError::Refused("unexpected response".into())),
             Err(error) => Err(AdministrationError::Refused(error.to_string())),
         }
     }
@@ -134,7 +136,7 @@ impl Administration {
             sealed: Some(sealed),
         };
         self.propose.propose(command).await?;
-        tracing::warn!(%node_id, %name, tasks, "a node was removed from the cluster");
+        tracing::warn!(%node_id, %name, tasks, "node removed from the cluster");
         Ok(RemovedNode { id: node_id.to_string(), name, master, tasks })
     }
 
@@ -154,7 +156,7 @@ impl Administration {
                 text.map_err(|error| AdministrationError::Refused(error.to_string()))
             }
             Ok(PeerReply::Refused(reason)) => Err(AdministrationError::Refused(reason)),
-            Ok(_) => Err(AdministrationError::Refused("it answered something else".into())),
+            Ok(_) => Err(AdministrationError::Refused("unexpected response".into())),
             Err(error) => Err(AdministrationError::Refused(error.to_string())),
         }
     }
@@ -192,8 +194,8 @@ impl Administration {
         }
     }
 
-    /// Let another voter lead, or a learner if there is no other voter, so that it can remove this
-    /// one.
+    /// Transfers leadership to another voter, or to a learner if there is none, so that the new
+    /// leader can remove this master.
     async fn hand_over(&self) -> Result<(), AdministrationError> {
         let masters = self
             .store
@@ -206,17 +208,17 @@ impl Administration {
             return Ok(());
         }
         let heir = self.heir().await.ok_or(AdministrationError::NoHeir)?;
-        tracing::warn!(%heir, "this leader gives up its vote: it is to be removed");
+        tracing::warn!(%heir, "leader is being removed, making its successor the only voter");
         let given = self.membership.change(Change::SetVoters(BTreeSet::from([heir]))).await;
         given.map_err(|error| AdministrationError::Refused(error.to_string()))?;
-        // This master still leads without a vote, until it is made to step down.
+        // This master remains the leader as a non-voter until it steps down.
         if self.membership.hand_over(OTHER_LEADER_MAX).await || self.other_leads().await {
             return Ok(());
         }
         self.membership.stand_again();
         let take = Change::SetVoters(BTreeSet::from([self.own.clone()]));
         if let Err(error) = self.membership.change(take).await {
-            tracing::warn!(%error, "this leader has not its vote back yet");
+            tracing::warn!(%error, "failed to restore this master as a voter after a failed leadership transfer");
         }
         Err(AdministrationError::NoLeader)
     }

@@ -1,7 +1,7 @@
-//! Admission: a machine that knows the join secret becomes a node, through a committed command.
+//! Admission: a host that knows the join secret becomes a node through a committed command.
 //!
-//! Any master answers a joining machine, but the leader decides: the others verify the request and
-//! pass it on.
+//! Any master accepts a join request, but the leader decides. Other masters verify the request and
+//! forward it.
 
 use crate::consensus::Leadership;
 use crate::membership::authority::Authority;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// See the module.
+/// Handles join requests.
 pub struct Admission {
     pub own: NodeId,
     pub store: Arc<Store>,
@@ -25,7 +25,7 @@ pub struct Admission {
     pub authority: Arc<Authority>,
     pub peers: Arc<Peers>,
     pub leadership: watch::Receiver<Leadership>,
-    /// Whether this cluster can still be given up: not after another node was admitted.
+    /// Whether this cluster can still be abandoned. Admitting another node makes it permanent.
     pub provisional: Arc<Provisional>,
     /// Nodes that are connected to this master, as agents or masters.
     pub connected: Connected,
@@ -34,7 +34,7 @@ pub struct Admission {
 /// Returns the nodes that are connected now.
 pub type Connected = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// How many characters of an id distinguish two machines with the same name.
+/// Number of id characters appended to distinguish two nodes with the same name.
 const SUFFIX_CHARS: usize = 4;
 /// Longest name of a node (a DNS label); names are ASCII.
 const NAME_BYTES_MAX: usize = 63;
@@ -50,29 +50,29 @@ impl Admission {
             Ok(PeerReply::Admitted(admitted)) => Ok(admitted),
             Ok(PeerReply::NotAdmitted(refusal)) => Err(refusal),
             Ok(PeerReply::Refused(reason)) => Err(Refusal::NotNow(reason)),
-            Ok(_) => Err(Refusal::NotNow("the leader answered something else".into())),
+            Ok(_) => Err(Refusal::NotNow("unexpected response from the leader".into())),
             Err(error) => Err(Refusal::NotNow(format!("{NO_LEADER} ({error})"))),
         }
     }
 
-    /// Decide as the leader.
+    /// Decides a join request as the leader.
     ///
     /// # Errors
-    /// The reason for the refusal, for the joining machine.
+    /// The reason for the rejection, which is sent to the joining node.
     pub async fn decide_here(&self, candidate: Candidate) -> Result<Admitted, Refusal> {
         let Candidate { mut node, secret_sha256, default_name, level } = candidate;
         let expected =
             self.store.read(|s| s.cluster.as_ref().map(|c| c.join_secret_sha256.clone()));
         if expected.as_deref() != Some(secret_sha256.as_str()) {
-            tracing::warn!(node_id = %node.id, name = %node.name, "a wrong join secret");
-            let reason = "the join token is not this cluster's current one; \
-                ask a node of it for `bramble token`";
+            tracing::warn!(node_id = %node.id, name = %node.name, "join rejected: invalid token");
+            let reason = "the join token is not this cluster's current one. Run `bramble token` on a \
+                 node of the cluster";
             return Err(Refusal::Never(reason.into()));
         }
         if node.role != NodeRole::Agent && level < self.store.read(|state| state.level) {
             return Err(Refusal::Never(format!(
-                "{} runs an older bramble than this cluster's masters, and could not read their log: \
-                update it, or let it join with `bramble agent`",
+                "{} runs an older bramble than this cluster's masters and could not read \
+                 their Raft log. Update it, or join it with `bramble agent`",
                 node.name
             )));
         }
@@ -82,19 +82,20 @@ impl Admission {
             Some(other) if default_name => {
                 let name = suffixed(&node);
                 let note = format!(
-                    "a node named {} is connected already ({}), so this one is called {name}; \
-                    give it another name with --name",
+                    "a node named {} is already connected ({}), so this node is named \
+                     {name}. Use --name to choose another name",
                     node.name, other.id
                 );
                 node.name = name;
                 Some(note)
             }
             Some(other) => {
-                // Only a temporary refusal: the other node may be this machine before it was
-                // installed again.
+                // The rejection is temporary, because the other node may be this host before a
+                // reinstall.
                 return Err(Refusal::NotNow(format!(
-                    "a node named {} is connected already ({}), and constraints by hostname could \
-                    not tell the two apart: give this one another --name, or stop that one",
+                    "a node named {} is already connected ({}), and hostname constraints \
+                     could not distinguish the two. Give this node another --name, or stop \
+                     the other node",
                     node.name, other.id
                 )));
             }
@@ -104,11 +105,11 @@ impl Admission {
             .issue(&node.public_key, &node.id, node.role)
             .map_err(|error| Refusal::Never(error.to_string()))?;
         self.provisional.settle().map_err(|error| {
-            tracing::error!(%error, "a node is not admitted: the founding cannot be settled");
+            tracing::error!(%error, "cannot admit node: failed to finalize the bootstrap");
             Refusal::NotNow(error.to_string())
         })?;
         let name = node.name.clone();
-        tracing::info!(node_id = %node.id, %name, role = ?node.role, note, "a node is admitted");
+        tracing::info!(node_id = %node.id, %name, role = ?node.role, note, "admitting node");
         match self.propose.propose(Command::AdmitNode { node }).await {
             Ok(_) => Ok(Admitted { certificate, name, note }),
             Err(ProposeError::Rejected(rejection)) => Err(Refusal::Never(rejection.to_string())),
@@ -146,17 +147,17 @@ impl Namesake {
     fn told(&self, name: &str) -> String {
         let id = &self.id;
         let since = match self.away_since {
-            Some(at) => format!(", away since {}", timestamp::format(at)),
+            Some(at) => format!(", unreachable since {}", timestamp::format(at)),
             None => ", not connected".into(),
         };
         format!(
-            "a node named {name} is known already ({id}{since}): if this is that machine set up \
-            anew, remove the old one with `bramble rm-node {id}`"
+            "a node named {name} already exists ({id}{since}). If this is the same host \
+             after a reinstall, remove the old node with `bramble rm-node {id}`"
         )
     }
 }
 
-/// A unique name for a machine whose user chose none.
+/// Returns a unique name for a node that uses its default name.
 fn suffixed(node: &Node) -> String {
     let suffix: String = node.id.as_str().chars().take(SUFFIX_CHARS).collect();
     let room = NAME_BYTES_MAX - SUFFIX_CHARS - 1;
@@ -164,8 +165,8 @@ fn suffixed(node: &Node) -> String {
     format!("{name}-{suffix}")
 }
 
-/// The answer to a machine that wants to join during an election.
-const NO_LEADER: &str = "the cluster has no leader at this moment: try again";
+/// The response to a join request during an election.
+const NO_LEADER: &str = "the cluster has no leader right now. Try again";
 
 impl Admit for Admission {
     fn admit(&self, candidate: Candidate) -> AdmitFuture<'_> {

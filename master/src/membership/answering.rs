@@ -1,4 +1,4 @@
-//! Answers the requests of other masters.
+//! Serves requests from other masters.
 
 use crate::callers::Callers;
 use crate::consensus::Consensus;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The data and modules for the answers.
+/// Handles requests on the links from other masters.
 pub struct Answering {
     pub store: Arc<Store>,
     pub consensus: Arc<Consensus>,
@@ -28,18 +28,18 @@ pub struct Answering {
     pub directory: Arc<Directory>,
     pub administration: Arc<Administration>,
     pub callers: Arc<Callers>,
-    /// The number of this process: see [`Callers`].
+    /// The incarnation number of this process: see [`Callers`].
     pub life: u64,
-    /// Masters whose messages could not be read.
+    /// Rate-limits the log line about masters whose messages cannot be decoded.
     pub(crate) unread: Named,
 }
 
 impl Answering {
-    /// Answer on one master's link until it ends.
+    /// Serves one master's link until it closes.
     pub async fn serve(self: Arc<Self>, link: Link, stop: CancellationToken) {
         let Some(peer) = link.peer.as_ref().map(|peer| peer.node_id.clone()) else { return };
         if self.role(&peer) == Some(NodeRole::Agent) {
-            tracing::warn!(node_id = %peer, "an agent spoke as a master and was turned away");
+            tracing::warn!(node_id = %peer, "rejected an agent that connected as a master");
             link.connection.close(1u32.into(), b"this node is no master of the cluster");
             return;
         }
@@ -72,7 +72,7 @@ impl Answering {
                 let Asked { life, request } = match asked {
                     Ok(Some(asked)) => asked,
                     Err(FrameError::Codec(error)) => return answering.cannot_read(&peer, &error),
-                    // The other side went away.
+                    // The peer disconnected.
                     Ok(None) | Err(_) => return,
                 };
                 if !answering.callers.is_the_one(&peer, life, &connection).await {
@@ -81,7 +81,7 @@ impl Answering {
                 }
                 let reply = answering.reply(&peer, request).await;
                 let answered = Answered { life: answering.life, level: LEVEL, reply };
-                // A master that is gone needs no answer.
+                // The write fails if the peer has disconnected.
                 if write_frame(&mut send, &answered).await.is_ok() {
                     let _ = send.finish();
                 }
@@ -89,20 +89,22 @@ impl Answering {
         }
     }
 
-    /// A message of a later version: to leave it without an answer is safe, and this master falls behind.
+    /// Logs a message from a newer version. Ignoring the message is safe; this master only falls
+    /// behind.
     fn cannot_read(&self, peer: &NodeId, error: &CodecError) {
         if self.unread.is_news(peer, Instant::now()) {
             tracing::error!(
                 master = %peer,
                 error = error as &dyn std::error::Error,
-                "this master cannot read a message of another one, which has a newer bramble: \
-                 update this one"
+                "failed to decode message from a master that runs a newer bramble; update \
+                 this master"
             );
         }
     }
 
-    /// A node's role by this master's state, which may be behind: the leader may be a master that
-    /// it has yet to hear of. Raft's own messages need the certificate only, or it never would.
+    /// Returns a node's role in this master's state, which may be stale: the leader may be a master
+    /// that is not in it yet. Raft messages therefore need only a valid certificate, or this master
+    /// could never catch up.
     fn role(&self, node: &NodeId) -> Option<NodeRole> {
         self.store.read(|state| state.nodes.get(node).map(|known| known.role))
     }

@@ -1,7 +1,7 @@
-//! Gives the leader access to the cluster's authority and join token.
+//! Gives the leader access to the cluster CA and the join token.
 //!
-//! Both are in the replicated state, sealed with the data key. The founder writes them there from
-//! its own disk when it first leads; after that its files are only a copy.
+//! Both are in the replicated state, encrypted with the data key. The bootstrap node copies them
+//! there from its disk when it first becomes the leader; after that, its files are only a copy.
 
 use crate::membership::founding::Founding;
 use crate::peers::Peers;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-/// The names under which the two are sealed.
+/// The labels under which the CA key and the join token are encrypted.
 pub(crate) const AUTHORITY: &str = "authority";
 pub(crate) const JOIN_TOKEN: &str = "join token";
 /// Pause before the next attempt to write them into the state.
@@ -25,44 +25,45 @@ const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
 pub enum AuthorityRoomError {
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
-    #[error("this master does not have the cluster's authority yet: try again in a moment")]
+    #[error("this master does not have the cluster CA yet. Try again in a moment")]
     NotYet,
-    #[error("opening the cluster's authority")]
+    #[error("failed to access the cluster's encrypted keys")]
     Vault(#[from] VaultError),
-    #[error("the cluster's authority is unusable")]
+    #[error("invalid cluster CA")]
     Authority(#[from] AuthorityError),
-    #[error("the cluster's join token is unusable")]
+    #[error("invalid join token in the cluster state")]
     Token(#[from] TokenError),
-    #[error("the cluster's join token is no text")]
+    #[error("the stored join token is not valid UTF-8")]
     TokenForm,
-    #[error("node {0} is no member of the cluster")]
+    #[error("node {0} is not a member of the cluster")]
     NoMember(NodeId),
-    #[error("no other master can be asked to keep a copy of the new data key")]
+    #[error("no other master is available to store a copy of the new data key")]
     NoPeers,
-    #[error("too few masters keep a copy of the new data key: {copies} of {masters}")]
+    #[error("only {copies} of {masters} masters have a copy of the new data key; a majority is \
+         required")]
     TooFewCopies { copies: usize, masters: usize },
-    #[error("writing down the cluster's authority")]
+    #[error("failed to commit the cluster's keys")]
     Propose(#[from] ProposeError),
 }
 
-/// See the module.
+/// Provides the cluster CA and the join token.
 pub struct Authority {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub vault: Arc<Vault>,
-    /// If this node founded the cluster: the keys that it wrote to its disk.
+    /// The keys on this node's disk, if it bootstrapped the cluster.
     pub founding: Option<Founding>,
     /// The masters that make copies of a new data key; `None` if the keys are never replaced.
     pub peers: Option<Arc<Peers>>,
 }
 
 impl Authority {
-    /// The authority, able to sign.
+    /// Returns the CA with its signing key.
     ///
     /// # Errors
-    /// This master cannot decrypt it.
+    /// This master cannot decrypt the key.
     pub fn ca(&self) -> Result<ClusterCa, AuthorityRoomError> {
         let cluster = self.store.read(|state| state.cluster.clone());
         let cluster = cluster.ok_or(AuthorityRoomError::NotFounded)?;
@@ -92,8 +93,8 @@ impl Authority {
         Ok(text.parse()?)
     }
 
-    /// As the leader, make sure that the state contains both, and that both are replaced once a
-    /// master that knew them was removed.
+    /// Runs on the leader. Stores the CA key and the join token in the state, and rotates them
+    /// after a master that knew them is removed.
     pub async fn provide(&self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         loop {
@@ -116,7 +117,7 @@ impl Authority {
         }
     }
 
-    /// Do the necessary steps. Returns whether they succeeded.
+    /// Stores or rotates the keys if needed, and returns whether that succeeded.
     async fn settle(&self) -> bool {
         let (there, due) = self.store.read(|state| {
             let cluster = state.cluster.as_ref();
@@ -130,15 +131,15 @@ impl Authority {
         };
         if let Err(error) = &settled {
             let error = error as &dyn std::error::Error;
-            tracing::warn!(error, "the cluster's authority is not as it should be yet");
+            tracing::warn!(error, "failed to store or rotate the cluster CA, will retry");
         }
         settled.is_ok()
     }
 
-    /// Make a join token with a new secret, also sealed for the state.
+    /// Creates a join token with a new secret, and an encrypted copy for the state.
     ///
     /// # Errors
-    /// There is no data key for this master.
+    /// This master has no data key.
     pub async fn new_token(&self) -> Result<(JoinToken, SealedToken), AuthorityRoomError> {
         let ca = self.store.read(|s| s.cluster.as_ref().map(|c| c.ca_certificate.clone()));
         let token = JoinToken::mint(&ca.ok_or(AuthorityRoomError::NotFounded)?)?;
@@ -156,12 +157,12 @@ impl Authority {
         let join_secret_sha256 = token.secret_sha256();
         let command = Command::RotateToken { join_secret_sha256, sealed: Some(sealed) };
         self.propose.propose(command).await?;
-        tracing::info!("the join token was replaced");
+        tracing::info!("join token rotated");
         Ok(token)
     }
 
-    /// Issue a certificate of the present CA to a member; returns it with the CA's own certificate,
-    /// both DER.
+    /// Issues a certificate from the current CA to a member. Returns it with the CA certificate,
+    /// both in DER.
     ///
     /// # Errors
     /// The node is not a member, or this master cannot sign.

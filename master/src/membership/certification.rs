@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// Pause before the leader is asked again.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Renews this master's certificate after a CA rotation.
 pub struct Certification {
     pub store: Arc<Store>,
     pub authority: Arc<Authority>,
@@ -44,7 +44,7 @@ impl Certification {
                 settled = self.settle() => settled,
             };
             if let Err(reason) = &settled {
-                tracing::info!(reason, "this master is not certified by the new CA yet");
+                tracing::info!(reason, "failed to get a certificate from the new CA, will retry");
             }
             let retry = async {
                 match settled {
@@ -73,7 +73,7 @@ impl Certification {
         }
         let (certificate, ca) = self.certificate().await?;
         if ca != wanted.ca {
-            return Err("the certificate is of another CA than the state's".into());
+            return Err("the certificate was not issued by the cluster's current CA".into());
         }
         self.endpoint.renew(certificate, ca).map_err(told)
     }
@@ -100,7 +100,7 @@ impl Certification {
             (Err(_), Some(leader)) if leader != *self.peers.own() => {
                 match self.peers.ask(&leader, &PeerRequest::Certify).await {
                     Ok(PeerReply::Certified { certificate, ca }) => Ok((certificate, ca)),
-                    Ok(other) => Err(format!("the leader answered {other:?}")),
+                    Ok(other) => Err(format!("unexpected response from the leader: {other:?}")),
                     Err(error) => Err(error.to_string()),
                 }
             }

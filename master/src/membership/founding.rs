@@ -1,7 +1,7 @@
-//! The founder's keys: the cluster's authority, its join token, and the founder's own identity.
+//! The bootstrap node's keys: the cluster CA, the join token and the node's own identity.
 //!
-//! They are made once, on the first start without a token. Every step can be repeated after a
-//! crash: files that already exist are used, and the node's certificate, which marks the end, is
+//! They are created once, on the first start without a token. Every step is idempotent, so a crash
+//! is harmless: existing files are reused, and the node certificate, which marks completion, is
 //! written last.
 
 use bramble_core::model::{Cluster, Node, NodeRole, Time};
@@ -21,43 +21,44 @@ pub const TOKEN_FILE: &str = "master/join-token";
 
 #[derive(Debug, Error)]
 pub enum FoundingError {
-    #[error("making {}", path.display())]
+    #[error("failed to create {}", path.display())]
     Directory {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the node's identity")]
+    #[error("failed to load or create the node identity")]
     Identity(#[from] IdentityError),
-    #[error("the cluster's authority")]
+    #[error("failed to load or create the cluster CA")]
     Authority(#[from] AuthorityError),
-    #[error("the node's certificate")]
+    #[error("invalid node certificate")]
     Certificate(#[from] CertificateError),
-    #[error("the join token")]
+    #[error("failed to parse or create the join token")]
     Token(#[from] TokenError),
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     ReadToken {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("saving the join token")]
+    #[error("failed to save the join token")]
     SaveToken(#[source] DurableError),
-    #[error("{} belongs to an agent that joined a cluster: run `bramble agent` with it, or give \
-        another --data-dir", path.display())]
+    #[error("{} belongs to an agent that joined a cluster. Start it with `bramble agent`, or \
+         use another --data-dir", path.display())]
     AgentOnly { path: PathBuf },
 }
 
 /// The keys that a master has besides the log.
 pub struct Keys {
     pub identity: Identity,
-    /// Only where this node founded the cluster. Every master has both in the replicated state.
+    /// Set only if this node bootstrapped the cluster. Every master has these keys in the
+    /// replicated state.
     pub founding: Option<Founding>,
-    /// UUID of the cluster, also written in the authority's certificate.
+    /// UUID of the cluster, which is also in the CA certificate.
     pub cluster_id: String,
 }
 
-/// The keys that only the founder has on its disk.
+/// The keys that only the bootstrap node has on its disk.
 pub struct Founding {
     pub ca: ClusterCa,
     pub token: JoinToken,
@@ -78,7 +79,7 @@ impl Keys {
         Ok(Keys { identity, founding: None, cluster_id })
     }
 
-    /// Read this node's keys, or create them: then this node founds a cluster, in `role`.
+    /// Loads this node's keys, or creates them to bootstrap a cluster in `role`.
     ///
     /// # Errors
     /// A file is damaged or cannot be written, or the directory belongs to an agent.
@@ -98,7 +99,7 @@ impl Keys {
             std::fs::create_dir_all(path)
                 .map_err(|source| FoundingError::Directory { path: path.clone(), source })?;
         }
-        // The node's key comes first: the authority's key is sealed with a key derived from it.
+        // The node key comes first, because the CA key is encrypted with a key derived from it.
         let key = match &known {
             Some(identity) => identity.key.clone(),
             None => NodeKey::load_or_create(&Identity::key_path(&identity_dir))?,
@@ -119,7 +120,7 @@ impl Keys {
         Ok(Keys { identity, founding: Some(Founding { ca, token }), cluster_id })
     }
 
-    /// Write all keys of a node, with the authority and the join token from a backup. The node's
+    /// Writes all keys of a node, with the CA and the join token from a backup. The node
     /// certificate is written last, as always.
     ///
     /// # Errors
@@ -149,7 +150,7 @@ impl Keys {
 }
 
 impl Founding {
-    /// The first data that the founder writes into the log.
+    /// Returns the cluster record that the bootstrap node writes to the log first.
     pub fn cluster(&self, id: &str) -> Cluster {
         Cluster {
             id: id.to_string(),
@@ -163,7 +164,7 @@ impl Founding {
         }
     }
 
-    /// The founder's own entry in the membership list.
+    /// Returns the bootstrap node's own membership entry.
     pub fn founder(&self, identity: &Identity, name: &str, role: NodeRole) -> Node {
         Node {
             id: identity.key.node_id(),

@@ -1,6 +1,8 @@
-//! Decides which nodes may have a link to this master: members, and nodes with a certificate of the
-//! present CA. Removed nodes get that as the reason, and each is logged once per minute: they open
-//! links for several purposes, and keep trying until their user reads the log.
+//! Decides which nodes may connect to this master: members, and nodes with a certificate from the
+//! current CA.
+//!
+//! A removed node is told why it is rejected. It is logged only once per minute, because it opens
+//! several links and keeps retrying until an operator intervenes.
 
 use crate::consensus::Consensus;
 use crate::store::Store;
@@ -13,7 +15,7 @@ use std::time::{Duration, Instant};
 /// Pause before the same node is logged again.
 const SAY_AGAIN: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// Authorizes incoming links.
 pub(crate) struct MemberLinks {
     store: Arc<Store>,
     consensus: Arc<Consensus>,
@@ -54,7 +56,7 @@ impl MemberLinks {
     fn turn_out(&self, link: &Link, node_id: &NodeId) {
         if self.named.is_news(node_id, Instant::now()) {
             let address = link.connection.remote_address();
-            tracing::warn!(%node_id, %address, "a removed node is turned away");
+            tracing::warn!(%node_id, %address, "rejected connection from a removed node");
         }
         match self.consensus.is_leader() {
             true => Dismissal::Removed.close(&link.connection),
@@ -68,7 +70,7 @@ impl MemberLinks {
 pub(crate) struct Named(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl Named {
-    /// Whether to name `node` at `now`; counts as having done so.
+    /// Returns whether `node` may be logged at `now`, and if so records that it was.
     pub(super) fn is_news(&self, node: &NodeId, now: Instant) -> bool {
         let mut named = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         named.retain(|_, at| now.duration_since(*at) < SAY_AGAIN);

@@ -1,7 +1,7 @@
-//! The members of the cluster: founding, admitting, certifying and removing nodes.
+//! Cluster membership: bootstrap, and admitting, certifying and removing nodes.
 //!
-//! The replicated state says who is a member. Everything here either proposes changes of that list,
-//! or applies them to links, keys and certificates.
+//! The replicated state lists the members. Everything here either proposes changes to that list, or
+//! applies them to links, keys and certificates.
 
 pub mod administration;
 pub mod admission;

@@ -1,10 +1,10 @@
-//! A new cluster that can still be given up: no other node has joined, and users have stored
+//! A provisional cluster can still be abandoned: no other node has joined, and users have stored
 //! nothing in it.
 //!
-//! A node that founds a cluster from a file cannot be sure that it is the only one. So its cluster
-//! may be given up as long as nothing is lost; a file on its disk, the mark, says so. The mark is
-//! removed before the first other node is admitted, never after: an admitted node must find its
-//! cluster again.
+//! A node that bootstraps a cluster from a file cannot know whether another node did the same. It
+//! may therefore abandon its cluster as long as nothing is lost, which a marker file records. The
+//! marker is removed before the first other node is admitted, never after, because an admitted node
+//! must be able to find its cluster again.
 
 use crate::membership::founding::{CA_FILE, FoundingError, TOKEN_FILE, identity_dir};
 use crate::store::Store;
@@ -21,66 +21,66 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-/// The mark, below the data directory.
+/// The marker file, relative to the data directory.
 const MARK: &str = "master/provisional";
 const MARK_TEXT: &[u8] = b"This node has founded a cluster that no other node has joined. Should \
     it hear that the cluster exists already, it gives its own up.\n";
-/// Time after which all nodes that can reach a new cluster are assumed to know it: if users have
-/// stored data by then, the cluster is kept.
+/// Time after which every node that can reach a new cluster is assumed to have discovered it. From
+/// then on, user data makes the cluster permanent.
 const KNOWN_AFTER: Duration = Duration::from_secs(10);
-/// Pause before the next attempt to remove the mark.
+/// Delay before the next attempt to remove the marker.
 const RETRY: Duration = Duration::from_secs(10);
-/// Directories that only the given-up cluster needs.
+/// Directories that are deleted when the cluster is abandoned.
 const GIVEN_UP_DIRECTORIES: [&str; 2] = ["master/raft", "agent"];
 
 #[derive(Debug, Error)]
 pub enum ProvisionalError {
-    #[error("marking the founding as one that can be given up")]
+    #[error("failed to mark the cluster as provisional")]
     Mark(#[source] DurableError),
-    #[error("saving the join token")]
+    #[error("failed to save the join token")]
     SaveToken(#[source] DurableError),
-    #[error("saving the cluster's authority")]
+    #[error("failed to save the cluster CA")]
     SaveAuthority(#[source] bramble_net::AuthorityError),
-    #[error("removing {}", path.display())]
+    #[error("failed to remove {}", path.display())]
     Remove {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the join token")]
+    #[error("invalid join token")]
     Token(#[from] TokenError),
-    #[error("the keys of the founding")]
+    #[error("failed to read or write the bootstrap keys")]
     Keys(#[source] Box<FoundingError>),
 }
 
-/// See the module.
+/// Tracks whether this node's cluster is still provisional.
 pub struct Provisional {
     data_dir: PathBuf,
     stands: AtomicBool,
 }
 
 impl Provisional {
-    /// Read from the mark in this data directory whether the cluster can still be given up.
+    /// Reads the marker in this data directory.
     pub fn of(data_dir: &Path) -> Provisional {
         let stands = AtomicBool::new(data_dir.join(MARK).exists());
         Provisional { data_dir: data_dir.into(), stands }
     }
 
-    /// Whether the new cluster can still be given up.
+    /// Returns whether the cluster can still be abandoned.
     pub fn stands(&self) -> bool {
         self.stands.load(Ordering::SeqCst)
     }
 
-    /// The authority of a founding that was begun; `None` if there is none, or no longer one.
+    /// Returns the CA of a bootstrap in progress, if there is one.
     ///
     /// # Errors
-    /// Its file is damaged.
+    /// The CA file is damaged.
     pub fn authority(&self, key: &NodeKey) -> Result<Option<ClusterCa>, ProvisionalError> {
         let path = self.data_dir.join(CA_FILE);
         if !path.exists() {
@@ -90,10 +90,10 @@ impl Provisional {
         loaded.map(Some).map_err(|error| ProvisionalError::Keys(Box::new(error.into())))
     }
 
-    /// The join token of a founding that was begun.
+    /// Returns the join token of a bootstrap in progress, if there is one.
     ///
     /// # Errors
-    /// Its file is damaged.
+    /// The token file is damaged.
     pub fn token(&self) -> Result<Option<JoinToken>, ProvisionalError> {
         let path = self.data_dir.join(TOKEN_FILE);
         match fs::read_to_string(&path) {
@@ -103,9 +103,8 @@ impl Provisional {
         }
     }
 
-    /// Begin to found the cluster of a file: the mark is written first, the authority last. This
-    /// can be repeated. [`crate::membership::founding::Keys::load_or_make`] continues with these
-    /// files.
+    /// Starts to bootstrap a cluster from a file, writing the marker first and the CA last.
+    /// Idempotent. [`crate::membership::founding::Keys::load_or_make`] continues from these files.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -118,9 +117,8 @@ impl Provisional {
         file.ca.save(&self.data_dir.join(CA_FILE), key).map_err(ProvisionalError::SaveAuthority)
     }
 
-    /// Give the new cluster up: this node's identity in the other cluster replaces it. After a
-    /// crash in the middle, the mark and the token are still there, and the node joins again with
-    /// them.
+    /// Abandons the provisional cluster and adopts this node's identity in the other cluster. After
+    /// a crash midway, the marker and the token remain, and the node uses them to join again.
     ///
     /// # Errors
     /// A file cannot be removed or written.
@@ -131,18 +129,18 @@ impl Provisional {
             gone(&path, fs::remove_dir_all(&path))?;
         }
         self.remove(crate::consensus::WATERMARK_FILE)?;
-        // Together these files mean "founded"; the certificate alone would mean "a master that
-        // joined".
+        // The CA file and the certificate together identify a bootstrap node; the certificate alone
+        // identifies a master that joined.
         self.remove(CA_FILE)?;
         joined.save(&identity).map_err(|error| ProvisionalError::Keys(Box::new(error.into())))?;
         self.remove(TOKEN_FILE)?;
         self.settle()
     }
 
-    /// From now on the cluster can no longer be given up.
+    /// Makes the cluster permanent.
     ///
     /// # Errors
-    /// The mark cannot be removed.
+    /// The marker cannot be removed.
     pub fn settle(&self) -> Result<(), ProvisionalError> {
         if self.stands() {
             self.remove(MARK)?;
@@ -151,7 +149,7 @@ impl Provisional {
         Ok(())
     }
 
-    /// Call `settle` once users have stored data in the cluster.
+    /// Makes the cluster permanent once users have stored data in it.
     pub async fn watch(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
         let mut pause = KNOWN_AFTER;
         while self.stands() {
@@ -163,10 +161,10 @@ impl Provisional {
                 continue;
             }
             match self.settle() {
-                Ok(()) => tracing::info!("the cluster is in use: its founding stands"),
+                Ok(()) => tracing::info!("cluster is in use, bootstrap finalized"),
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
-                    tracing::warn!(error, "the founding is not settled yet");
+                    tracing::warn!(error, "failed to finalize the bootstrap, will retry");
                 }
             }
         }

@@ -18,7 +18,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Ends the session of an agent, with a reason.
 pub type EndSession = Box<dyn Fn(&AgentId, Dismissal) + Send + Sync>;
 
-/// See the module.
+/// Disconnects removed nodes from this master.
 pub struct Revocation {
     pub own: NodeId,
     pub store: Arc<Store>,
@@ -70,8 +70,9 @@ impl Revocation {
         }
     }
 
-    /// Delete the addresses of removed nodes. A voter keeps its connection until it has lost its
-    /// vote: its own answer may be needed for that change. Returns whether there are such nodes.
+    /// Deletes the addresses of removed nodes. A Raft member keeps its connection until it has left
+    /// the membership, because that change may need its acknowledgement. Returns whether any such
+    /// member remains.
     fn part(&self, removed: &BTreeSet<NodeId>) -> bool {
         let members: BTreeSet<NodeId> =
             self.membership.known().into_iter().map(|member| member.id).collect();

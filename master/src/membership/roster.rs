@@ -13,7 +13,7 @@ use tokio::sync::watch;
 /// Largest number of addresses that are shown for one master.
 const ADDRESSES_SHOWN: usize = 3;
 
-/// See the module.
+/// Builds the list of masters for the API.
 pub struct Roster {
     pub own: NodeId,
     pub membership: Arc<dyn Membership>,
@@ -57,7 +57,7 @@ fn word(standing: Standing) -> &'static str {
     }
 }
 
-/// Ids of other nodes with the same name: most likely the same machine, installed again.
+/// Returns the ids of other nodes with the same name, most likely the same host before a reinstall.
 fn same_name(state: &State, node: &Node) -> Vec<String> {
     let others = state.nodes.values().filter(|o| o.name == node.name && o.id != node.id);
     others.map(|other| other.id.to_string()).collect()

@@ -1,5 +1,5 @@
-//! Replaces the keys that a removed master knew: the CA, the data key with everything that is
-//! sealed with it, and the join token. One log entry replaces them all.
+//! Rotates the keys that a removed master knew: the CA, the data key with everything it encrypts,
+//! and the join token. One log entry replaces them all.
 
 use crate::membership::authority::{AUTHORITY, Authority, AuthorityRoomError, JOIN_TOKEN};
 use bramble_core::command::Command;
@@ -8,11 +8,11 @@ use bramble_net::{ClusterCa, JoinToken};
 use bramble_protocol::secret::Secret;
 
 impl Authority {
-    /// Replace the keys, as the leader.
+    /// Rotates the keys. Runs on the leader.
     ///
     /// # Errors
-    /// Too few masters answered, this one cannot decrypt the sealed data, or the log refuses: then
-    /// nothing has changed, and the call can be repeated.
+    /// Too few masters responded, this master cannot decrypt the data, or the proposal failed.
+    /// Nothing has changed then, and the call can be retried.
     pub(crate) async fn replace_keys(&self) -> Result<(), AuthorityRoomError> {
         let peers = self.peers.as_ref().ok_or(AuthorityRoomError::NoPeers)?;
         let drawn = self.vault.draw()?;
@@ -49,7 +49,7 @@ impl Authority {
         };
         self.propose.propose(Command::ReplaceKeys { keys: Box::new(keys) }).await?;
         tracing::warn!(
-            "the CA, the data key and the join token were replaced, since a master was removed"
+            "rotated the CA, data key and join token because a master was removed"
         );
         Ok(())
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Longest wait for one master's answer.
+/// Timeout for one master's response.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Pause between two rounds: without a leader, and with a known leader.
 const PAUSE_LEADERLESS: Duration = Duration::from_millis(500);
@@ -88,9 +88,9 @@ impl Peers {
                 let others = sightings.iter().filter(|seen| seen.node_id != self.own);
                 others.for_each(|seen| directory.hear(seen));
             }
-            Ok(Ok(_)) => tracing::debug!(node_id = %node, "a master did not greet back"),
-            Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "a master is not reached"),
-            Err(_) => tracing::debug!(node_id = %node, "a master does not answer in time"),
+            Ok(Ok(_)) => tracing::debug!(node_id = %node, "unexpected response to greeting"),
+            Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "failed to greet master"),
+            Err(_) => tracing::debug!(node_id = %node, "greeting to master timed out"),
         }
     }
 }

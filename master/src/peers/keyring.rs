@@ -1,5 +1,5 @@
-//! Gets a copy of the data key for this master: another master sends the key, this one seals it,
-//! and the leader stores the copy.
+//! Obtains this master's copy of the data key: another master sends the key, this master encrypts
+//! it, and the leader stores the copy.
 
 use super::message::{PeerReply, PeerRequest};
 use super::{Peers, others};
@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 
 /// Pause before other masters are asked again.
 const RETRY: Duration = Duration::from_millis(500);
-/// Pause once the leader has the copy: this master sees it only after it has read the log up to
-/// there.
+/// Retry delay after the leader has stored the copy. This master sees the copy only once its log
+/// has caught up.
 const KEPT_RETRY: Duration = Duration::from_secs(30);
-/// Longest wait for one master's answer.
+/// Timeout for one master's response.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 impl Peers {
@@ -57,8 +57,8 @@ impl Peers {
         }
     }
 
-    /// Ask the other masters to seal a data key that will replace the present one; returns the
-    /// copies from those that answer.
+    /// Asks the other masters to encrypt a new data key for themselves, and returns the copies from
+    /// those that respond.
     pub async fn collect_copies(
         &self,
         store: &Store,
@@ -71,7 +71,7 @@ impl Peers {
             match tokio::time::timeout(ANSWER_MAX, self.ask(&node, &request)).await {
                 Ok(Ok(PeerReply::Copy(copy))) => Some((node, copy)),
                 _ => {
-                    tracing::info!(node_id = %node, "no copy of the new data key from here yet");
+                    tracing::info!(node_id = %node, "master did not return a copy of the new data key");
                     None
                 }
             }
@@ -91,14 +91,14 @@ impl Peers {
         let copy = match vault.copy(&id, &bytes) {
             Ok(copy) => copy,
             Err(error) => {
-                tracing::error!(%error, "the data key was not sealed for this master");
+                tracing::error!(%error, "failed to encrypt the data key for this master");
                 return false;
             }
         };
         let handed_in = self.hand_in(propose, leader, id, copy).await;
         match &handed_in {
-            Ok(()) => tracing::info!("this master has its copy of the data key"),
-            Err(reason) => tracing::info!(reason, "the copy of the data key is not kept yet"),
+            Ok(()) => tracing::info!("stored this master's copy of the data key"),
+            Err(reason) => tracing::info!(reason, "failed to store this master's copy of the data key, will retry"),
         }
         handed_in.is_ok()
     }
@@ -111,9 +111,9 @@ impl Peers {
             let asked = self.ask(node, &PeerRequest::DataKey);
             match tokio::time::timeout(ANSWER_MAX, asked).await {
                 Ok(Ok(PeerReply::DataKey(Some(key)))) => return Some(key),
-                Ok(Ok(other)) => tracing::debug!(node_id = %node, ?other, "no data key from here"),
-                Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "no data key from here"),
-                Err(_) => tracing::debug!(node_id = %node, "no data key from here in time"),
+                Ok(Ok(other)) => tracing::debug!(node_id = %node, ?other, "master did not provide the data key"),
+                Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "failed to request the data key"),
+                Err(_) => tracing::debug!(node_id = %node, "data key request timed out"),
             }
         }
         None
@@ -136,7 +136,7 @@ impl Peers {
         match self.ask(&leader, &request).await.map_err(|error| error.to_string())? {
             PeerReply::Done => Ok(()),
             PeerReply::Refused(reason) => Err(reason),
-            _ => Err("the leader answered something else".into()),
+            _ => Err("unexpected response from the leader".into()),
         }
     }
 }

@@ -22,7 +22,7 @@ pub enum PeerRequest {
         id: String,
         copy: Sealed,
     },
-    /// Ask the leader to admit a machine that has proven its key to the sender.
+    /// Asks the leader to admit a node that has proven ownership of its key to the sender.
     Admit(Candidate),
     /// The leader asks the receiver to seal a copy of a new data key for itself.
     SealKey {
@@ -35,19 +35,18 @@ pub enum PeerRequest {
     },
     /// Ask the leader to replace the join token, at a user's request.
     RotateToken,
-    /// Ask for a new certificate: the sender is a member, but its certificate is from an earlier
-    /// authority.
+    /// Requests a new certificate for a member whose certificate is from an earlier CA.
     Certify,
 }
 
-/// A request, with the number of the sending process.
+/// A request with the sender's incarnation number.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Asked<R> {
     pub life: u64,
     pub request: R,
 }
 
-/// A reply, with the number of the answering process.
+/// A response with the responder's incarnation number.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Answered {
     pub life: u64,
@@ -69,7 +68,7 @@ pub enum PeerReply {
     Done,
     Admitted(Admitted),
     NotAdmitted(Refusal),
-    /// The answering master's copy of the data key.
+    /// The responding master's copy of the data key.
     Copy(Sealed),
     Removed(RemovedNode),
     /// The join token.

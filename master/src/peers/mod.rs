@@ -1,8 +1,8 @@
-//! The other masters: sends Raft's messages to them and answers theirs, and handles their other
-//! requests (addresses, the data key, admissions that only the leader can commit).
+//! Communication with other masters: Raft messages, addresses, the data key, and admissions that
+//! only the leader can commit.
 //!
-//! A master is identified by its key. For every link, the state says whether the master is still a
-//! member, and the directory gives its address.
+//! A master is identified by its key. The state determines whether a master is still a member, and
+//! the directory provides its address.
 
 mod greet;
 mod keyring;
@@ -22,12 +22,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// See the module.
+/// Client for requests to other masters.
 pub struct Peers {
     own: NodeId,
     links: Arc<Links>,
     callers: Arc<Callers>,
-    /// When each master last answered, and its feature level.
+    /// When each master last responded, and its feature level.
     heard: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
 }
 
@@ -36,7 +36,7 @@ impl Peers {
         Self { own, links, callers, heard: Mutex::default() }
     }
 
-    /// Masters that answered within this time.
+    /// Returns the masters that responded within `time`.
     pub fn answered_within(&self, time: Duration) -> Vec<NodeId> {
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.iter().filter(|(_, (at, _))| at.elapsed() < time).map(|(id, _)| id.clone()).collect()
@@ -52,10 +52,10 @@ impl Peers {
         self.links.endpoint().judged(Some(dismissal));
     }
 
-    /// Send one request to another master.
+    /// Sends one request to another master.
     ///
     /// # Errors
-    /// The master cannot be reached or does not answer.
+    /// The master is unreachable or does not respond.
     pub async fn ask(&self, node: &NodeId, request: &PeerRequest) -> Result<PeerReply, LinkError> {
         let asked = Asked { life: self.links.endpoint().life(), request };
         let answered = self.links.call::<_, Answered>(node, Alpn::Raft, &asked).await;
@@ -68,7 +68,7 @@ impl Peers {
         if !self.callers.is_the_one(node, life, &link).await {
             let dismissal = Dismissal::Cloned;
             dismissal.close(&link);
-            let reason = "a second machine with its key answered".to_string();
+            let reason = "a second host with the same node key responded".to_string();
             return Err(LinkError::Unreachable { node: node.clone(), reason });
         }
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);

@@ -25,7 +25,7 @@ thread_local! {
     static PLATTERS: RefCell<BTreeMap<PathBuf, Arc<Platter>>> = RefCell::default();
 }
 
-/// Let the voter of `dir` (see [`super::ConsensusConfig`]) keep its log on `platter`.
+/// Makes the voter in `dir` (see [`super::ConsensusConfig`]) store its log on the given fake disk.
 pub fn register(dir: &Path, platter: Arc<Platter>) {
     PLATTERS.with_borrow_mut(|platters| platters.insert(dir.join("log"), platter));
 }
@@ -39,7 +39,7 @@ pub(super) fn is_full(dir: &Path) -> bool {
     platter(&dir.join("log")).is_some_and(|platter| platter.is_full())
 }
 
-/// Whether this thread simulates: then no work may run on other threads.
+/// Returns whether this thread runs a simulation, in which case no work may run on other threads.
 pub(super) fn is_on() -> bool {
     PLATTERS.with_borrow(|platters| !platters.is_empty())
 }

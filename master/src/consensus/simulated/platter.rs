@@ -17,7 +17,7 @@ type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 /// Keys with their new values; `None` removes one.
 type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// The disk; it still exists after its voter has ended.
+/// An in-memory disk that outlives its voter.
 #[derive(Default)]
 pub struct Platter {
     content: Mutex<Content>,
@@ -38,8 +38,8 @@ struct Content {
 }
 
 impl Platter {
-    /// Make an empty disk; with `votes_unsynced` it has the bug that a vote is answered before it
-    /// is synced.
+    /// Creates an empty disk. `votes_unsynced` injects a bug: votes are acknowledged before they
+    /// are synced.
     pub fn new(votes_unsynced: bool) -> Self {
         Self { votes_unsynced, ..Self::default() }
     }
