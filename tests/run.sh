@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# What `make test` runs: every test that needs no virtual machine, and at its end what that was.
+# Run every test that needs no virtual machine (`make test`), and print a summary.
 #
-# The simulation keeps its own time, whatever runs beside it: it takes what the others leave idle. After it
-# the make target IDLE is made, if one is given.
+# The simulation uses virtual time, so it runs at idle priority beside the other tests. If IDLE is set,
+# that command runs after it at the same priority.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH" JOBS=${JOBS:-2}
@@ -25,7 +25,7 @@ export BRAMBLE_PREVIOUS
 cargo test --locked -j "$JOBS" --workspace --test simulation --no-run
 simulate() {
     cargo test --locked -j "$JOBS" --workspace --test simulation
-    [[ -z ${IDLE:-} ]] || make --no-print-directory "$IDLE"
+    bash -c "${IDLE:-}"
 }
 export -f simulate
 setsid tests/idle.sh bash -euc simulate > "$logs/simulation.log" 2>&1 < /dev/null &
