@@ -1,9 +1,8 @@
-//! What an agent decides by itself while no master can be reached: when a task that ended is
-//! started again, and when one is stopped.
+//! Decides when a disconnected agent (one that reaches no master) restarts or stops a task.
 //!
-//! This module owns the rules and keeps no state: the caller passes times, as milliseconds on the
-//! clock of the agent's boot. A restart keeps the same task, so that the cluster sees nothing new
-//! when masters are back. A task whose end the cluster knows, or must decide on, is never touched.
+//! The rules are stateless: the caller passes times in milliseconds on the agent's boot clock. A
+//! restart reuses the task, so the cluster sees no new task after the agent reconnects. A task is
+//! left as it is if the cluster knows of its exit or must decide on it.
 
 use crate::labels::duration_ms;
 use crate::machine::after_failure;
@@ -11,34 +10,34 @@ use crate::model::{
     AfterEnd, AlonePolicy, App, BackoffStrategy, LABEL_ON_PARTITION, LaunchDelay, TaskState, Time,
 };
 
-/// How long an agent without a session leaves the decision about an ended task to the masters, in
-/// milliseconds: meanwhile another leader may take over, and would replace the task too.
+/// How long a disconnected agent leaves an exited task to the masters. In that time a new leader
+/// may take over, and would also replace the task.
 pub const ALONE_AFTER_MS: u64 = 3_000;
 
-/// What the agent knows of a task that has ended.
+/// The agent's view of an exited task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// Its assignment says that it is to run.
+    /// The assignment says that the task should run.
     pub wanted: bool,
-    /// A master has committed the end: the cluster decides what follows.
+    /// A master has committed the exit, so the cluster decides what follows.
     pub acknowledged: bool,
     /// The agent stopped it because the node was shut down.
     pub went_down: bool,
     /// The agent stopped it because the node was disconnected for longer than the app allows.
     pub cut_off: bool,
-    /// How it ended, and how often the agent has started it again before.
+    /// The terminal state, and the number of earlier local restarts.
     pub state: TaskState,
     pub restarts: u32,
-    /// Not to be started again before this moment, because the task failed before.
+    /// The earliest restart time, from the backoff after earlier failures.
     pub not_before_ms: u64,
 }
 
-/// When an ended task is to be started again by an agent without a session since `without_ms`;
-/// `None`: never, in the present situation.
+/// Returns when an agent disconnected since `without_ms` should restart an exited task, or `None`
+/// if it should not.
 ///
-/// A task under a lease is not started again, even while the lease lasts: a master may have
-/// recorded its end without the agent's knowledge, and another task may run already. An
-/// irreplaceable task can run nowhere else, so it is restarted for as long as it is assigned.
+/// A leased task is not restarted, even while the lease lasts: a master may have recorded its exit
+/// without the agent's knowledge, and a replacement may already be running. An irreplaceable task
+/// can run nowhere else, so it is restarted for as long as it is assigned.
 pub fn restart_at(policy: &AlonePolicy, ended: &Ended, without_ms: u64) -> Option<u64> {
     let over = match policy.after_end {
         AfterEnd::Again => false,
@@ -51,13 +50,13 @@ pub fn restart_at(policy: &AlonePolicy, ended: &Ended, without_ms: u64) -> Optio
     (!no && !stopped_before).then_some(at)
 }
 
-/// When a task is to be stopped by an agent without a session since `without_ms`; `None`: never.
+/// Returns when an agent disconnected since `without_ms` must stop a task; `None` means never.
 pub fn stop_at(policy: &AlonePolicy, without_ms: u64) -> Option<u64> {
     policy.stop_after_ms.map(|after| without_ms.saturating_add(after))
 }
 
-/// The delay that follows an end at `now_ms`, computed as the masters do (Marathon, section 8:
-/// every ending but a kill makes the next launch wait).
+/// Returns the launch delay after an exit at `now_ms`, computed as on the masters (Marathon,
+/// section 8: every exit except a kill delays the next launch).
 pub fn delay_after(
     earlier: LaunchDelay,
     state: TaskState,
@@ -70,11 +69,11 @@ pub fn delay_after(
     }
 }
 
-/// Read from an app's label after how many milliseconds without masters its tasks stop; `None` =
-/// keep running.
+/// Parses the label that sets after how many milliseconds without a master the app's tasks stop.
+/// `None` means that they keep running.
 ///
 /// # Errors
-/// The correct form of the label.
+/// Returns a description of the valid format.
 pub fn on_partition(app: &App) -> Result<Option<u64>, String> {
     let Some(value) = app.labels.get(LABEL_ON_PARTITION).map(|value| value.trim()) else {
         return Ok(None);
@@ -84,7 +83,7 @@ pub fn on_partition(app: &App) -> Result<Option<u64>, String> {
     }
     let after = value.strip_prefix("stop:").and_then(|time| duration_ms(time.trim()).ok());
     after.map(Some).ok_or_else(|| {
-        "must be keep, or stop: and a time from 1s to 7d, for example stop:60s".to_string()
+        "must be keep, or stop: followed by a duration from 1s to 7d, for example stop:60s".to_string()
     })
 }
 
@@ -186,8 +185,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-        /// In no case is a task started before the grace time or its delay is over, or only to be
-        /// stopped at once; and no task is started whose restart this agent may not decide.
+        /// A task is never restarted before the grace period and its backoff have passed, only to
+        /// be stopped immediately, or when the decision is not this agent's.
         #[test]
         fn restarts_are_late_enough_and_last(
             wanted: bool, acknowledged: bool, went_down: bool, leased: bool,

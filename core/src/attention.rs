@@ -1,20 +1,20 @@
-//! What needs a person: a machine or an app, what is wrong with it, and what to do.
+//! Alerts: the affected node, app or job, the problem, and the remedy.
 
 use crate::model::{
     AgentId, AppId, AppRecord, Instance, JobName, JobRecord, State, Time, Trigger, Trouble, Vitals,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Milliseconds without a place after which somebody should know.
+/// How long an instance may stay unscheduled before it raises an alert.
 const WAITS_TOO_LONG_MS: u64 = 10_000;
 
-/// The same for runs of jobs: hundreds may be due at once, and wait for their turn.
+/// The same for job runs. It is longer because hundreds may be due at once and queue up.
 const RUN_WAITS_TOO_LONG_MS: u64 = 60_000;
 
-/// Milliseconds for which repeated failures count.
+/// The window in which repeated failures count.
 const FAILED_LATELY_MS: u64 = 5 * 60_000;
 
-/// What is wrong.
+/// The problem that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Concern {
     MachineAway,
@@ -25,23 +25,23 @@ pub enum Concern {
     HostNetwork,
     /// Data on the node is missing or damaged.
     Storage,
-    /// The tasks end again and again, on so many machines.
+    /// The app's tasks fail repeatedly, on this many nodes.
     AppFails {
         machines: usize,
     },
-    /// No machine has room, or a secret is missing.
+    /// No node has capacity, or a secret is missing.
     AppWaits {
         for_secret: bool,
     },
-    /// A new version is on trial until somebody decides.
+    /// A canary or blue/green deployment awaits promotion.
     WaitsForYou,
-    /// The last run failed, with all its tries, or nobody knows how it ended.
+    /// The last run failed after all retries, or its outcome is unknown.
     JobFailed,
-    /// A run finds no machine.
+    /// A run cannot be scheduled.
     JobWaits,
 }
 
-/// Whom it concerns.
+/// The subject of an alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     Machine { id: AgentId, name: String },
@@ -53,12 +53,12 @@ pub enum Subject {
 pub struct Attention {
     pub subject: Subject,
     pub concern: Concern,
-    /// What more is known of it, for people.
+    /// Human-readable details.
     pub detail: String,
 }
 
 impl Subject {
-    /// How people call it.
+    /// Returns the display name.
     pub fn name(&self) -> &str {
         match self {
             Subject::Machine { name, .. } => name,
@@ -69,7 +69,7 @@ impl Subject {
 }
 
 impl Concern {
-    /// All kinds, for those who count them.
+    /// Every value of [`Self::kind`], for metrics.
     pub const KINDS: [&'static str; 11] = [
         "machine-away",
         "undervoltage",
@@ -84,7 +84,7 @@ impl Concern {
         "job-waits",
     ];
 
-    /// For programs.
+    /// Returns the machine-readable name.
     pub fn kind(self) -> &'static str {
         match self {
             Concern::MachineAway => "machine-away",
@@ -107,39 +107,40 @@ impl Attention {
         Self { subject, concern, detail: String::new() }
     }
 
-    /// What is wrong.
+    /// Describes the problem.
     pub fn describe(&self) -> String {
         match self.concern {
-            Concern::MachineAway => "does not answer".into(),
-            Concern::Undervoltage => "its power supply is too weak".into(),
-            Concern::Throttled => "is slowed down by heat or a weak power supply".into(),
-            Concern::DiskFull => "its disk is almost full".into(),
+            Concern::MachineAway => "node is unreachable".into(),
+            Concern::Undervoltage => "undervoltage detected".into(),
+            Concern::Throttled => "throttled by heat or undervoltage".into(),
+            Concern::DiskFull => "disk is almost full".into(),
             Concern::HostNetwork => "container networking is degraded".into(),
-            Concern::Storage => "data on its disk is missing or damaged".into(),
-            Concern::AppFails { machines: 0 | 1 } => "its tasks fail".into(),
-            Concern::AppFails { machines } => format!("its tasks fail on {machines} machines"),
-            Concern::AppWaits { for_secret: false } => "waits for a machine with room".into(),
-            Concern::AppWaits { for_secret: true } => "waits for a secret that is not there".into(),
-            Concern::WaitsForYou => "a new version waits for your decision".into(),
+            Concern::Storage => "data on disk is missing or damaged".into(),
+            Concern::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
+            Concern::AppFails { machines } => format!("tasks are failing on {machines} nodes"),
+            Concern::AppWaits { for_secret: false } => "waiting for a node with enough capacity".into(),
+            Concern::AppWaits { for_secret: true } => "waiting for a missing secret".into(),
+            Concern::WaitsForYou => "new version is awaiting promotion".into(),
             Concern::JobFailed if self.detail.is_empty() => {
                 "the last run of this job failed".into()
             }
             Concern::JobFailed => format!("the last run of this job failed: {}", self.detail),
-            Concern::JobWaits => "a run of this job waits for a machine with room".into(),
+            Concern::JobWaits => "job run is waiting for a node with enough capacity".into(),
         }
     }
 
-    /// What to do.
+    /// Returns the suggested fix.
     pub fn remedy(&self) -> String {
         let name = self.subject.name().trim_start_matches('/');
         match self.concern {
             Concern::MachineAway => {
                 format!(
-                    "check its power and network; if it is gone for ever: bramble rm-node {name}"
+                    "check its power and network; to remove it permanently: bramble rm-node \
+                     {name}"
                 )
             }
             Concern::Undervoltage => "use a stronger power supply and a short cable".into(),
-            Concern::Throttled => "cool it, or use a stronger power supply".into(),
+            Concern::Throttled => "improve cooling, or use a stronger power supply".into(),
             Concern::DiskFull => "bramble images prune; bramble volume ls".into(),
             Concern::HostNetwork | Concern::Storage => "bramble doctor".into(),
             Concern::AppFails { .. } | Concern::AppWaits { .. } | Concern::JobWaits => {
@@ -151,7 +152,7 @@ impl Attention {
     }
 }
 
-/// Everything that needs a person now; `vitals` are those of the machines that have told them.
+/// Returns all current alerts. `vitals` covers the nodes that have reported them.
 pub fn attention(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Time) -> Vec<Attention> {
     let machines = state.agents.values().flat_map(|agent| {
         let subject = Subject::Machine { id: agent.id.clone(), name: agent.name.clone() };
@@ -178,7 +179,8 @@ pub fn attention(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Time) -
     machines.chain(apps).chain(jobs).chain(waiting).collect()
 }
 
-/// The job of a run that has found no machine for long. Who started a single run is told by it.
+/// Returns the job of a run that has been unschedulable for too long. One-off runs are excluded,
+/// because the user who started one is informed directly.
 fn waits_too_long<'a>(state: &'a State, one: &Instance, now: Time) -> Option<&'a JobName> {
     let run = one.owner.run().filter(|run| one.is_waiting() && run.delay.until <= now)?;
     let record = state.jobs.get(&run.job).filter(|of| of.job.trigger != Trigger::Single)?;
@@ -187,7 +189,8 @@ fn waits_too_long<'a>(state: &'a State, one: &Instance, now: Time) -> Option<&'a
     long.then_some(&record.job.name)
 }
 
-/// Whether somebody should look at a job. Who started a single run has seen its end.
+/// Returns whether a job's failure raises an alert. The user who started a one-off run has already
+/// seen its result.
 fn has_failed(record: &JobRecord) -> bool {
     let job = &record.job;
     let counts = job.trigger != Trigger::Single && !job.disabled;
@@ -207,7 +210,7 @@ fn of_machine(vitals: &Vitals) -> Vec<Concern> {
     power.into_iter().chain(disk).chain(alerts.into_iter().flatten()).collect()
 }
 
-/// What is wrong with an app, if anything.
+/// Returns the app's alert, if any.
 pub fn of_app(state: &State, record: &AppRecord, now: Time) -> Option<Concern> {
     let id = &record.app.id;
     // Between two failures a task may run for a moment.

@@ -1,15 +1,14 @@
-//! Decides which masters become learners or voters, and which leave Raft, from what the leader
-//! sees.
+//! Decides, from the leader's view, which masters are voters or learners and which leave Raft.
 //!
-//! 1 -> 3 -> 5 voters as masters are added. Two masters are one voter and one learner, four are
-//! three voters and one learner: an even number of voters would survive no more failures, and one
-//! more master would have to answer. The vote of a voter that is gone for good passes to a live
-//! learner; without one, the voter keeps its vote unless fewer voters survive more failures.
+//! The voter count grows 1 -> 3 -> 5 as masters are added. Two masters are one voter and one
+//! learner, and four are three voters and one learner: an even number of voters tolerates no more
+//! failures but needs a larger quorum. A dead voter is replaced by a live learner. If there is
+//! none, it keeps its vote unless a smaller voter set tolerates more failures.
 
 use crate::model::NodeId;
 use std::collections::BTreeSet;
 
-/// Largest number of voters: more would slow every write and survive few more failures.
+/// Maximum number of voters. More would slow every write and tolerate few more failures.
 pub const VOTERS_MAX: u32 = 5;
 
 /// A master's present role in Raft.
@@ -24,11 +23,11 @@ pub enum Standing {
 /// How far the leader can rely on a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// It answers, its log is nearly as long as the leader's, and it has the data key.
+    /// The master responds, has nearly caught up with the leader's log, and has the data key.
     Ready,
-    /// It answers, or did until a moment ago; it may keep a vote but must not get one now.
+    /// The master responds, or did until recently. It may keep a vote but must not be promoted.
     Unsure,
-    /// It has not answered for so long that its vote may go to another master.
+    /// The master has been unreachable for so long that another may replace it as a voter.
     Gone,
 }
 
@@ -38,7 +37,7 @@ pub struct Seen {
     pub id: NodeId,
     pub standing: Standing,
     pub liveness: Liveness,
-    /// Whether the cluster still has it as a master.
+    /// Whether the cluster state still lists the node as a master.
     pub admitted: bool,
 }
 
@@ -46,15 +45,15 @@ pub struct Seen {
 /// from the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Replicate to it, without a vote.
+    /// Replicate the log to this master, without a vote.
     AddLearner(NodeId),
-    /// Let exactly these vote. A master that loses its vote stays a learner.
+    /// Set the voters. A demoted master remains a learner.
     SetVoters(BTreeSet<NodeId>),
-    /// Forget a learner.
+    /// Remove a learner.
     Remove(NodeId),
 }
 
-/// Decide the next change as the leader `own`; `None` when nothing has to change.
+/// Returns the next membership change for the leader `own`, if one is needed.
 pub fn next(own: &NodeId, masters: &[Seen]) -> Option<Change> {
     let voters = ids(masters, |m| m.standing == Standing::Voter);
     if let Some(change) = part(own, masters, &voters) {
@@ -76,7 +75,7 @@ pub fn next(own: &NodeId, masters: &[Seen]) -> Option<Change> {
     Some(Change::SetVoters(voters.into_iter().chain(ready.into_iter().take(more)).collect()))
 }
 
-/// Take removed masters out of Raft: first their vote, then the replication of the log to them.
+/// Takes removed masters out of Raft: demotes them first, then stops replicating to them.
 fn part(own: &NodeId, masters: &[Seen], voters: &BTreeSet<NodeId>) -> Option<Change> {
     let parting = masters.iter().find(|m| !m.admitted && m.standing != Standing::Outside)?;
     if parting.standing == Standing::Learner {
@@ -88,8 +87,8 @@ fn part(own: &NodeId, masters: &[Seen], voters: &BTreeSet<NodeId>) -> Option<Cha
     }
     let mut left = voters.clone();
     left.remove(&parting.id);
-    // An even number of voters survives no more failures than one voter fewer, so one more loses
-    // its vote; never the leader.
+    // An even number of voters tolerates no more failures than one fewer, so another voter is
+    // demoted, but never the leader.
     if left.len().is_multiple_of(2) && left.len() > 1 {
         let spare =
             masters.iter().filter(|m| left.contains(&m.id) && m.id != *own).max_by_key(|m| {
@@ -100,15 +99,14 @@ fn part(own: &NodeId, masters: &[Seen], voters: &BTreeSet<NodeId>) -> Option<Cha
     (!left.is_empty()).then_some(Change::SetVoters(left))
 }
 
-/// Give the vote of `lost` to the first candidate.
+/// Replaces the voter `lost` with the first candidate.
 fn replace(voters: &BTreeSet<NodeId>, lost: &NodeId, ready: &[NodeId]) -> Option<Change> {
     let heir = ready.first()?;
     let others = voters.iter().filter(|id| *id != lost).cloned();
     Some(Change::SetVoters(others.chain([heir.clone()]).collect()))
 }
 
-/// Go on without voters that are gone, if the remaining voters then survive more failures than
-/// before.
+/// Drops dead voters if the remaining set then tolerates more failures.
 fn shrink(voters: &BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> Option<Change> {
     let left: BTreeSet<NodeId> = voters.difference(gone).cloned().collect();
     let borne_now = left.len().checked_sub(voters.len() / 2 + 1)?;
@@ -116,7 +114,7 @@ fn shrink(voters: &BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> Option<Change> 
     (!left.len().is_multiple_of(2) && borne_then > borne_now).then_some(Change::SetVoters(left))
 }
 
-/// The largest odd number of voters that this many masters allow.
+/// Returns the largest allowed odd number of voters for this many masters.
 fn grown(masters: usize) -> usize {
     let most = masters.min(VOTERS_MAX as usize);
     if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }

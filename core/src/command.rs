@@ -1,4 +1,4 @@
-//! Every write the cluster can make, and the reasons to refuse one.
+//! The commands that change cluster state, and the reasons for rejecting them.
 
 use crate::model::*;
 use serde::{Deserialize, Serialize};
@@ -23,16 +23,16 @@ pub struct Requester {
     pub client_ip: String,
     /// The path of the request.
     pub uri: String,
-    /// The user who sent it; `None`: somebody on the machine itself, or nobody was asked.
+    /// The authenticated user; `None` for a local client or if no authentication was required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The request was about one app or pod as a whole, which Marathon's clients are told of.
+    /// The request targeted a whole app or pod, which is reported to Marathon clients.
     pub of_one_app: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The founder writes the identity of the cluster. Refused if already founded.
+    /// Bootstrap the cluster by recording its identity. Rejected if already bootstrapped.
     Found { cluster: Cluster, founder: Node },
     /// Admit a node, or update the name and role of one already admitted.
     AdmitNode { node: Node },
@@ -44,18 +44,18 @@ pub enum Command {
     },
     /// An agent (re)appeared with these resources.
     RegisterAgent { agent: Agent },
-    /// Whether an agent has a session.
+    /// Record whether an agent has a session.
     SetReachable { agent_id: AgentId, reachable: bool },
     /// Create, change, restart or remove apps in one deployment.
     ChangeApps { deployment_id: DeploymentId, changes: Vec<AppChange>, force: bool },
-    /// Give an app another number of instances because of its load; nothing changes if it has another
-    /// version by now. Deployments of others are left alone.
+    /// Autoscale an app. Does nothing if the app's version has changed since, and does not
+    /// interfere with other deployments.
     Scale {
         deployment_id: DeploymentId,
         app_id: AppId,
         version: Time,
         instances: u32,
-        /// For its history.
+        /// Recorded in the app's history.
         reason: String,
     },
     /// The step `from_step` is done: go to the next, or finish after the last.
@@ -71,11 +71,11 @@ pub enum Command {
     Assign { assignments: Vec<Placed> },
     /// Statuses as agents reported them.
     RecordStatus { statuses: Vec<TaskStatus> },
-    /// Let an app launch at once.
+    /// Reset an app's launch delay.
     ResetDelay { app_id: AppId },
-    /// Post events to this URL; no change if they are posted there already.
+    /// Subscribe this URL to events. Idempotent.
     AddCallback { url: String },
-    /// Post no more events to this URL; no change if none are posted there.
+    /// Unsubscribe this URL from events. Idempotent.
     RemoveCallback { url: String },
     /// Change groups and the apps in them in one deployment: first the groups, then the apps.
     ChangeGroup {
@@ -85,105 +85,101 @@ pub enum Command {
         groups: Vec<GroupChange>,
         apps: Vec<AppChange>,
         force: bool,
-        /// The deployment that this one takes back: it ends, and locks none of the apps of this
-        /// change.
+        /// The deployment that this one rolls back. It is cancelled, and its locks do not block
+        /// this change.
         #[serde(default)]
         replaces: Option<DeploymentId>,
     },
-    /// Say whether apps of a top-level group must use its role. Starts no deployment.
+    /// Set whether apps of a top-level group must use its role. Starts no deployment.
     EnforceRole { group: GroupId, enforce: bool },
-    /// Keep a master's sealed copy of the data key; the first one makes it the cluster's. Refused
-    /// if the cluster has another.
+    /// Store a master's encrypted copy of the data key. The first copy sets the cluster's key; a
+    /// copy of a different key is rejected.
     KeepDataKey { id: String, node_id: NodeId, copy: Sealed },
-    /// Keep what admits nodes (the authority's key, the join token), sealed with the data key of
-    /// this id.
+    /// Store the CA key and the join token, encrypted with the data key `key_id`.
     KeepAuthority { key_id: String, authority: Sealed, join_token: Sealed },
-    /// Create or replace a secret, sealed with the data key of this id.
+    /// Create or replace a secret, encrypted with the data key `key_id`.
     PutSecret { name: String, key_id: String, value: Sealed },
     /// Remove a secret; tasks that have it keep it.
     RemoveSecret { name: String },
     /// Resize running tasks to the size that their app has now. Each is checked again; a task that
     /// cannot be resized stays as it is.
     Resize { app_id: AppId, ids: Vec<InstanceId> },
-    /// Stop instances and give up their volumes: the data is removed.
+    /// Stop instances and delete their volumes, including the data.
     Wipe { ids: Vec<InstanceId> },
-    /// An agent has removed the data of volumes that were given up.
+    /// An agent has deleted the data of released volumes.
     ForgetVolumes { agent_id: AgentId, ids: Vec<VolumeId> },
-    /// Take a deployment back: everything that it changed becomes as it was, and nothing else
-    /// changes.
+    /// Roll back a deployment. Reverts everything that it changed, and nothing else.
     RollBack { id: DeploymentId, deployment_id: DeploymentId, reason: UndoReason },
-    /// Record how far the new versions of a deployment have come.
+    /// Record the progress of a deployment's rollouts.
     ReviewRollouts { id: DeploymentId },
-    /// Let the waiting new versions replace the old ones.
+    /// Promote the canary or blue/green versions of a deployment.
     Promote { id: DeploymentId },
-    /// Add waiting instances of the version that is kept up while another is on trial.
+    /// Add waiting instances of the stable version during a rollout.
     AddStable { app_id: AppId, ids: Vec<InstanceId> },
-    /// Give up a volume that no task uses: one of a parked instance, which is forgotten with all of
-    /// its volumes, or one that belongs to no instance.
+    /// Release an unused volume: either an orphan, or a volume of a parked instance, which is then
+    /// removed with all of its volumes.
     GiveUpVolume { agent_id: AgentId, id: VolumeId },
-    /// Change what users set for an agent: its attributes, and the roles it lends to.
+    /// Change an agent's user-defined attributes and the roles that it lends resources to.
     ChangeAgent { agent_id: AgentId, change: AgentChange },
-    /// Stop counting instances whose agent has been away for long; another instance is launched for
-    /// each.
+    /// Mark long-unreachable instances as inactive, so that each is replaced.
     Deactivate { ids: Vec<InstanceId> },
-    /// Forget instances whose agent is away for good. If the agent returns, it stops their tasks.
+    /// Remove instances whose agent is considered lost. If the agent returns, it stops their tasks.
     Expunge { ids: Vec<InstanceId> },
     /// Remove a node: it is no longer a member, its tasks are replaced, and the join secret is
     /// changed, so that the node cannot join again by itself.
     RemoveNode { node_id: NodeId, join_secret_sha256: String, sealed: Option<SealedToken> },
-    /// Replace the CA, the data key and the join secret. Refused when a secret has changed since
-    /// they were sealed.
+    /// Replace the CA, the data key and the join secret. Rejected if a secret has changed since the
+    /// secrets were re-encrypted.
     ReplaceKeys { keys: Box<NewKeys> },
-    /// Give an agent no more tasks, and move the tasks that it has.
+    /// Stop scheduling on an agent and migrate its tasks.
     Drain { agent_id: AgentId },
-    /// Let a drained agent take tasks again; tasks that have not moved stay.
+    /// Resume scheduling on a drained agent. Tasks that have not migrated stay.
     Undrain { agent_id: AgentId },
     /// Move a task only to balance the load.
     Rebalance { task_id: TaskId },
-    /// Keep tasks in place that were to move only to balance the load, and could not.
+    /// Cancel rebalancing moves that could not complete.
     EndRebalance { task_ids: Vec<TaskId> },
     /// Every master has the features of this level: see [`crate::level`].
     RaiseLevel { level: u32 },
-    /// These images were loaded: each name means one of these digests from now on. Without digests,
-    /// the name is bound to no image.
+    /// Bind the names of loaded images to their digests. An empty set unbinds the name.
     NameImages { images: BTreeMap<String, BTreeSet<String>> },
     /// Create, change or remove a user of the API.
     ChangeUser { name: String, change: UserChange },
-    /// Create a job, or replace it; its past stays.
+    /// Create or replace a job, keeping its history.
     PutJob {
         job: Box<Job>,
-        /// When it starts next, and how often, by its schedule.
+        /// The next start time and the remaining repetitions, from the schedule.
         next: Option<Time>,
         left: Option<u32>,
-        /// What a new job has behind it elsewhere.
+        /// Run counts that a new job carries over from elsewhere.
         counts: RunCounts,
     },
     /// Remove a job, and kill its runs.
     RemoveJob { name: JobName },
-    /// Start what is due. The times were computed by the leader, as masters may have different time
-    /// zone databases.
+    /// Start due runs. The leader computes the times, because masters may have different time zone
+    /// databases.
     StartRuns {
         due: Vec<DueRun>,
-        /// The date by which they are due.
+        /// The wall-clock time at which the runs were found due.
         at: Time,
     },
     /// Start a job now.
     RunJob {
         name: JobName,
-        /// What this run does, if it is not what the job says.
+        /// Overrides the job's definition for this run.
         app: Option<Box<App>>,
     },
-    /// Count a job as successful, so that others start that wait for it.
+    /// Mark a job as successful, so that its dependent jobs start.
     SucceedJob { name: JobName },
     /// Stop runs of jobs; those that are `overdue` count as failed.
     StopRuns { ids: Vec<InstanceId>, overdue: bool },
-    /// What a run says of itself, by the id of its task.
+    /// A report from a run, identified by its task id.
     ReportRun { name: JobName, task_id: TaskId, report: RunReport },
-    /// A person stops an app that went to zero by itself.
+    /// A user stops an app that has scaled to zero.
     StayStopped { app_id: AppId },
     /// Replace the cluster's settings. From [`crate::level::SETTINGS`] on, like the next command.
     PutSettings { settings: ClusterSettings },
-    /// An agent that no node could reach is back, and has not restarted.
+    /// An agent that no node could reach has reconnected without restarting.
     RecordDropout { agent_id: AgentId },
 }
 
@@ -242,38 +238,38 @@ impl Command {
     }
 }
 
-/// What a run says of itself.
+/// A report from a job run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunReport {
-    /// It has processed so many more elements.
+    /// The run has processed this many more elements.
     Progress(u64),
-    /// Its work has ended with this status code.
+    /// The run has finished with this status code.
     End(i32),
 }
 
-/// A job whose time has come.
+/// A job that is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRun {
     pub job: JobName,
-    /// The due time: nothing happens if the job has another one by now.
+    /// The due time. Nothing happens if the job's due time has changed since.
     pub due: Time,
     pub deal: Deal,
     pub next: Option<Time>,
 }
 
-/// What becomes of a due time.
+/// The action to take for a due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deal {
     Start,
-    /// It is left out.
+    /// Skip this run.
     Skip,
-    /// It was computed with a clock that was far ahead.
+    /// Recompute the time, which came from a clock that was far ahead.
     Correct,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UserChange {
-    /// Create the user, or change what is given. An empty password removes the one there is.
+    /// Create the user, or update the given fields. An empty password removes the password.
     Put {
         password: Option<String>,
         rights: Option<Rights>,
@@ -336,7 +332,7 @@ pub enum GroupChange {
     Remove(GroupId),
 }
 
-/// A place for an instance.
+/// The scheduler's placement of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placed {
     pub instance_id: InstanceId,
@@ -350,20 +346,20 @@ pub struct Placed {
 /// Why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Rejection {
-    #[error("the cluster is already founded")]
+    #[error("the cluster is already bootstrapped")]
     AlreadyFounded,
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     #[error("an app with id [{0}] already exists")]
     AppExists(AppId),
     #[error("app '{0}' does not exist")]
     AppUnknown(AppId),
     /// `/a` cannot be an app while `/a/b` is one.
-    #[error("app '{0}' is in the way of '{1}'")]
+    #[error("app '{0}' conflicts with '{1}'")]
     PathTaken(AppId, AppId),
     #[error("app is locked by deployments {0:?}")]
     Locked(Vec<DeploymentId>),
-    #[error("{max} deployments are running already")]
+    #[error("too many running deployments (limit {max})")]
     DeploymentsFull { max: u32 },
     #[error("deployment {0} does not exist")]
     DeploymentUnknown(DeploymentId),
@@ -375,9 +371,9 @@ pub enum Rejection {
     AgentUnknown(AgentId),
     #[error("agent {0} is not an admitted node")]
     NotAdmitted(AgentId),
-    #[error("instance id {0} is taken")]
+    #[error("instance id {0} already exists")]
     InstanceExists(InstanceId),
-    #[error("{max} event callbacks are subscribed already")]
+    #[error("too many event callbacks (limit {max})")]
     CallbacksFull { max: u32 },
     #[error("group '{0}' does not exist")]
     GroupUnknown(GroupId),
@@ -386,65 +382,67 @@ pub enum Rejection {
     #[error("the dependency graph has cycles")]
     DependencyCycle,
     /// The state finds instances by the path in their id.
-    #[error("instance id {0} is not one of app '{1}'")]
+    #[error("instance id {0} does not belong to app '{1}'")]
     InstanceMisnamed(InstanceId, AppId),
     #[error("a pod with id [{0}] already exists")]
     PodExists(AppId),
-    #[error("the cluster's data key is another one")]
+    #[error("the cluster uses a different data key")]
     OtherDataKey,
-    #[error("there are {max} secrets already: remove one that is not needed")]
+    #[error("too many secrets (limit {max}). Remove an unused secret")]
     SecretsFull { max: u32 },
-    #[error("all secrets together would be over {max_bytes} bytes: remove what is not needed")]
+    #[error("the total size of secrets would exceed {max_bytes} bytes. Remove unused secrets")]
     SecretsTooLarge { max_bytes: u64 },
     #[error("secret '{0}' does not exist")]
     SecretUnknown(String),
-    #[error("deployment {0} is neither canary nor blue-green: there is nothing to withdraw")]
+    #[error("cannot withdraw deployment {0}: it is not a canary or blue/green deployment")]
     NotStaged(DeploymentId),
-    #[error("deployment {id} does not wait to be promoted{}", not_ready(still))]
+    #[error("deployment {id} is not awaiting promotion{}", not_ready(still))]
     NotWaiting {
         id: DeploymentId,
         /// Apps whose new instances are not all ready.
         still: Vec<AppId>,
     },
-    #[error("deployment {0} still has time")]
+    #[error("deployment {0} has not exceeded its deadline")]
     NotOverdue(DeploymentId),
-    /// Its instance runs, or is to run.
+    /// The volume's instance is running or about to run.
     #[error("volume {0} is in use")]
     VolumeInUse(VolumeId),
-    #[error("node {0} is no member of the cluster")]
+    #[error("node {0} is not a member of the cluster")]
     NodeUnknown(NodeId),
     #[error(
-        "node {0} is the last master: remove it and there is no cluster; `bramble down` ends it"
+        "cannot remove node {0}: it is the last master. Use `bramble down` to stop the \
+         cluster"
     )]
     LastMaster(NodeId),
-    #[error("a secret has changed meanwhile")]
+    #[error("a secret was changed concurrently")]
     SecretsChanged,
     #[error(
-        "not all masters have a version with jobs yet: `bramble status` shows them, and update-grace \
-         how long an update can be taken back"
+        "jobs are not available until all masters are updated and the rollback window \
+         (update-grace) has passed. Run `bramble status` to see their versions"
     )]
     JobsTooEarly,
     #[error("Job '{0}' not found")]
     JobUnknown(JobName),
-    #[error("task '{0}' is not the last one of a known run: a run has its id in $mesos_task_id")]
+    #[error("task '{0}' is not the latest task of a known run. A run finds its id in \
+         $mesos_task_id")]
     RunUnknown(TaskId),
-    #[error("job '{job}': its parent '{parent}' does not exist: create that one first")]
+    #[error("job '{job}': parent '{parent}' does not exist. Create the parent first")]
     ParentUnknown { job: JobName, parent: JobName },
-    #[error("job '{0}' would wait for itself, through its parents")]
+    #[error("job '{0}' would depend on itself through its parents")]
     JobCycle(JobName),
-    #[error("there are {max} jobs already: remove one that is not needed")]
+    #[error("too many jobs (limit {max}). Remove an unused job")]
     JobsFull { max: u32 },
-    #[error("job '{name}' has {max} runs under way already")]
+    #[error("job '{name}' has too many active runs (limit {max})")]
     RunsFull { name: JobName, max: u32 },
     #[error("user '{0}' does not exist")]
     UserUnknown(String),
     #[error("user '{user}' has no token '{name}'")]
     TokenUnknown { user: String, name: String },
-    #[error("there are {max} users already: remove one that is not needed")]
+    #[error("too many users (limit {max}). Remove an unused user")]
     UsersFull { max: u32 },
-    #[error("a user has at most {max} tokens: remove one that is not needed")]
+    #[error("too many tokens for this user (limit {max}). Remove an unused token")]
     TokensFull { max: u32 },
-    #[error("an agent has at most {max} attributes set, and roles")]
+    #[error("an agent can have at most {max} custom attributes and at most {max} roles")]
     AgentSettingsFull { max: u32 },
 }
 

@@ -3,14 +3,14 @@
 use crate::model::TaskId;
 use std::collections::BTreeMap;
 
-/// The state that one task is to reach.
+/// The desired state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub run: bool,
     pub kill_grace_ms: u64,
 }
 
-/// What the agent sees of one task.
+/// The observed state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// Starting: images, network, executor.
@@ -18,7 +18,7 @@ pub enum Seen {
     Running,
     /// Asked to stop.
     Stopping,
-    /// Ended; its last status is in the ledger.
+    /// Exited; the last status is in the ledger.
     Ended,
 }
 
@@ -29,14 +29,14 @@ pub enum Action {
         task_id: TaskId,
         grace_ms: u64,
     },
-    /// The task is not to run and has no process: report it as killed.
+    /// The task should not run and has no process: report it as killed.
     ReportNeverStarted(TaskId),
-    /// The cluster no longer knows the task: remove its remains.
+    /// The cluster no longer knows the task: clean it up.
     Forget(TaskId),
 }
 
-/// Actions that bring `seen` towards `wanted`, in task order. Calling it again after its actions
-/// were performed gives nothing new (a fixed point).
+/// Returns the actions that move `seen` towards `wanted`, in task order. Once they are performed,
+/// another call returns nothing (a fixed point).
 pub fn converge(wanted: &BTreeMap<TaskId, Wanted>, seen: &BTreeMap<TaskId, Seen>) -> Vec<Action> {
     let mut actions = Vec::new();
     for (task_id, want) in wanted {
@@ -81,7 +81,7 @@ mod tests {
             (Some(true), None, start()),
             (Some(true), Some(Starting), None),
             (Some(true), Some(Running), None),
-            // The end is being reported to the master, which then decides.
+            // The exit is being reported to the master, which then decides.
             (Some(true), Some(Stopping), None),
             (Some(true), Some(Ended), None),
             (Some(false), None, never()),
@@ -114,7 +114,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
         /// After the actions are performed nothing is left to do, and once the stopped tasks have
-        /// ended only wanted tasks remain.
+        /// exited only desired tasks remain.
         #[test]
         fn actions_reach_a_fixed_point(
             wanted in tasks(any::<bool>().prop_map(|run| Wanted { run, kill_grace_ms: 1 })),

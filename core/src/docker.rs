@@ -41,38 +41,38 @@ const IGNORED: [&str; 27] = [
     "stop-timeout",
     "volume-driver",
 ];
-/// Options that bramble replaces by something else.
+/// Unsupported options, each with its alternative.
 const ELSEWHERE: [(&str, &str); 28] = [
-    ("blkio-weight", "leave it out: bramble does not weigh disks"),
-    ("cgroup-parent", "leave it out: bramble has its own cgroups"),
+    ("blkio-weight", "remove it; bramble does not weight disk I/O"),
+    ("cgroup-parent", "remove it; bramble manages its own cgroups"),
     ("cpu-period", "set resourceLimits.cpus"),
     ("cpu-quota", "set resourceLimits.cpus"),
     ("cpus", "set resourceLimits.cpus"),
-    ("cpuset-cpus", "leave it out: tasks share all processors by their cpus"),
-    ("cpuset-mems", "leave it out: tasks share all memory by their mem"),
-    ("dns-opt", "leave it out: names are looked up as the machine does"),
-    ("dns-option", "leave it out: names are looked up as the machine does"),
-    ("env-file", "write the variables into env"),
-    ("gpus", "name the card's device: device=/dev/dri, or the label BRAMBLE_DEVICES"),
-    ("health-cmd", "write a health check with protocol COMMAND"),
-    ("ip", "leave it out: addresses are given by bramble"),
-    ("ipc", "leave it out: containers share memory by a volume, or as a pod"),
-    ("label-file", "write the labels into labels"),
+    ("cpuset-cpus", "remove it; tasks share all CPUs in proportion to cpus"),
+    ("cpuset-mems", "remove it; tasks share all memory, limited by mem"),
+    ("dns-opt", "remove it; containers use the host's resolver options"),
+    ("dns-option", "remove it; containers use the host's resolver options"),
+    ("env-file", "set the variables in env"),
+    ("gpus", "pass the GPU with device=/dev/dri or the label BRAMBLE_DEVICES"),
+    ("health-cmd", "use a health check with protocol COMMAND"),
+    ("ip", "remove it; bramble assigns IP addresses"),
+    ("ipc", "remove it; use a volume or a pod to share memory between containers"),
+    ("label-file", "set the labels in labels"),
     ("link", "put the other app's address into env"),
-    ("mount", "write it into container.volumes"),
-    ("p", "write the port into portMappings"),
-    ("pid", "leave it out: a container sees its own processes alone"),
-    ("publish", "write the port into portMappings"),
-    ("publish-all", "write the ports into portMappings"),
-    ("P", "write the ports into portMappings"),
-    ("runtime", "leave it out: bramble has one"),
+    ("mount", "use container.volumes"),
+    ("p", "use portMappings"),
+    ("pid", "remove it; each container has its own PID namespace"),
+    ("publish", "use portMappings"),
+    ("publish-all", "use portMappings"),
+    ("P", "use portMappings"),
+    ("runtime", "remove it; bramble has a single runtime"),
     ("t", "set \"tty\": true in the app"),
     ("tty", "set \"tty\": true in the app"),
-    ("userns", "leave it out: root in a container is root of the machine with few rights"),
-    ("uts", "leave it out, or set hostname"),
-    ("volumes-from", "give each app the volume itself"),
+    ("userns", "remove it; root in a container is the host's root with reduced capabilities"),
+    ("uts", "remove it, or set hostname"),
+    ("volumes-from", "add the volume to each app"),
 ];
-/// Stands for the address by which a container reaches its machine.
+/// Placeholder for the address at which a container reaches its host.
 pub const HOST_GATEWAY: &str = "host-gateway";
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum ParameterError {
@@ -126,17 +126,17 @@ pub struct Parameters {
     pub oom_score_adj: Option<i32>,
     /// Bytes of memory and swap together; -1 = as much swap as there is.
     pub memory_swap: Option<i64>,
-    /// Run a first process that reaps orphans and forwards signals.
+    /// Run an init process that reaps orphans and forwards signals.
     pub init: bool,
-    /// Programs gain no rights from setuid bits or file capabilities.
+    /// Processes gain no privileges from setuid bits or file capabilities.
     pub no_new_privileges: bool,
-    /// No filter of system calls.
+    /// Disable the seccomp filter.
     pub unconfined: bool,
     /// The network that the option names.
     pub network: Option<String>,
 }
 
-/// A device file of the machine for one task.
+/// A host device passed to a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostDevice {
     pub host_path: String,
@@ -195,7 +195,7 @@ impl Parameters {
             "user" | "u" => self.user = Some(text()?),
             "group-add" => self.groups.push(text()?),
             "add-host" => {
-                let form = "use NAME:ADDRESS, or NAME:host-gateway for the machine itself";
+                let form = "use NAME:ADDRESS, or NAME:host-gateway for the host";
                 self.hosts.push(host(value).ok_or_else(|| bad(form))?);
             }
             "dns" => {
@@ -205,7 +205,7 @@ impl Parameters {
             "dns-search" => self.dns_search.push(text()?),
             "ulimit" => self.ulimits.push(ulimit(value).ok_or_else(|| bad("use NAME=SOFT:HARD"))?),
             "cap-add" | "cap-drop" => {
-                let named = capability(value).ok_or_else(|| bad("there is no such capability"))?;
+                let named = capability(value).ok_or_else(|| bad("unknown capability"))?;
                 let list = if key == "cap-add" { &mut self.cap_add } else { &mut self.cap_drop };
                 list.push(named);
             }
@@ -245,10 +245,11 @@ impl Parameters {
                 let named = !value.starts_with('/') && value.contains(':');
                 self.volumes.push(volume(value).ok_or_else(|| {
                     bad(if relative {
-                        "use an absolute path of the machine: /HOST:/CONTAINER[:ro]"
+                        "use an absolute host path: /HOST:/CONTAINER[:ro]"
                     } else if named {
-                        "named volumes are persistent ones here: write {\"containerPath\": ..., \
-                         \"persistent\": {\"size\": MIB}} into container.volumes"
+                        "use a persistent volume instead of a named volume: add \
+                         {\"containerPath\": ..., \"persistent\": {\"size\": MIB}} to \
+                         container.volumes"
                     } else {
                         "use /HOST:/CONTAINER[:ro]"
                     })
@@ -298,11 +299,11 @@ impl Parameters {
     }
 }
 
-/// Refuse a value that `docker run` would refuse, although the option has no effect here: it is a
-/// mistake of the user. For new definitions only; existing apps keep such a value.
+/// Rejects a value that `docker run` would reject, even though the option has no effect here,
+/// because it indicates a mistake. Applies only to new definitions; existing apps keep such values.
 ///
 /// # Errors
-/// The option has such a value.
+/// The value is invalid.
 pub fn check_without_effect(option: &(String, String)) -> Result<(), ParameterError> {
     let (key, value) = (option.0.trim_start_matches('-'), option.1.trim());
     let number = |value: &str| value.parse::<i64>().is_ok();

@@ -18,7 +18,7 @@ pub enum Event {
         name: String,
     },
     TokenRotated,
-    /// Another CA, data key and join secret.
+    /// The CA, the data key and the join secret were replaced.
     KeysReplaced,
     AgentRegistered {
         agent_id: AgentId,
@@ -125,7 +125,7 @@ pub enum Event {
         group_id: GroupId,
         version: Time,
     },
-    /// The agent of a task is away, or back.
+    /// A task's agent became unreachable or reconnected.
     TaskReachable {
         instance: Box<Instance>,
         reachable: bool,
@@ -134,7 +134,7 @@ pub enum Event {
     AgentChanged {
         agent_id: AgentId,
     },
-    /// An agent is drained from now on, or takes tasks again.
+    /// An agent started or stopped draining.
     AgentDraining {
         agent_id: AgentId,
         draining: bool,
@@ -145,13 +145,13 @@ pub enum Event {
         app_id: AppId,
         version: Time,
     },
-    /// This deployment is taken back by the one that starts at the same time.
+    /// This deployment is rolled back by the one that starts at the same time.
     DeploymentUndone {
         id: DeploymentId,
         deployment: Arc<Deployment>,
         reason: UndoReason,
     },
-    /// An app has another number of instances because of its load.
+    /// An app was autoscaled.
     AppScaled {
         app_id: AppId,
         before: u32,
@@ -165,12 +165,12 @@ pub enum Event {
         job: JobName,
         instance_id: InstanceId,
     },
-    /// A run of a job is over.
+    /// A job run has finished.
     RunEnded {
         job: JobName,
         run: Box<PastRun>,
     },
-    /// A new version on trial has reached another phase.
+    /// A rollout entered a new phase.
     RolloutChanged {
         id: DeploymentId,
         app_id: AppId,

@@ -5,12 +5,12 @@
 
 use crate::model::HealthCheck;
 
-/// What one probe found.
+/// The outcome of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probed {
     Success,
     Failure,
-    /// Counts as neither (an informational HTTP answer the check ignores).
+    /// Neither success nor failure (an informational HTTP response that the check ignores).
     Nothing,
 }
 
@@ -33,7 +33,7 @@ impl CheckHealth {
     }
 }
 
-/// The result of a probe.
+/// A check's health after a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Observed {
     pub health: CheckHealth,

@@ -1,36 +1,36 @@
-//! Feature levels: what every master of a cluster can do.
+//! Feature levels: the features that every master of a cluster supports.
 //!
-//! All masters must compute the same state from the same log, also while they are updated one by
-//! one. So the effect of a command changes with the state's level, never with the program's
-//! version, and the leader raises the level once every master has a program that knows it. Commands
-//! and values that came with a level are used from that level on.
+//! All masters must compute the same state from the same log, even during a rolling upgrade. A
+//! command's effect therefore depends on the state's level, never on the binary's version, and the
+//! leader raises the level once every master supports it. Commands and values introduced by a level
+//! are used only from that level on.
 
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{AgentId, State};
 
-/// The highest level that this program supports.
+/// The highest level that this binary supports.
 pub const LEVEL: u32 = 5;
 
-/// Data of removed apps is kept for a while.
+/// Data of removed apps is retained for a while.
 pub(crate) const KEPT_DATA: u32 = 1;
-/// The past of an app is recorded, and decides which version it goes back to.
+/// App history is recorded, and determines the rollback target.
 pub(crate) const HISTORY: u32 = 1;
 /// New instances without checks count as working once they have run for a while.
 pub(crate) const PROVING: u32 = 1;
-/// Agents report how other machines reach them.
+/// Agents report their advertised address.
 pub(crate) const REACH: u32 = 1;
 /// A name means one image in the whole cluster.
 pub const IMAGE_NAMES: u32 = 1;
-/// Containers of two agents never have one address.
+/// Container addresses are unique across agents.
 pub(crate) const SUBNETS: u32 = 1;
 /// The API has users.
 pub const USERS: u32 = 2;
-/// It is noted at each app who changed it.
+/// Each app has an audit log.
 pub(crate) const NOTES: u32 = 2;
-/// Apps scale themselves, and their versions that only do so go first.
+/// Autoscaling. Versions that only change the instance count are pruned first.
 pub const SCALING: u32 = 3;
-/// There are jobs, and apps whose labels for scaling change without new tasks.
+/// Jobs. Autoscaling labels change without restarting tasks.
 pub const JOBS: u32 = 4;
 /// Retained versions are limited in bytes, group changes refer to stored definitions, long plans
 /// skip empty steps, and `\w` in constraints is ASCII.

@@ -1,10 +1,10 @@
-//! The logic of bramble without IO: data types, the replicated state machine, placing, deploying,
-//! converging.
+//! bramble's IO-free logic: data types, the replicated state machine, scheduling, deployments and
+//! task convergence.
 //!
-//! Nothing here does IO, reads a clock, uses randomness or starts a thread: commands carry times
-//! and identifiers, chosen by the leader, so that every replica computes the same bytes and a test
-//! can replay a whole cluster from one seed. Stored types hold no float, no `usize` and no hash
-//! map, because replicas of different word sizes must agree.
+//! Nothing here does IO, reads a clock, uses randomness or starts a thread. Commands carry times
+//! and identifiers chosen by the leader, so every replica computes the same bytes and a test can
+//! replay a whole cluster from one seed. Stored types contain no floats, `usize` or hash maps,
+//! because replicas with different word sizes must agree.
 
 pub mod alone;
 pub mod attention;

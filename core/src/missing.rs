@@ -5,8 +5,7 @@ use crate::model::{
 };
 use std::cmp::Reverse;
 
-/// The current version and its wanted number of instances. While it is on trial, that number is
-/// smaller.
+/// Returns the current version and its desired instance count, which is lower during a canary.
 pub(crate) fn current(state: &State, record: &AppRecord) -> (Time, u32) {
     let app = &record.app;
     let wanted = state.held(&app.id).map_or(app.instances, |rollout| rollout.fresh(app.instances));
@@ -30,10 +29,10 @@ pub(crate) fn addable(
     let all = state.instances_of(&record.app.id);
     let running = all.filter(|i| i.goal == Goal::Running).filter(stays);
     let room = (wanted as usize).saturating_sub(running.filter(alike).count()).min(asked);
-    // A version on trial may have volumes that the stable version does not have.
+    // A new version may have volumes that the stable version lacks.
     let app = record.at_version(version).unwrap_or(&record.app);
     let mut woken = parked(state, app, room);
-    // A change that also scales the app down does so only once its trial is over.
+    // A change that also scales the app down does so only after its rollout.
     let held = state.held(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
     let most = app.instances.max(record.app.instances).max(held);
     let more = fresh_room(state, app, most).min(room - woken.len());
@@ -49,7 +48,7 @@ pub(crate) fn addable_current(state: &State, app_id: &AppId) -> u32 {
     count(state, record, current(state, record))
 }
 
-/// How many instances of the version that keeps running beside a trial would be added now.
+/// Returns how many instances of a rollout's stable version would be added now.
 pub(crate) fn addable_stable(state: &State, app_id: &AppId) -> u32 {
     let Some((record, rollout)) = state.apps.get(app_id).zip(state.held(app_id)) else { return 0 };
     count(state, record, (rollout.stable, rollout.stable_instances))
@@ -95,8 +94,8 @@ fn fresh_room(state: &State, app: &App, most: u32) -> usize {
     (most as usize).saturating_sub(have)
 }
 
-/// Instances whose data an app gets back, at most `count`, the latest first. The app does not wait
-/// for data on an unreachable machine: the user may have removed the app for that reason.
+/// Returns up to `count` instances whose retained data an app can reuse, newest first. The app does
+/// not wait for data on an unreachable node, which may be why the user removed it.
 fn kept(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
     let here = |data: &KeptData| {
         let agent = state.agents.get(&data.reservation.agent_id);

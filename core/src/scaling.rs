@@ -1,51 +1,51 @@
-//! How many instances an app needs for its load: decided from the loads of the last minute.
+//! The autoscaler: computes an app's instance count from its load over the last minute.
 
 use crate::level;
 use crate::model::{AppRecord, Deed, DeploymentId, State, Time};
 use std::collections::VecDeque;
 
-/// A load up to this much above what the instances should carry may be chance.
+/// Load up to this multiple of the target is treated as noise.
 const TOLERANCE: f64 = 1.1;
-/// A load this much above it is none, even if it only just began.
+/// Load above this multiple of the target scales up without waiting for the average.
 const SURGE: f64 = 1.5;
 /// Milliseconds over which loads are averaged.
 const AVERAGED_MS: u64 = 5_000;
-/// Milliseconds without need after which instances end.
+/// How long load must stay low before the app scales down.
 const CALM_MS: u64 = 60_000;
-/// Milliseconds for which the number that a person chose stays.
+/// How long a manually set instance count overrides autoscaling.
 const PERSON_MS: u64 = 5 * 60_000;
 
-/// Between which numbers an app scales itself, and what each instance should have to do.
+/// An app's autoscaling bounds and per-instance targets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
     pub min: u32,
     pub max: u32,
     pub targets: Vec<(Measure, f64)>,
     pub metric: Option<Metric>,
-    /// Milliseconds without a request after which no instance runs, until the next request.
+    /// Idle time after which the app scales to zero until the next request.
     pub idle_ms: Option<u64>,
 }
 
-/// A number that the instances of an app tell themselves, as Prometheus reads it.
+/// A custom metric that the instances export in Prometheus format.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metric {
-    /// At the first port of each instance.
+    /// The HTTP path on each instance's first port.
     pub path: String,
     pub name: String,
-    /// All instances tell the same number: it counts once.
+    /// All instances report the same value, so it counts once.
     pub shared: bool,
-    /// How much of it each instance should have.
+    /// The target value per instance.
     pub target: f64,
 }
 
-/// What is measured of an app.
+/// A built-in autoscaling metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Measure {
     /// Requests per second.
     Rate,
     /// Requests at the same time.
     Concurrency,
-    /// Mean milliseconds until the answer.
+    /// Mean response time in milliseconds.
     Latency,
     /// Percent of the `cpus` of an instance.
     Cpu,
@@ -53,7 +53,7 @@ pub enum Measure {
     Memory,
 }
 
-/// What all instances of an app had together during a moment.
+/// One load sample, aggregated over all instances of an app.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
     pub rate: f64,
@@ -63,16 +63,16 @@ pub struct Load {
     pub memory_percent: f64,
     /// The app's own metric, of all instances together.
     pub metric: f64,
-    /// Whether requests or connections were under way, began, or may be waiting for an instance that
-    /// starts. Counted for apps that may go to zero.
+    /// Whether requests or connections were active, started, or may be waiting for a starting
+    /// instance. Tracked for apps that can scale to zero.
     pub busy: bool,
     /// Instances that run.
     pub running: u32,
-    /// Whether every machine told what it knows; otherwise there may have been more.
+    /// Whether every node reported. Otherwise the real load may be higher.
     pub complete: bool,
 }
 
-/// Another number of instances, and why.
+/// A new instance count, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scaling {
     pub instances: u32,
@@ -83,7 +83,7 @@ pub struct Scaling {
 #[derive(Clone, Debug, Default)]
 pub struct Past {
     seen: VecDeque<Seen>,
-    /// Since when nobody has used the app.
+    /// When the app became idle.
     quiet_since: Option<Time>,
 }
 
@@ -91,13 +91,13 @@ pub struct Past {
 struct Seen {
     at: Time,
     need: f64,
-    /// Over the last moments.
+    /// The moving average of `need`.
     average: f64,
     complete: bool,
 }
 
 impl Past {
-    /// Remember a load, and decide whether an app with so many `instances` needs another number.
+    /// Records a load sample, and returns a decision if the count should change from `instances`.
     pub fn next(
         &mut self,
         policy: &Policy,
@@ -107,10 +107,10 @@ impl Past {
     ) -> Option<Scaling> {
         let (need, reason) = need(policy, load);
         self.remember(now, need, load.complete);
-        // An app that tells of work, such as a queue, has it without requests.
+        // An app that reports pending work, such as a queue, is not idle even without requests.
         let is_quiet = load.complete && !load.busy && load.metric == 0.0 && load.running > 0;
         self.quiet_since = self.quiet_since.filter(|_| is_quiet).or(is_quiet.then_some(now));
-        // Who stopped an app does not want it to start by itself.
+        // An app that a user stopped must not start by itself.
         if instances == 0 {
             return None;
         }
@@ -123,7 +123,7 @@ impl Past {
             return Some(Scaling { instances: 0, reason });
         }
         if instances < policy.min {
-            let reason = format!("{} or more are wanted", policy.min);
+            let reason = format!("below the minimum of {} instances", policy.min);
             return Some(Scaling { instances: policy.min, reason });
         }
         let more = self.rising(instances).map(|need| count(need / TOLERANCE));
@@ -138,7 +138,7 @@ impl Past {
         let recent = self.seen.iter().rev().take_while(|seen| at.since_ms(seen.at) < AVERAGED_MS);
         let (sum, number) = recent.fold((need, 1.0), |(sum, n), seen| (sum + seen.need, n + 1.0));
         self.seen.push_back(Seen { at, need, average: sum / number, complete });
-        // One load from before the minute shows that all of it is known.
+        // One sample from before the window shows that the whole window is covered.
         while self.seen.get(1).is_some_and(|next| at.since_ms(next.at) >= CALM_MS) {
             self.seen.pop_front();
         }
@@ -158,7 +158,7 @@ impl Past {
     fn calm(&self, now: Time) -> Option<f64> {
         let known = now.since_ms(self.seen.front()?.at) >= CALM_MS;
         let complete = known && self.seen.iter().all(|seen| seen.complete);
-        // The average has not taken in what only just began.
+        // The average does not reflect the most recent samples yet.
         let need = |seen: &Seen| match now.since_ms(seen.at) < AVERAGED_MS {
             true => seen.average.max(seen.need),
             false => seen.average,
@@ -172,58 +172,60 @@ fn count(need: f64) -> u32 {
     need.ceil() as u32
 }
 
-/// How many instances a load would keep as busy as they should be, and what it is.
+/// Returns how many instances the load needs to meet the targets, and a description of the load.
 fn need(policy: &Policy, load: &Load) -> (f64, String) {
     let each = policy.targets.iter().map(|(measure, target)| {
         let running = f64::from(load.running.max(1));
         match measure {
             Measure::Rate => (
                 load.rate / target,
-                format!("{:.0} requests/s, {target} for each instance are wanted", load.rate),
+                format!("{:.0} requests/s (target {target} per instance)", load.rate),
             ),
             Measure::Concurrency => (
                 load.concurrency / target,
                 format!(
-                    "{:.1} requests at once, {target} for each instance are wanted",
+                    "{:.1} concurrent requests (target {target} per instance)",
                     load.concurrency
                 ),
             ),
             Measure::Latency => (
-                // Time does not shrink in step with the load: so one at a time, or twice as many.
+                // Latency is not proportional to load, so remove one instance at a time and at most
+                // double.
                 match load.latency_ms / target {
                     ratio if ratio > TOLERANCE => running * ratio.min(2.0),
-                    // Requests without any answer are no quick ones.
+                    // Requests that get no response do not count as fast.
                     0.0 if load.concurrency > 0.0 => running,
                     ratio if ratio < 0.5 => running - 1.0,
                     _ => running,
                 },
-                format!("answers take {:.0} ms, {target} ms are wanted", load.latency_ms),
+                format!("latency {:.0} ms (target {target} ms)", load.latency_ms),
             ),
             Measure::Cpu => (
                 load.cpu_percent / target,
-                format!("cpu at {:.0}%, {target}% are wanted", load.cpu_percent / running),
+                format!("cpu at {:.0}% (target {target}%)", load.cpu_percent / running),
             ),
             Measure::Memory => (
                 load.memory_percent / target,
-                format!("memory at {:.0}%, {target}% are wanted", load.memory_percent / running),
+                format!("memory at {:.0}% (target {target}%)", load.memory_percent / running),
             ),
         }
     });
     let own = policy.metric.as_ref().map(|Metric { name, target, .. }| {
         let told = load.metric;
         let shown = if told < 1e12 { format!("{told:.1}") } else { format!("{told:.1e}") };
-        (told / target, format!("{name} is {shown}, {target} for each instance are wanted"))
+        (told / target, format!("{name} is {shown} (target {target} per instance)"))
     });
     each.chain(own).max_by(|(a, _), (b, _)| a.total_cmp(b)).unwrap_or_default()
 }
 
-/// Whether an app has the number of instances that it gave itself.
+/// Returns whether the autoscaler set the app's current instance count.
 pub fn scaled_itself(record: &AppRecord) -> bool {
     let own = |deed: &Deed| matches!(deed, Deed::Scaled { .. });
     record.notes.iter().any(|note| note.at == record.app.version && own(&note.deed))
 }
 
-/// Whether a deployment ends for any change, without force: one by which an app scales itself.
+/// Returns whether any change supersedes a deployment without force, which is true of autoscaling
+/// deployments.
 pub fn gives_way(state: &State, id: &DeploymentId) -> bool {
     let Some(deployment) = state.deployments.get(id) else { return false };
     let own =
@@ -232,7 +234,7 @@ pub fn gives_way(state: &State, id: &DeploymentId) -> bool {
         && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(own))
 }
 
-/// Whether a person chose the number of instances a short while ago.
+/// Returns whether a user recently set the instance count.
 pub fn is_held(record: &AppRecord, now: Time) -> bool {
     let app = &record.app;
     let only_scaled = app.last_scaling == app.version && app.last_config_change < app.version;
@@ -243,7 +245,7 @@ pub fn is_held(record: &AppRecord, now: Time) -> bool {
 mod tests {
     use super::*;
 
-    /// An app that follows its load without delay, looked at each second.
+    /// A simulated app that scales without delay and is sampled every second.
     struct World {
         past: Past,
         policy: Policy,
@@ -330,7 +332,7 @@ mod tests {
         assert_eq!(world.instances, 12);
         world.instances = 0;
         world.rate(100, |_| 1e9);
-        assert_eq!(world.instances, 0, "a person stopped it");
+        assert_eq!(world.instances, 0, "a user stopped it");
     }
 
     #[test]
@@ -341,7 +343,7 @@ mod tests {
         assert!(world.instances >= 2);
         (0..30).for_each(|_| world.second(load(900.0)));
         (0..200).for_each(|_| world.second(Load { concurrency: 3.0, ..load(0.0) }));
-        assert_eq!(world.instances, 10, "requests that hang end nothing");
+        assert_eq!(world.instances, 10, "hanging requests do not scale down");
         (0..70).for_each(|_| world.second(load(5.0)));
         assert_eq!(world.instances, 9);
         (0..1000).for_each(|_| world.second(load(5.0)));
@@ -353,7 +355,7 @@ mod tests {
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         world.policy.idle_ms = Some(5_000);
         let quiet = Load { complete: true, ..Load::default() };
-        // One request at a time, each for longer than that; a machine that does not answer; a queue.
+        // Three cases: overlapping long requests, an unresponsive node, and a non-empty queue.
         let busy = Load { busy: true, ..quiet };
         for load in [busy, Load::default(), Load { metric: 3.0, ..quiet }] {
             (0..60).for_each(|_| world.second(load));
@@ -362,7 +364,7 @@ mod tests {
         (0..20).for_each(|_| world.second(quiet));
         assert_eq!(world.changes, [(186, 0)]);
         (0..200).for_each(|_| world.second(busy));
-        assert_eq!(world.instances, 0, "only a request starts it, which is not for this to decide");
+        assert_eq!(world.instances, 0, "only a request wakes the app, not the autoscaler");
     }
 
     #[test]
@@ -374,9 +376,9 @@ mod tests {
         (0..3).for_each(|_| world.second(load(45.0, true)));
         assert_eq!(world.instances, 5);
         (0..200).for_each(|_| world.second(load(0.0, false)));
-        assert_eq!(world.instances, 5, "a metric that is gone ends nothing");
+        assert_eq!(world.instances, 5, "a missing metric does not scale down");
         (0..3).for_each(|_| world.second(load(f64::MAX, true)));
-        assert_eq!(world.instances, 10, "one that lies stays within the limits");
+        assert_eq!(world.instances, 10, "an absurd value stays within the limits");
         (0..200).for_each(|_| world.second(load(0.0, true)));
         assert_eq!(world.instances, 1);
     }

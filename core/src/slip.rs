@@ -1,9 +1,9 @@
-//! Finds what somebody meant who mistyped a name.
+//! Suggests corrections for mistyped names.
 
-/// Letters that may be wrong, missing, too many, or exchanged with their neighbours.
+/// Maximum number of wrong, missing, extra or transposed letters.
 const SLIPS_MAX: usize = 2;
 
-/// The known name that is like `word` in any case.
+/// Returns the known name closest to `word`, ignoring case, if it is close enough.
 pub fn meant<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let slips = |known: &str| strsim::osa_distance(&word, &known.to_lowercase());

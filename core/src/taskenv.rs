@@ -317,8 +317,8 @@ fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
     app.devices().into_iter().zip(&task.devices).map(told).collect()
 }
 
-/// What the agent does with a task of `app` while no master can be reached. An invalid label, which
-/// validation refuses, is ignored.
+/// Returns how a disconnected agent treats a task of `app`. An invalid label, which validation
+/// rejects, is ignored.
 fn alone(app: &App) -> AlonePolicy {
     AlonePolicy {
         backoff: app.backoff,
@@ -330,7 +330,7 @@ fn alone(app: &App) -> AlonePolicy {
     }
 }
 
-/// What follows when a task of an instance ends.
+/// Returns the restart policy for an instance's task.
 fn after_end(instance: &Instance) -> AfterEnd {
     let Some(run) = instance.owner.run() else { return AfterEnd::Again };
     AfterEnd::Retry { times: run.retries.saturating_add(1).saturating_sub(instance.incarnation) }

@@ -1,15 +1,16 @@
-//! Instances whose agents are away: when they no longer count, and when they are forgotten.
+//! Deactivates and expunges instances on unreachable agents.
 
 use super::INSTANCES_PER_COMMAND_MAX;
 use crate::command::Command;
 use crate::model::{AgentId, App, AppId, Goal, Instance, InstanceId, State, Time};
 use std::collections::BTreeMap;
 
-/// The commands that absent agents call for at `now`. An instance is forgotten once other instances
-/// do its work: an agent that returns before that goes on with its task, and the replacement is
-/// stopped. An instance that must not run twice is forgotten first, but only after the leader
-/// itself has waited until the lease is over, on a monotonic clock: `waited` says for which agents
-/// it has.
+/// Returns the commands for unreachable instances at `now`.
+///
+/// An instance is expunged only after it has been replaced: if its agent returns earlier, the task
+/// continues and the replacement is stopped. An instance that must not run twice is expunged first,
+/// but only after the leader has waited out the lease on a monotonic clock. `waited` says for which
+/// agents it has.
 pub fn absences(state: &State, now: Time, waited: &dyn Fn(&AgentId) -> bool) -> Vec<Command> {
     let (mut inactive, mut gone) = (Vec::new(), Vec::new());
     let mut served: BTreeMap<&AppId, bool> = BTreeMap::new();
@@ -40,7 +41,7 @@ pub fn absences(state: &State, now: Time, waited: &dyn Fn(&AgentId) -> bool) -> 
     commands
 }
 
-/// Whether an app has as many working instances as it wants without those that are away.
+/// Returns whether an app has its desired number of ready instances on reachable agents.
 fn is_served(state: &State, app_id: &AppId) -> bool {
     let Some(record) = state.apps.get(app_id) else { return true };
     let serves = |other: &&Instance| {
@@ -51,7 +52,7 @@ fn is_served(state: &State, app_id: &AppId) -> bool {
     state.instances_of(app_id).filter(serves).count() >= record.app.instances as usize
 }
 
-/// When an absence next calls for a command, after `now`.
+/// Returns the next time after `now` at which an instance becomes inactive or is expunged.
 pub fn next_absence(state: &State, now: Time) -> Option<Time> {
     let moments = state.absent().flat_map(|(_, patience)| [patience.inactive, patience.expunge]);
     moments.flatten().filter(|at| *at > now).min()

@@ -7,7 +7,7 @@ use crate::model::{AgentId, App, AppId, DeploymentId, Goal, Instance, InstanceId
 use crate::place::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A task that has not ended.
+/// A task that is still on the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left<'a> {
     pub instance: &'a Instance,
@@ -18,15 +18,15 @@ pub struct Left<'a> {
 /// Why a task is still there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stay {
-    /// It need not move: its agent is not drained.
+    /// The agent is not draining.
     Open,
     /// It is being stopped.
     Stopping,
-    /// It moves as soon as the bounds of its app allow.
+    /// The task migrates as soon as its app's bounds allow.
     Going,
-    /// Its agent is away: the app's `unreachableStrategy` says when it counts as gone.
+    /// The agent is unreachable. The app's `unreachableStrategy` says when the task is lost.
     Away,
-    /// It is a run of a job: it goes when it ends.
+    /// The task is a job run, which is left to finish.
     Run,
     /// Its data is on this agent.
     Data,
@@ -45,7 +45,7 @@ impl Stay {
     }
 }
 
-/// The reason why each task is still on an agent, in the order of instances.
+/// Returns the tasks on an agent, in instance order, with the reason why each is still there.
 pub fn left<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Left<'a>> {
     let tasks: Vec<(&Instance, &Task)> = state.tasks_on(agent_id).collect();
     let movable = |i: &Instance| state.is_draining(agent_id) && i.goal == Goal::Running;
@@ -81,8 +81,8 @@ pub fn left<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Left<'a>> {
     tasks.into_iter().map(|(i, task)| Left { instance: i, task, stay: stay(i, task) }).collect()
 }
 
-/// What becomes of the tasks that have to move, all in the deployer's order: the room that one task
-/// takes is lost to the next.
+/// Simulates all pending migrations in the deployer's order, because capacity that one task takes
+/// is unavailable to the next.
 fn verdicts(state: &State) -> BTreeMap<InstanceId, Stay> {
     let apps: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
     let mut plan = None;

@@ -1,10 +1,10 @@
-//! Gives up the data of removed apps when its time is over.
+//! Deletes the retained data of removed apps when it expires.
 
 use super::INSTANCES_PER_COMMAND_MAX;
 use crate::command::Command;
 use crate::model::{InstanceId, State, Time};
 
-/// The commands that give up data which nobody has needed for long enough.
+/// Returns the commands that delete expired data.
 pub fn expired(state: &State, now: Time) -> Vec<Command> {
     let over = state.kept.iter().filter(|(_, data)| data.until() <= now);
     let ids: Vec<InstanceId> = over.map(|(id, _)| id.clone()).collect();

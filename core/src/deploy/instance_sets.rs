@@ -14,13 +14,13 @@ pub(super) struct InstanceSets<'a> {
     pub old: Vec<&'a Instance>,
     /// How many are stopping and not yet gone or parked.
     pub stopping: u32,
-    /// Whether one of those may not stay on its agent: most often that is why it is being stopped.
+    /// Whether a stopping instance is misplaced, which is usually why it is being stopped.
     pub leaving: bool,
-    /// Wanted, but unreachable for so long that they do not count.
+    /// Goal Running, but unreachable for so long that they do not count.
     inactive: Vec<&'a Instance>,
     /// Stopped and kept with their volumes.
     parked: Vec<&'a Instance>,
-    /// Instances of `new` and `old` that do their work, of whatever size.
+    /// Instances of `new` and `old` that are serving, regardless of size.
     serving: Vec<&'a InstanceId>,
 }
 
@@ -68,8 +68,7 @@ impl<'a> InstanceSets<'a> {
         sets
     }
 
-    /// Whether the instance does its work and has its final size: a resize that is under way makes
-    /// this false.
+    /// Returns whether the instance is serving and is not being resized.
     pub fn is_ready(&self, instance: &Instance) -> bool {
         let resizing = instance.task.as_ref().is_some_and(|task| task.resizing().is_some());
         self.serves(&instance.id) && !resizing
@@ -81,7 +80,7 @@ impl<'a> InstanceSets<'a> {
         self.new.binary_search_by(|new| new.id.cmp(&instance.id)).is_ok()
     }
 
-    /// Whether the instance of this id does its work, also while it is being resized.
+    /// Returns whether the instance is serving, even during a resize.
     pub fn serves(&self, id: &InstanceId) -> bool {
         self.serving.binary_search(&id).is_ok()
     }
@@ -112,7 +111,7 @@ impl<'a> InstanceSets<'a> {
         u32::try_from(ready).unwrap_or(u32::MAX)
     }
 
-    /// Instances of goal Running that do their work.
+    /// Counts the serving instances with goal Running.
     pub fn serving_count(&self) -> u32 {
         count(&self.serving)
     }

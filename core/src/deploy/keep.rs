@@ -1,4 +1,4 @@
-//! Keeps the apps as they were deployed, between deployments.
+//! Reconciles apps with their definitions between deployments.
 
 use super::instance_sets::InstanceSets;
 use super::select::stands_well;
@@ -8,12 +8,11 @@ use crate::model::{AppId, Deployment, Goal, Instance, State};
 use crate::place::CapacityPlan;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Keep the instance count of every app that no deployment touches, and move its tasks away from
-/// agents where they may not stay. Instances that are stopping do not count; the instances left of
-/// removed apps are stopped.
+/// Maintains the instance count of every app that no deployment touches, and migrates its misplaced
+/// tasks. Stopping instances do not count. Leftover instances of removed apps are stopped.
 ///
-/// Tasks also move if their app's steps of a deployment are done: another app of the deployment may
-/// wait for a user's decision, perhaps for ever.
+/// Tasks also migrate once their app's deployment steps are done, because another app in the
+/// deployment may await promotion indefinitely.
 pub fn keep(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
     let touched = touched(state);
     // One pass over all instances finds the few apps that need a closer look.
@@ -53,8 +52,8 @@ pub(super) fn held_by<'a>(
     })
 }
 
-/// What an app needs to keep its count while later steps of its deployment are under way. If one of
-/// its tasks has to move, [`keep`] handles the count and the move.
+/// Returns the moves that maintain an app's count while later steps of its deployment run. If a
+/// task has to migrate, [`keep`] handles both the count and the migration.
 pub(super) fn behind(state: &State, app_id: &AppId) -> Moves {
     let sets = InstanceSets::of(state, app_id);
     let moves = |i: &Instance| i.goal == Goal::Running && !stands_well(i);

@@ -17,7 +17,7 @@ enum Node<'a> {
 
 #[derive(Default)]
 struct Graph<'a> {
-    /// What each node still waits for, and its layer so far.
+    /// The number of unresolved dependencies of each node, and its layer so far.
     nodes: BTreeMap<Node<'a>, (usize, usize)>,
     dependants: BTreeMap<Node<'a>, Vec<Node<'a>>>,
 }
@@ -59,7 +59,7 @@ impl<'a> Graph<'a> {
         graph
     }
 
-    /// Let a node wait for everything that `dependencies` names: an app, or all apps of a group.
+    /// Makes a node depend on each entry of `dependencies`: an app, or all apps of a group.
     fn needs(&mut self, group: &'a Group, node: Node<'a>, dependencies: &'a [AppId]) {
         for named in dependencies {
             let is_app = group.apps.contains_key(named);

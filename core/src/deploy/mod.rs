@@ -1,7 +1,7 @@
 //! Deployments: the steps of a change ([`plan`]), and the next commands ([`advance`], [`keep`]).
 //!
-//! Everything is computed from the state alone, each time anew, so a notification carries no data,
-//! and a new leader needs no hand-over. Nothing here changes a state.
+//! Everything is recomputed from the state on each pass, so notifications carry no data and a new
+//! leader needs no handover. Nothing here modifies the state.
 
 mod away;
 mod drain;
@@ -52,11 +52,11 @@ pub const INSTANCES_ADDED_MAX: u32 = 1000;
 
 /// The source of new ids: random at the leader, a counter in tests.
 pub trait IdSource {
-    /// Give a new UUID text.
+    /// Returns a new UUID.
     fn uuid(&mut self) -> String;
 }
 
-/// What to propose next for a deployment.
+/// The next commands to propose for a deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advance {
     pub commands: Vec<Command>,
@@ -78,7 +78,7 @@ pub enum Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Moves {
     add: u32,
-    /// New instances of the stable version, which keeps running while another is on trial.
+    /// New instances of the stable version, which keeps running during a rollout.
     add_stable: u32,
     stop: Vec<InstanceId>,
     /// Running instances to resize in place.
@@ -147,8 +147,8 @@ fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now:
     }
 }
 
-/// Apps whose step is done keep their count while later steps are under way: only this function
-/// does that, because [`keep`] leaves the apps of a deployment alone.
+/// Maintains the count of apps whose step is done while later steps run. [`keep`] does not, because
+/// it skips the apps of a deployment.
 fn keep_finished(deployment: &Deployment, state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
     let behind = deployment.plan.steps.iter().take(deployment.current_step as usize);
     // Sets, because a step may hold a thousand apps and this runs at every pass.
@@ -166,7 +166,8 @@ fn keep_finished(deployment: &Deployment, state: &State, ids: &mut dyn IdSource)
     commands
 }
 
-/// Stops come first: the room they free at once may be what the new instances need.
+/// Converts moves to commands. Stops come first, because new instances may need the capacity that
+/// they free.
 fn to_commands(
     state: &State,
     app_id: &AppId,

@@ -1,8 +1,8 @@
-//! Chooses the tasks that move because their agent no longer suits them, or because another agent
-//! has more room: within the bounds of their app, and only as many as fit elsewhere.
+//! Selects the tasks to migrate, because their agent no longer suits them or to rebalance.
+//! Migrations respect the app's bounds and are limited to the tasks that fit elsewhere.
 //!
-//! From a drained agent as many tasks move at once as the bounds allow. Tasks whose constraints no
-//! longer hold, and tasks that move only to balance the load, move one at a time for each app.
+//! A draining agent is emptied as fast as the bounds allow. Tasks that violate a constraint or are
+//! being rebalanced migrate one at a time per app.
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
@@ -18,8 +18,8 @@ use std::collections::BTreeSet;
 enum Cause {
     /// Their agent is drained, or does not suit their app any more.
     Place,
-    /// Another agent has more room. The present place is good, so the move must not lower the
-    /// number of working tasks.
+    /// Another agent has more free capacity. The current placement is valid, so the move must not
+    /// reduce the number of ready tasks.
     Evenness,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Movers<'a> {
     cause: Cause,
 }
 
-/// Choose the tasks of an app that move now; `None` when no task needs to, or may. The room they
-/// need elsewhere is subtracted from `plan`, which is made at first need.
+/// Selects the tasks of an app that migrate now; `None` if none needs to or may. The capacity that
+/// they need is subtracted from `plan`, which is created lazily.
 pub(super) fn movers<'a>(
     state: &'a State,
     app: &'a App,
@@ -59,9 +59,8 @@ pub(super) fn movers<'a>(
     let asked = waiting.saturating_add(app.instances.saturating_sub(have));
     let more = app.instances.saturating_sub(good.saturating_add(asked)).min(count(&wanted));
     let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).promise(app, more);
-    // Nothing is stopped or added for a task that fits nowhere else: a task on an unsuitable agent
-    // is better than no task. As many stay as the app needs besides its well placed and its moved
-    // tasks.
+    // Nothing is stopped or added for a task that fits nowhere else: a misplaced task is better
+    // than none. As many stay as the app needs in addition to its well-placed and migrated tasks.
     let stay = app.instances.saturating_sub(good.saturating_add(promise.landing));
     wanted.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
     let staying = wanted.split_off(wanted.len().saturating_sub(stay as usize));
@@ -80,8 +79,8 @@ fn wanted<'a>(state: &State, sets: &InstanceSets<'a>) -> Option<(Vec<&'a Instanc
     if !drained.is_empty() {
         return Some((drained, Cause::Place));
     }
-    // An interrupted change of the app comes first, because the user asked for it. Only a machine
-    // that is to be switched off cannot wait for it.
+    // An interrupted app update takes priority, because the user requested it. Only a drain cannot
+    // wait for it.
     if !sets.old.is_empty() {
         return None;
     }

@@ -6,7 +6,7 @@ use crate::model::{
     Time,
 };
 
-/// What happens to an app.
+/// The deployment stage of an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Its step has not begun.
@@ -19,7 +19,7 @@ pub enum Stage {
     Canary,
     /// The canaries wait to be promoted or withdrawn.
     CanaryWaiting,
-    /// A second set starts.
+    /// The green set is starting.
     Green,
     GreenWaiting,
     /// The promoted set replaces the old version.
@@ -32,11 +32,11 @@ pub enum Stage {
 pub struct Set {
     /// `None`: there is no such version.
     pub version: Option<Time>,
-    /// Instances wanted in the present stage; 0 for an old version that is being replaced.
+    /// Desired instances in the current stage; 0 for an old version that is being replaced.
     pub wanted: u32,
     /// Instances that are not stopping.
     pub instances: u32,
-    /// Instances that do their work.
+    /// Ready instances.
     pub ready: u32,
     /// Whether these instances may get requests to the app.
     pub live: bool,
@@ -93,7 +93,7 @@ fn of_app<'a>(
     let mut new = set(&sets, &sets.new);
     new.version = sets.app.map(|app| app.version);
     new.wanted = held.map_or(wanted, |rollout| rollout.fresh(wanted));
-    // The second set gets requests once it is promoted; once all of it works, only it does.
+    // The green set gets requests once it is promoted, and gets all of them once it is fully ready.
     let second = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
     new.live = !(second && held.is_some());
     old.live = !second || held.is_some() || new.ready < new.wanted;

@@ -1,9 +1,9 @@
-//! Balances the load, slowly, after an agent is added, returns, or takes tasks again.
+//! Gradually rebalances tasks after an agent joins, reconnects or is undrained.
 //!
-//! The placer chooses where a task would go; this module only asks whether the cluster would then
-//! be clearly better balanced. A move must either spread an app over more hosts, or take from an
-//! agent that is much fuller and stays at least as full. So every move makes the pair (how apps are
-//! spread, how full agents are) smaller, in that order, and no task moves to and fro for ever.
+//! The scheduler chooses where a task would go; this module only checks whether the cluster would
+//! be clearly better balanced. A move must either spread an app over more hosts, or relieve an
+//! agent that is much fuller than the target and stays at least as full. Every move therefore
+//! reduces the pair (app skew, agent load) lexicographically, so tasks cannot oscillate.
 
 use super::INSTANCES_PER_COMMAND_MAX;
 use super::instance_sets::{InstanceSets, count};
@@ -18,8 +18,8 @@ use crate::place::CapacityPlan;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Milliseconds that an agent must have been here before tasks move onto it: an agent that often
-/// leaves gets none, and waiting instances take its room first.
+/// How long an agent must be available before tasks move to it, so that a flapping agent gets none
+/// and pending instances get its capacity first.
 pub const REBALANCE_AFTER_MS: u64 = 20_000;
 /// Milliseconds after its arrival in which tasks move onto an agent.
 pub const REBALANCE_FOR_MS: u64 = 900_000;
@@ -27,7 +27,7 @@ pub const REBALANCE_FOR_MS: u64 = 900_000;
 pub const REBALANCE_PAUSE_MS: u64 = 5_000;
 /// Largest number of moves at the same time in the whole cluster; one for each app.
 pub const REBALANCE_MOVES_MAX: usize = 2;
-/// Milliseconds after which a move is given up, because the new task still does not work.
+/// A move is cancelled if the new task is not ready within this time.
 pub const REBALANCE_MOVE_MS: u64 = 300_000;
 /// How much fuller an agent must be than the agent that a task would move to, in parts per million.
 const LOAD_GAP_PPM: u64 = PPM / 5;
@@ -56,7 +56,7 @@ pub fn rebalance(state: &State, now: Time) -> Option<Command> {
     Some(Command::Rebalance { task_id })
 }
 
-/// Moves to give up at `now`: those that take too long, and those of apps that are being changed.
+/// Cancels moves that have timed out at `now` or whose app is being deployed.
 pub fn end_rebalance(state: &State, now: Time) -> Vec<Command> {
     let over = |task: &Task| task.rebalanced.is_some_and(|at| at.plus_ms(REBALANCE_MOVE_MS) <= now);
     let held = |app_id| held_by(state, app_id).next().is_some();
@@ -220,7 +220,7 @@ impl<'a> View<'a> {
 fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<Settled<'a>> {
     let app = sets.app?;
     let never = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
-    // The state does not say whether another machine's owner allows what the app needs.
+    // The state does not record whether another node grants the permissions that the app needs.
     let bound = never
         || app.is_single_instance()
         || app.wants_devices()

@@ -1,8 +1,8 @@
-//! Replace an app's old instances by new ones, within its bounds.
+//! Replaces an app's old instances with new ones, within its bounds.
 //!
-//! Marathon counts while it replaces: how many to kill at first, then one for each new healthy
-//! instance. The same order follows here from the state alone: as many old instances stay as the
-//! minimum still needs besides the new ones that work.
+//! Marathon keeps counters: it kills an initial batch, then one instance for each new healthy one.
+//! Here the same order follows from the state alone: only as many old instances stay as are needed
+//! to reach the minimum together with the ready new ones.
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
@@ -18,7 +18,7 @@ use crate::model::{App, Instance, InstanceId};
 pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Moves {
     let bounds = Bounds::of(app);
     let new = count(&sets.new);
-    // An old instance without a place does no work yet; it is useless to launch it now.
+    // An unscheduled old instance serves nothing, so there is no point in launching it.
     let (waiting, placed): (Vec<&Instance>, Vec<&Instance>) =
         sets.old.iter().partition(|i| i.task.is_none());
     let stay = bounds.min_healthy.saturating_sub(new_proven);
@@ -38,8 +38,8 @@ pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Move
     Moves { add, stop, done, ..Moves::default() }
 }
 
-/// The `surplus` instances to stop first: those that do not work, those that are still being
-/// resized, those that may not stay on their agent, then in the order that the app selects.
+/// Returns the `surplus` instances to stop first: those not serving, then those being resized, then
+/// misplaced ones, then by the app's `killSelection`.
 pub(super) fn worst<'a>(
     app: &App,
     sets: &InstanceSets<'_>,

@@ -1,4 +1,4 @@
-//! The progress of new versions on trial, and which of them missed their deadline.
+//! Tracks the progress and deadlines of rollouts.
 
 use super::IdSource;
 use super::instance_sets::InstanceSets;
@@ -7,7 +7,7 @@ use crate::model::{
     ActionKind, AppId, Deployment, DeploymentId, Phase, Rollout, State, Time, UndoReason,
 };
 
-/// The apps of the present step that are on trial and still there.
+/// Returns the apps of the current step that have a rollout and still exist.
 fn on_trial<'a>(
     deployment: &'a Deployment,
     state: &'a State,
@@ -39,10 +39,10 @@ pub(crate) fn review(deployment: &Deployment, state: &State, now: Time) -> Vec<(
     on_trial(deployment, state, now).filter_map(next).collect()
 }
 
-/// Why a deployment has to be taken back at `now`, if it has to.
+/// Returns the reason to roll back a deployment at `now`, if any.
 pub(crate) fn overdue(deployment: &Deployment, state: &State, now: Time) -> Option<UndoReason> {
     let late = |rollout: &Rollout| rollout.deadline.is_some_and(|deadline| deadline <= now);
-    // This runs for every deployment at every pass, and most have nothing on trial.
+    // This runs for every deployment on every pass, and most have no rollout.
     if !deployment.rollouts.values().any(late) {
         return None;
     }
@@ -52,10 +52,10 @@ pub(crate) fn overdue(deployment: &Deployment, state: &State, now: Time) -> Opti
     Some(UndoReason::Overdue { app_id: id.clone(), after_ms })
 }
 
-/// The command that takes back a deployment whose deadline has passed at `now`.
+/// Returns the command that rolls back a deployment whose deadline has passed at `now`.
 ///
-/// It replaces all commands that [`advance`](super::advance) would give: those would serve the
-/// version that is withdrawn.
+/// It supersedes the commands from [`advance`](super::advance), which would serve the version being
+/// withdrawn.
 pub fn give_up(
     deployment: &Deployment,
     state: &State,
@@ -79,7 +79,7 @@ pub fn next_proven(state: &State, now: Time) -> Option<Time> {
     moments.filter(|at| *at > now).min()
 }
 
-/// The next deadline, past ones included; nothing else starts a pass of the deployer.
+/// Returns the earliest deadline, including past ones. Nothing else wakes the deployer for it.
 pub fn next_deadline(state: &State) -> Option<Time> {
     state.deployments.values().flat_map(|d| d.rollouts.values()).filter_map(|r| r.deadline).min()
 }

@@ -1,4 +1,4 @@
-//! Brings the number of an app's instances to the wanted count, whatever their configuration.
+//! Scales an app to its desired instance count, regardless of the instances' configuration.
 
 use super::Moves;
 use super::instance_sets::InstanceSets;

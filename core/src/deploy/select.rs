@@ -47,7 +47,7 @@ fn group(state: &State, field: &str, instance: &Instance) -> Option<String> {
     field_value(field, &host, &attributes).map(std::borrow::Cow::into_owned)
 }
 
-/// How far an instance has come; an unreachable one may not exist any more.
+/// Ranks an instance by launch progress. An unreachable instance may no longer exist.
 fn progress(state: &State, instance: &Instance) -> u8 {
     let reachable = |id| state.agents.get(id).is_some_and(|agent| agent.reachable);
     match &instance.task {

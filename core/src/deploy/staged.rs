@@ -1,5 +1,5 @@
-//! Keep canaries or a whole second set of a new version beside the stable one, until a user
-//! promotes or withdraws the new version. Nothing here decides that.
+//! Runs canaries or a green set next to the stable version until a user promotes or withdraws the
+//! new version. That decision is not made here.
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
@@ -7,15 +7,15 @@ use super::restart::worst;
 use super::upgrade::Bounds;
 use crate::model::{App, AppRecord, Instance, Rollout, RolloutKind};
 
-/// The next moves while a new version is on trial.
+/// Returns the next moves of a canary or blue/green rollout.
 ///
-/// Canaries are added to the stable instances if the app's upgrade strategy leaves room for both,
-/// else they replace some. A second set is always added.
+/// Canaries are added to the stable instances if the upgrade strategy has capacity for both;
+/// otherwise they replace some. A green set is always added.
 pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'_>) -> Moves {
     let app = &record.app;
     let bounds = bounds(app, rollout);
     let fresh = rollout.fresh(app.instances);
-    // Instances of neither version: an earlier change was replaced while it was on trial itself.
+    // Instances of neither version are left from an earlier rollout that was superseded.
     let (stable, stale): (Vec<&Instance>, Vec<&Instance>) =
         sets.old.iter().partition(|i| record.same_config(i.assigned_version(), rollout.stable));
     let stable_wanted = rollout.stable_instances.min(bounds.max_capacity.saturating_sub(fresh));

@@ -17,7 +17,7 @@ pub fn stuck(state: &State, now: Time) -> Vec<Command> {
     commands.map(|ids| Command::Decommission { ids: ids.to_vec() }).collect()
 }
 
-/// When the next task will have taken too long; nothing else starts a pass of the deployer.
+/// Returns the next launch timeout. Nothing else wakes the deployer for it.
 pub fn next_stuck(state: &State) -> Option<Time> {
     on_their_way(state).map(|(_, until)| until).min()
 }

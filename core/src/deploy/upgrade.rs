@@ -12,10 +12,10 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// Work out the bounds for an app's wanted count.
+    /// Computes the bounds for an app's desired count.
     ///
-    /// If both bounds were equal, the change could not go on. An ordinary app may then have one
-    /// instance more for a while; an app that is bound to data or a device, one fewer.
+    /// Equal bounds would block the update. In that case an ordinary app may temporarily have one
+    /// extra instance, and an app bound to data or a device one fewer.
     pub fn of(app: &App) -> Bounds {
         let single = app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true");
         let bound = app.is_resident() || app.wants_devices();

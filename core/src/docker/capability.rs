@@ -1,8 +1,7 @@
-//! The names of the capabilities into which Linux divides the rights of root.
+//! Linux capability names.
 
-/// What a container's root may do unless its app changes the set: Docker's set without `CAP_MKNOD`,
-/// because on cgroup v2 only its absence keeps a container from creating a device node and opening
-/// it.
+/// The default capabilities of a container: Docker's set without `CAP_MKNOD`, because on cgroup v2
+/// only its absence keeps a container from creating and opening a device node.
 pub const DEFAULT_CAPABILITIES: [&str; 13] = [
     "CAP_AUDIT_WRITE",
     "CAP_CHOWN",

@@ -74,7 +74,7 @@ pub(super) fn flag(text: &str) -> Option<bool> {
     }
 }
 
-/// `NAME:ADDRESS`, an address of IPv6 perhaps in brackets; `host-gateway` is the machine itself.
+/// Parses `NAME:ADDRESS`. An IPv6 address may be in brackets; `host-gateway` means the host.
 pub(super) fn host(text: &str) -> Option<(String, String)> {
     let (name, address) = pair(text, ':')?;
     let address = address.trim_start_matches('[').trim_end_matches(']');

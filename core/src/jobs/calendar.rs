@@ -21,35 +21,37 @@ const SECOND: SignedDuration = SignedDuration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ScheduleError {
     #[error(
-        "schedule '{0}' is neither an ISO 8601 repeat (R/2026-01-31T02:00:00Z/P1D: how often, start, \
-         period) nor a cron expression (0 2 * * *)"
+        "schedule '{0}' is neither an ISO 8601 repeating interval \
+         (R/2026-01-31T02:00:00Z/P1D: repetitions, start, period) nor a cron expression (0 2 \
+         * * *)"
     )]
     Form(String),
-    #[error("schedule: '{0}' is no number of repeats: write R for ever, or R5")]
+    #[error("schedule: invalid repeat count '{0}'. Use R for unlimited, or for example R5")]
     Repeats(String),
-    #[error("schedule: '{text}' is no start time, for example 2026-01-31T02:00:00Z: {cause}")]
+    #[error("schedule: invalid start time '{text}' (example: 2026-01-31T02:00:00Z): {cause}")]
     Start { text: String, cause: String },
     #[error("schedule: the start {0} is before 1970")]
     TooEarly(String),
-    #[error("schedule: '{text}' is no ISO 8601 period, for example P1D or PT15M: {cause}")]
+    #[error("schedule: invalid ISO 8601 period '{text}' (examples: P1D, PT15M): {cause}")]
     Period { text: String, cause: String },
     #[error("schedule: the period {0} is shorter than a second")]
     TooShort(String),
     #[error(
-        "schedule: '{text}' is no cron expression (minute, hour, day, month, weekday): {cause}"
+        "schedule: invalid cron expression '{text}' (minute, hour, day, month, weekday): \
+         {cause}"
     )]
     Cron { text: String, cause: String },
-    #[error("schedule: the cron expression '{0}' names a day that never comes")]
+    #[error("schedule: the cron expression '{0}' never matches")]
     Never(String),
-    #[error("scheduleTimeZone: there is no time zone '{0}'; names are like Europe/Berlin or UTC")]
+    #[error("scheduleTimeZone: unknown time zone '{0}'. Use a name such as Europe/Berlin or UTC")]
     Zone(String),
 }
 
-/// Read a schedule. Without a start time, it starts at `now`; `zone` replaces the offset of the
-/// start time, whose date and hour stay.
+/// Parses a schedule. Without a start time, it starts at `now`. `zone` replaces the start time's
+/// offset and keeps its local date and time.
 ///
 /// # Errors
-/// What is wrong, and an example.
+/// The schedule or the time zone is invalid.
 pub fn parse(text: &str, zone: &str, now: Time) -> Result<Schedule, ScheduleError> {
     let (text, zone) = (text.trim(), zone.trim());
     let known = find_zone(zone)?;
@@ -88,14 +90,15 @@ fn cron_schedule(text: &str, zone: &str, now: Time) -> Result<Schedule, Schedule
 }
 
 fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
-    // As in every cron: with days and weekdays, either counts, and with a step like `*/2` both.
+    // As in standard cron: if both day and weekday are given, either may match, but with a step
+    // like `*/2` both must.
     let both = text.split_whitespace().skip(2).step_by(2).any(|field| field.starts_with("*/"));
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
     let parser = parser.dom_and_dow(both).build();
     let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
     let refuse = |cause: String| ScheduleError::Cron { text: text.into(), cause };
     if text.starts_with('@') {
-        let known = "known are @hourly, @daily, @weekly, @monthly and @yearly";
+        let known = "supported aliases are @hourly, @daily, @weekly, @monthly and @yearly";
         return parser.parse(text).map_err(|_| refuse(known.into()));
     }
     let fields: Vec<&str> = text.split_whitespace().collect();
@@ -110,7 +113,7 @@ fn read_cron(text: &str) -> Result<Cron, ScheduleError> {
             parser.parse(&alone.join(" ")).is_err()
         };
         match (0..FIELDS.len()).find(is_wrong) {
-            Some(at) => refuse(format!("'{}' is no {}", fields[at], FIELDS[at])),
+            Some(at) => refuse(format!("'{}' is not a valid {}", fields[at], FIELDS[at])),
             None => refuse(error.to_string()),
         }
     })
@@ -126,10 +129,10 @@ pub fn period_ms(text: &str) -> Option<u64> {
 fn read_period(text: &str) -> Result<Span, ScheduleError> {
     let refuse = |cause: String| ScheduleError::Period { text: text.into(), cause };
     if !text.starts_with(['P', 'p']) {
-        return Err(refuse("it has to begin with P".into()));
+        return Err(refuse("must begin with P".into()));
     }
     let span: Span = text.parse().map_err(|error: jiff::Error| refuse(error.to_string()))?;
-    // In any month: what matters is whether it is next to nothing.
+    // Any reference month will do, because only very short periods are rejected.
     let reference = SpanRelativeTo::from(civil::date(2000, 1, 1));
     let ms = span.total((Unit::Millisecond, reference)).map_err(|e| refuse(e.to_string()))?;
     if ms < PERIOD_MIN_MS {
@@ -215,8 +218,9 @@ impl Schedule {
         }
     }
 
-    /// The first start of a job that is new at `now`, and how many there are; starts up to `after` are
-    /// past. Only a run uses up a repeat, so a limited schedule that began in the past starts now.
+    /// Returns the first start and the repeat count of a job created at `now`. Starts up to `after`
+    /// are in the past. Only a run uses up a repeat, so a limited schedule that began in the past
+    /// starts now.
     pub fn begin(&self, after: Time, now: Time) -> (Option<Time>, Option<u32>) {
         let next = match (&self.rule, self.times) {
             (_, Some(0)) => None,
@@ -237,7 +241,8 @@ impl Schedule {
         }
     }
 
-    /// A time with the date and hour of the schedule's zone, as it can be read again with that zone.
+    /// Formats a time in the schedule's zone, so that parsing it with that zone gives the same
+    /// time.
     fn written(&self, time: Time) -> String {
         let zone = find_zone(&self.zone).unwrap_or(TimeZone::UTC);
         let Some(zoned) = zoned(time, zone) else { return time.to_timestamp() };
@@ -258,12 +263,14 @@ fn stored(zoned: &Zoned) -> Option<Time> {
     u64::try_from(zoned.timestamp().as_millisecond()).ok().map(Time)
 }
 
-/// The first `start + n * period` after `after`. Each is counted from the start, so that a job of
-/// the 31st is not moved for ever by a shorter month, nor one of 02:30 by a night without that time.
+/// Returns the first `start + n * period` after `after`. Each repeat is computed from the start, so
+/// that a short month does not permanently shift a job on the 31st, nor a daylight saving gap a job
+/// at 02:30.
 fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
     let at = |n: i64| stored(&start.checked_add(period.checked_mul(n).ok()?).ok()?);
     let first = stored(start)?;
-    // Its length differs by daylight saving and months; between these bounds it is searched.
+    // The period's length varies with daylight saving and months, so the repeat is found by binary
+    // search.
     let length = stored(&start.checked_add(*period).ok()?)?.since_ms(first).max(1);
     let guess = i64::try_from(after.since_ms(first) / length).ok()?;
     let (mut low, mut high) = (guess - guess / 8 - 2, guess + guess / 8 + 2);
@@ -284,11 +291,11 @@ fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
     at(high)
 }
 
-/// The first match of a cron expression after `after`.
+/// Returns the first match of a cron expression after `after`.
 ///
-/// When clocks are changed, jobs of every hour follow the time that passes, so that there is neither
-/// a pause nor a double start. Jobs of certain hours follow the clock on the wall: each match counts
-/// once, and one that is left out comes at the end of the gap.
+/// Across daylight saving transitions, jobs that run every hour follow elapsed time, so they
+/// neither pause nor start twice. Jobs at specific hours follow the wall clock: each match fires
+/// once, and a match in a gap fires at the end of the gap.
 fn next_match(cron: &Cron, zone: &TimeZone, after: Time) -> Option<Time> {
     let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
     let found = match cron.pattern.hours.is_all_set() {
@@ -306,7 +313,7 @@ fn by_time_passed(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Time
         let Some(change) = changes.next().filter(|change| change.timestamp() <= found) else {
             return Some(found);
         };
-        // From the second before it on, as the moment of the change may match.
+        // Resume one second earlier, because the transition itself may match.
         from = Timestamp::from_second(change.timestamp().as_second() - 1).ok()?;
         offset = change.offset();
     }

@@ -1,4 +1,5 @@
-//! What is due: a pure function of the state and the time, so that a new leader needs no hand-over.
+//! Computes which job runs are due. This is a pure function of the state and the time, so a new
+//! leader needs no handover.
 
 mod calendar;
 
@@ -13,7 +14,7 @@ use crate::model::{
 /// state wait while the next starts are computed.
 const RUNS_PER_COMMAND_MAX: usize = 100;
 
-/// What jobs need now.
+/// The result of one pass over all jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Look {
     pub commands: Vec<Command>,
@@ -21,13 +22,15 @@ pub struct Look {
     pub next: Option<Time>,
 }
 
-/// A clock that goes back by less than this only delays what is due next, so that nothing starts
-/// twice. Milliseconds.
+/// A clock that steps back by less than this only delays the next start, so that nothing starts
+/// twice.
 const BACK_MAX_MS: u64 = 24 * 3_600_000;
 
-/// Everything that is due at `date`, which is that of a wall clock, and may jump in both directions;
-/// `now` is cluster time. After the commands were applied, it returns none for the same time, except
-/// for the missed runs of jobs that make up for each, and the rest of very many runs.
+/// Returns everything that is due at `date`, a wall-clock time that may jump in either direction;
+/// `now` is cluster time.
+///
+/// Once the commands are applied, another call for the same time returns none, except for jobs that
+/// catch up on every missed run and for runs beyond the batch limit.
 pub fn due(state: &State, date: Time, now: Time) -> Look {
     let mut look = Look::default();
     let mut runs = Vec::new();
@@ -44,7 +47,7 @@ pub fn due(state: &State, date: Time, now: Time) -> Look {
             false => match due_run(state, record, at, date) {
                 Some(run) => runs.push(run),
                 None => {
-                    // It waits for its runs, at most until it is too late.
+                    // The job waits for its active runs, at most until the start is too late.
                     let too_late = at.plus_ms(record.job.late_ms + 1);
                     let too_late = (record.job.missed == Missed::Skip).then_some(too_late);
                     look.next = look.next.into_iter().chain(too_late).min();
@@ -74,7 +77,8 @@ fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
     Some(DueRun { job: record.job.name.clone(), due, deal: Deal::Correct, next: Some(next) })
 }
 
-/// What becomes of a job that was due at `at`. `None`: it has to wait for its runs under way.
+/// Decides how to handle a job that was due at `at`. `None` means that it must wait for its active
+/// runs.
 fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<DueRun> {
     let job = &record.job;
     let Trigger::Schedule(schedule) = &job.trigger else { return None };
@@ -82,7 +86,7 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
     let (start, from) = match job.missed {
         Missed::Once => (under_way.len() < most, now),
         Missed::Skip => {
-            // A later start that is still in time is not left out with this one.
+            // A later start that is still on time is not skipped with this one.
             let in_time = Time(now.0.saturating_sub(job.late_ms));
             let free = job.concurrent || under_way.is_empty();
             if at >= in_time && !(free && under_way.len() < most) {
@@ -100,7 +104,7 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
     Some(DueRun { job: job.name.clone(), due: at, deal, next })
 }
 
-/// Runs that have taken longer than their jobs allow, and when the next one will have.
+/// Returns the runs that exceeded their time limit, and the next such deadline.
 fn overdue(state: &State, now: Time) -> (Vec<InstanceId>, Option<Time>) {
     let (mut late, mut next) = (Vec::new(), None::<Time>);
     for instance in state.instances.values().filter(|one| one.goal == Goal::Running) {

@@ -1,49 +1,51 @@
-//! Labels with which an app scales itself.
+//! Autoscaling labels.
 
 use super::{BadLabel, duration_ms};
 use crate::model::{App, LABEL_SINGLE_INSTANCE};
 use crate::scaling::{Measure, Metric, Policy};
 
-/// The fewest instances; without it, one.
+/// Minimum number of instances; 1 by default.
 pub const LABEL_AUTOSCALE_MIN: &str = "BRAMBLE_AUTOSCALE_MIN";
-/// The most instances: with it, an app scales itself.
+/// Maximum number of instances. Setting it enables autoscaling.
 pub const LABEL_AUTOSCALE_MAX: &str = "BRAMBLE_AUTOSCALE_MAX";
 /// Requests per second for each instance.
 pub const LABEL_AUTOSCALE_RPS: &str = "BRAMBLE_AUTOSCALE_RPS";
-/// Requests at the same time for each instance.
+/// Concurrent requests per instance.
 pub const LABEL_AUTOSCALE_CONCURRENCY: &str = "BRAMBLE_AUTOSCALE_CONCURRENCY";
-/// Mean time of an answer, for example `200ms`.
+/// Mean response time, for example `200ms`.
 pub const LABEL_AUTOSCALE_LATENCY: &str = "BRAMBLE_AUTOSCALE_LATENCY";
 /// Percent of `cpus` that instances should use.
 pub const LABEL_AUTOSCALE_CPU: &str = "BRAMBLE_AUTOSCALE_CPU";
 /// Percent of `mem` that instances should use.
 pub const LABEL_AUTOSCALE_MEM: &str = "BRAMBLE_AUTOSCALE_MEM";
 
-/// A number that the app tells itself, with how much of it each instance should have: `queue_length=10`, or
-/// `/path queue_length=10`; without a path, at `/metrics`. `max(queue_length)=10`: all instances tell the same.
+/// A metric that the app exports, with its target per instance: `queue_length=10` or `/path
+/// queue_length=10`. The default path is `/metrics`. Use `max(queue_length)=10` if all instances
+/// report the same value.
 pub const LABEL_AUTOSCALE_METRIC: &str = "BRAMBLE_AUTOSCALE_METRIC";
-/// Time without requests after which no instance runs, for example `5m`; the next request starts one.
+/// Idle time after which the app scales to zero, for example `5m`. The next request starts an
+/// instance.
 pub const LABEL_AUTOSCALE_IDLE: &str = "BRAMBLE_AUTOSCALE_IDLE";
 
-/// Instances up to which an app may scale itself.
+/// Upper limit for the instance count labels.
 const MAX: u32 = 10_000;
 
 const TARGETS: [(&str, Measure, &str, &str); 5] = [
-    (LABEL_AUTOSCALE_RPS, Measure::Rate, "", "requests per second for each instance, like 50"),
-    (LABEL_AUTOSCALE_CONCURRENCY, Measure::Concurrency, "", "requests at once, like 10"),
+    (LABEL_AUTOSCALE_RPS, Measure::Rate, "", "requests per second per instance, such as 50"),
+    (LABEL_AUTOSCALE_CONCURRENCY, Measure::Concurrency, "", "a number of concurrent requests, such as 10"),
     (LABEL_AUTOSCALE_LATENCY, Measure::Latency, "ms", "milliseconds, like 200ms"),
-    (LABEL_AUTOSCALE_CPU, Measure::Cpu, "%", "a part of cpus from 1% to 100%, like 70%"),
-    (LABEL_AUTOSCALE_MEM, Measure::Memory, "%", "a part of mem from 1% to 100%, like 80%"),
+    (LABEL_AUTOSCALE_CPU, Measure::Cpu, "%", "a percentage of cpus from 1% to 100%, such as 70%"),
+    (LABEL_AUTOSCALE_MEM, Measure::Memory, "%", "a percentage of mem from 1% to 100%, such as 80%"),
 ];
 
-/// Whether a label says how an app scales itself, which concerns none of its tasks.
+/// Returns whether a label configures autoscaling, and so does not affect the app's tasks.
 pub fn is_for_scaling(label: &str) -> bool {
     let others =
         [LABEL_AUTOSCALE_MIN, LABEL_AUTOSCALE_MAX, LABEL_AUTOSCALE_METRIC, LABEL_AUTOSCALE_IDLE];
     others.contains(&label) || TARGETS.iter().any(|(target, ..)| *target == label)
 }
 
-/// Read how an app scales itself; `None`: it does not, or a label has an unusable value.
+/// Parses an app's autoscaling policy; `None` if it has none or a label is invalid.
 pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
     let given = |label: &str| app.labels.get(label).map(|value| value.trim());
     let mut bad: Vec<BadLabel> = Vec::new();
@@ -54,7 +56,7 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         }
         read
     };
-    // Others write so that an app goes to zero.
+    // Other autoscalers use a minimum of 0 for scale to zero.
     let to_zero = given(LABEL_AUTOSCALE_MIN) == Some("0");
     let min = if to_zero { None } else { number(LABEL_AUTOSCALE_MIN) };
     let max = number(LABEL_AUTOSCALE_MAX);
@@ -82,17 +84,17 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         read.ok()
     });
     if to_zero && given(LABEL_AUTOSCALE_IDLE).is_none() {
-        let told = format!("0 needs {LABEL_AUTOSCALE_IDLE}: the time without requests, like 5m");
+        let told = format!("0 requires {LABEL_AUTOSCALE_IDLE} (the idle timeout, such as 5m)");
         wrong(LABEL_AUTOSCALE_MIN, &told);
     }
     let labels = TARGETS.iter().map(|(label, ..)| *label).chain([LABEL_AUTOSCALE_METRIC]);
     let first = labels.clone().find(|label| given(label).is_some());
     match (given(LABEL_AUTOSCALE_MAX), first) {
         (None, Some(label)) => {
-            wrong(label, &format!("needs {LABEL_AUTOSCALE_MAX}: the most instances"));
+            wrong(label, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
         }
         (None, None) if min.is_some() && idle_ms.is_none() => {
-            wrong(LABEL_AUTOSCALE_MIN, &format!("needs {LABEL_AUTOSCALE_MAX}: the most instances"));
+            wrong(LABEL_AUTOSCALE_MIN, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
         }
         (Some(_), None) if idle_ms.is_none() => {
             let all = labels.chain([LABEL_AUTOSCALE_IDLE]).collect::<Vec<_>>().join(", ");
@@ -100,7 +102,7 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
         }
         _ => {}
     }
-    // An app that only goes to zero has no other number than this one.
+    // An app that only scales to zero otherwise runs at its minimum.
     let most = if first.is_none() { min.unwrap_or(1) } else { MAX };
     let (min, max) = (min.unwrap_or(1), max.unwrap_or(most));
     if min > max {

@@ -1,4 +1,4 @@
-//! Labels of apps that have a meaning in bramble, and warnings about the labels that users wrote.
+//! App labels that bramble interprets, and warnings about ineffective labels.
 
 mod autoscale;
 mod rollout;
@@ -22,11 +22,11 @@ const PREFIX: &str = "BRAMBLE_";
 /// The Compose project that an app was deployed from, as Docker Compose labels its containers.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 
-/// Whose connections the service ports of an app accept: `network` (default), `cluster` or `off`.
+/// Which clients an app's service ports accept: `network` (default), `cluster` or `off`.
 pub const LABEL_SERVICE: &str = "BRAMBLE_SERVICE";
 /// Which task gets a connection to a service port: `random` (default), `leastconn` or `source`.
 pub const LABEL_BALANCE: &str = "BRAMBLE_BALANCE";
-/// `true`: connections to tasks begin with the client's address.
+/// `true`: send a PROXY protocol header with the client's address to tasks.
 pub const LABEL_PROXY_PROTOCOL: &str = "BRAMBLE_PROXY_PROTOCOL";
 
 /// The secret with an app's certificate for HTTPS and its private key, in PEM.
@@ -56,10 +56,10 @@ const KNOWN: [&str; 21] = [
     LABEL_SERVICE,
 ];
 
-/// Say what is wrong with a label that the API accepts although it has no effect.
+/// Returns a warning for a label that the API accepts but that has no effect.
 pub fn doubt(name: &str, value: &str) -> Option<String> {
     let only = |expected: &str| {
-        (value != expected).then(|| format!("{name} means something as {expected:?} alone"))
+        (value != expected).then(|| format!("{name} has no effect unless set to {expected:?}"))
     };
     match name {
         LABEL_RESIZE => only(RESIZE_BY_RESTART),
@@ -67,9 +67,9 @@ pub fn doubt(name: &str, value: &str) -> Option<String> {
         _ if name.to_ascii_uppercase().starts_with(PREFIX) && !KNOWN.contains(&name) => {
             let end = match meant(name, KNOWN) {
                 Some(near) => format!("did you mean {near}?"),
-                None => format!("it knows {}", KNOWN.join(", ")),
+                None => format!("known labels are {}", KNOWN.join(", ")),
             };
-            Some(format!("{name} is no label that bramble knows; {end}"))
+            Some(format!("unknown label {name}; {end}"))
         }
         _ => None,
     }

@@ -1,7 +1,7 @@
-//! What an app's labels ask for its changes: automatic rollback, canaries, a second set.
+//! Rollout labels: automatic rollback, canary and blue/green.
 //!
-//! Marathon has none of these features, and strict clients refuse keys that Marathon does not have;
-//! all clients accept labels.
+//! Marathon has none of these features. They are labels because strict clients reject unknown keys,
+//! while all clients accept labels.
 
 use crate::level;
 use crate::model::{
@@ -17,7 +17,7 @@ const ROLLBACK_AFTER_MS: std::ops::RangeInclusive<u64> = 1000..=7 * 24 * 3600 * 
 /// broken programs exit in their first seconds.
 const READY_AFTER_MS: u64 = 5000;
 
-/// What the labels of one app ask for.
+/// The rollout options from an app's labels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
     pub rollback_after_ms: Option<u64>,
@@ -26,7 +26,7 @@ pub struct Asked {
     ready_after_ms: Option<u64>,
 }
 
-/// How many instances are started first.
+/// The number of canaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Share {
     Count(u32),
@@ -41,7 +41,7 @@ pub struct BadLabel {
 }
 
 impl Asked {
-    /// The part of an app that its canaries stand for, if it was given in percent.
+    /// Returns the canary size, if it was given as a percentage.
     pub fn canary_percent(&self) -> Option<u32> {
         match self.canary {
             Some(Share::Percent(percent)) => Some(percent),
@@ -63,7 +63,7 @@ impl Asked {
     }
 }
 
-/// Read what an app's labels ask for; a label with an unusable value is ignored.
+/// Parses an app's rollout labels. Invalid labels are ignored and returned separately.
 pub fn asked(app: &App) -> (Asked, Vec<BadLabel>) {
     let mut bad = Vec::new();
     let mut asked = Asked::default();
@@ -104,15 +104,15 @@ fn against_second_set(app: &App, asked: &Asked) -> Option<String> {
         return Some(format!("cannot be used together with {LABEL_CANARY}: choose one of them"));
     }
     if app.is_resident() {
-        let why = "a second set would need the data that the first one holds";
+        let why = "the new instances would need the data that the old ones hold";
         return Some(format!("cannot be used with persistent volumes: {why}"));
     }
     if app.wants_devices() {
-        let why = "a second set would need the devices that the first one holds";
+        let why = "the new instances would need the devices that the old ones hold";
         return Some(format!("cannot be used with {LABEL_DEVICES}: {why}"));
     }
     app.is_single_instance().then(|| {
-        let why = "a second set would be a second instance";
+        let why = "blue/green would start a second instance";
         format!("cannot be used with {LABEL_SINGLE_INSTANCE}: {why}")
     })
 }
@@ -131,7 +131,8 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     let number = number.parse::<u64>().ok();
     let ms = number.zip(unit_ms).and_then(|(number, unit_ms)| number.checked_mul(unit_ms));
     ms.filter(|ms| ROLLBACK_AFTER_MS.contains(ms)).ok_or_else(|| {
-        "must be a time from 1s to 7d: a whole number and s, m, h or d, for example 60s or 5m"
+        "must be a duration from 1s to 7d: an integer followed by s, m, h or d, for example \
+         60s or 5m"
             .to_string()
     })
 }
@@ -146,7 +147,8 @@ fn share(text: &str) -> Result<Share, String> {
         None => number(text).map(Share::Count),
     };
     share.ok_or_else(|| {
-        "must be a part from 1% to 100% or a number of instances from 1, for example 10% or 2"
+        "must be a percentage from 1% to 100% or an instance count of at least 1, for \
+         example 10% or 2"
             .to_string()
     })
 }

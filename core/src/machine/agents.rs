@@ -1,4 +1,4 @@
-//! What users set for agents, and which tasks may no longer stay on their agent.
+//! Applies agent settings, and marks tasks that may no longer stay on their agent.
 
 use super::drain;
 use crate::command::Rejection;
@@ -42,9 +42,9 @@ pub(super) fn change(
     Ok(vec![Event::AgentChanged { agent_id: agent_id.clone() }])
 }
 
-/// Note for every task of an agent whether it may still be there: whether the agent is drained,
-/// else by what the task's own version requires of an agent. Constraints between tasks are not
-/// checked again: neither task is more at fault than the other.
+/// Marks each task on an agent as misplaced if the agent is draining or no longer meets the
+/// requirements of the task's own version. Constraints between tasks are not rechecked, because
+/// neither task is more at fault than the other.
 pub(super) fn judge_places(state: &mut State, agent_id: &AgentId) {
     let ids: Vec<InstanceId> = state.tasks_on(agent_id).map(|(i, _)| i.id.clone()).collect();
     if ids.is_empty() {
@@ -56,7 +56,7 @@ pub(super) fn judge_places(state: &mut State, agent_id: &AgentId) {
     let verdicts: Vec<(InstanceId, Option<String>)> = ids
         .into_iter()
         .filter_map(|id| {
-            // A stopping task keeps its note: it decides whether the task still counts.
+            // A stopping task keeps its mark, which decides whether the task still counts.
             let instance = state.instances.get(&id).filter(|i| i.goal == Goal::Running)?;
             let task = instance.task.as_ref()?;
             let broken = || judge.broken(state.assigned_app(instance)?, &task.host);

@@ -22,15 +22,15 @@ pub(super) struct Request<'a> {
     pub apps: &'a [AppChange],
     pub force: bool,
     pub unlocks: Unlocks<'a>,
-    /// The deployment that this one takes back. Its apps get their old configurations back, not new
-    /// ones: tasks that still have those configurations stay.
+    /// The deployment that this one rolls back. Its apps get their old configurations back instead
+    /// of new ones, so tasks that still run them stay.
     pub undoes: Option<Undo>,
 }
 
-/// Deployments that a change ends, besides those whose locks a forced change breaks.
+/// Deployments that a change cancels, besides those whose locks a forced change breaks.
 #[derive(Clone, Copy)]
 pub(super) struct Unlocks<'a> {
-    /// The deployment that is taken back; it ends with or without force.
+    /// The deployment being rolled back. It is cancelled with or without force.
     pub replaces: Option<&'a DeploymentId>,
     /// With force, end the deployments of all named apps, not only of those that change: a rollback
     /// must end the deployment even if it had not changed anything yet.
@@ -102,7 +102,7 @@ pub(super) fn deploy_change(
     } else {
         state.deployments.insert(id.clone(), deployment);
     }
-    // Only now is the version known that a trial would go back to.
+    // The rollback target of a rollout is known only now.
     touched.iter().for_each(|id| prune_versions(state, id));
     Ok((version, events))
 }
@@ -154,13 +154,12 @@ fn deployment(
     debug_assert_eq!(
         Ok((&plan, &original, &target)),
         planned(state.root(), draft).as_ref().map(|(plan, from, to)| (plan, from, to)),
-        "what was left out changes nothing"
+        "omitting unrelated apps must not change the plan"
     );
     let (id, version, rollouts) = (id.clone(), draft.version, BTreeMap::new());
     let mut deployment =
         Deployment { id, version, plan, current_step: 0, original, target, rollouts, undoes };
-    // A rollback is never on trial itself: otherwise two versions could replace each other for
-    // ever.
+    // A rollback never gets a rollout; otherwise two versions could replace each other forever.
     if deployment.undoes.is_none() {
         deployment.rollouts = rollouts::of(state, &deployment);
     }
@@ -273,13 +272,14 @@ fn used_versions(state: &State, id: &AppId) -> BTreeSet<Time> {
     run.chain(trials.map(|rollout| rollout.stable)).collect()
 }
 
-/// Keep the latest versions, those that an instance runs, and those that a trial may go back to.
+/// Retains the latest versions, those that an instance runs, and the rollback targets of rollouts.
 fn prune_versions(state: &mut State, id: &AppId) {
     let used = used_versions(state, id);
     let Some(record) = state.apps.get_mut(id) else { return };
     let mut surplus = record.versions.len().saturating_sub(APP_VERSIONS_MAX as usize);
     if surplus > 0 && state.level >= level::SCALING {
-        // A configuration is kept as long as possible, whatever numbers of instances it had.
+        // Prune scaling-only versions first, so that each configuration is retained as long as
+        // possible.
         let mut later = vec![record.app.last_config_change];
         let again: BTreeSet<Time> = record
             .versions

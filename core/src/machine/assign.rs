@@ -1,7 +1,7 @@
 //! Assigns waiting instances to agents, if the assignment is still valid.
 //!
-//! Offers are not in the log, so each decision is checked again here against the replicated state:
-//! this makes overcommitting impossible, whatever data the placer had.
+//! Offers are not in the log, so each placement is revalidated against the replicated state. This
+//! prevents overcommitting even if the scheduler had stale data.
 
 use crate::command::Placed;
 use crate::event::{Event, RefusedAssignment};
@@ -82,8 +82,8 @@ fn check(
         None => Reservation::of(app, &instance.id, agent),
     };
     let volumes = fresh.as_ref().map(Reservation::resources).unwrap_or_default();
-    // Counted as the placer counts: an agent that now lends less than its tasks hold has nothing
-    // left of that resource, but may still take a task that needs none of it.
+    // Same accounting as the scheduler: an agent that now offers less than its tasks hold has none
+    // of that resource left, but may still take a task that does not need it.
     if !agent.total.minus(&used.resources).holds(&app.resources.plus(&volumes)) {
         return Err(RefusedAssignment::NotEnough);
     }
@@ -112,8 +112,9 @@ fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &Placed) ->
     }
 }
 
-/// One device for each that the app asks for, none held by another task or twice by this one. The
-/// state does not know which devices the agent has: the agent refuses a task whose device is gone.
+/// Checks that there is one device per request, and that none is held by another task or twice by
+/// this one. The state does not list an agent's devices, so the agent rejects a task whose device
+/// is gone.
 fn devices_hold(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
     let free = |(at, device): (usize, &HeldDevice)| {
         let own = devices.iter().take(at);
@@ -122,9 +123,8 @@ fn devices_hold(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
     app.devices().len() == devices.len() && devices.iter().enumerate().all(free)
 }
 
-/// One port for each that the app asks for: the requested port if it is fixed, else one that the
-/// agent lends; none held by another task. Two ports of one task may be equal only on different
-/// transports.
+/// Checks that there is one port per request (the fixed port, or one from the agent's ranges) and
+/// that no other task holds it. Two ports of one task may be equal only with different protocols.
 fn ports_hold(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> bool {
     let requests = app.port_requests();
     if requests.len() != ports.len() {

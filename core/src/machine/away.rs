@@ -1,11 +1,11 @@
-//! What happens to tasks when their agent becomes unreachable or returns.
+//! Updates tasks when their agent becomes unreachable or reconnects.
 
 use super::{drain, instances, runs};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{AgentId, InstanceId, State};
 
-/// Record that an agent is away, or back.
+/// Records that an agent is unreachable or has reconnected.
 pub(super) fn set_reachable(
     state: &mut State,
     agent_id: &AgentId,
@@ -13,7 +13,8 @@ pub(super) fn set_reachable(
 ) -> Result<Vec<Event>, Rejection> {
     let agent =
         state.agents.get_mut(agent_id).ok_or_else(|| Rejection::AgentUnknown(agent_id.clone()))?;
-    // In a state from before absences were recorded, an agent may be away without a known start.
+    // In state written by older versions, an agent may be unreachable without a recorded start
+    // time.
     let counted = state.away.contains_key(agent_id);
     if agent.reachable == reachable && counted != reachable {
         return Ok(Vec::new());
@@ -39,8 +40,8 @@ pub(super) fn set_reachable(
     Ok(events)
 }
 
-/// Stop counting instances that have been away for as long as their apps allow. Instances whose
-/// agent has returned meanwhile are skipped.
+/// Marks instances as inactive once their app's toleration has expired. Skips instances whose agent
+/// has reconnected.
 pub(super) fn deactivate(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     for id in ids {
         let Some(instance) = state.instances.get(id) else { continue };
@@ -52,9 +53,9 @@ pub(super) fn deactivate(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     Vec::new()
 }
 
-/// Forget instances that have been away for longer than their apps allow. If their agents return,
-/// their assignments no longer list these tasks, and they stop them. Runs of jobs are tried again if
-/// they may be.
+/// Removes instances that have been unreachable for longer than their apps tolerate. A returning
+/// agent stops these tasks, because its assignments no longer list them. Job runs are retried if
+/// they have retries left.
 pub(super) fn expunge(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
     let mut events = Vec::new();
     for id in ids {

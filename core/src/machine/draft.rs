@@ -1,5 +1,4 @@
-//! A change of apps before it is made: what every touched app becomes, before anything is
-//! written. It must never change the state.
+//! Computes the result of a change for every affected app, without modifying the state.
 
 use super::groups;
 use crate::command::{AppChange, GroupChange, Rejection};
@@ -193,12 +192,13 @@ fn stamp(app: &mut App, [version, scaling, config, tasks]: [Time; 4]) {
     app.last_restart = tasks;
 }
 
-/// When an app, as it was before, got its configuration, if that is still known; and the version
-/// from which on tasks differ from it only in their size.
+/// Returns when an earlier, identical configuration of the app was created, if still known, and the
+/// version since which its tasks differ only in size.
 fn config_again(state: &State, app: &App) -> Option<(Time, Time)> {
     let record = state.apps.get(&app.id)?;
     let named = record.at_version(app.version).filter(|earlier| earlier.has_config_of(app));
-    // Sending an earlier definition again is also a way back, while some of its tasks still run.
+    // Resubmitting an earlier definition also counts as a rollback while some of its tasks still
+    // run.
     let sent = || {
         let running = state.instances_of(&app.id).filter(|i| i.goal == Goal::Running);
         let run = running.filter_map(|i| record.at_version(i.assigned_version()));

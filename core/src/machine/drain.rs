@@ -1,6 +1,6 @@
-//! Drains agents, ends draining, and marks tasks that are to move only to balance the load.
+//! Drains and undrains agents, and marks tasks for rebalancing.
 //!
-//! This module only sets marks on agents and tasks; the deployer decides which task moves when.
+//! This module only marks agents and tasks; the deployer decides which task moves when.
 
 use super::agents;
 use crate::command::Rejection;
@@ -10,7 +10,7 @@ use crate::model::{AgentId, Drain, Goal, State, TaskId};
 /// Why a task moves although its place is suitable.
 pub(super) const MOVES_TO_EVEN_OUT: &str = "another agent has more room";
 
-/// Give an agent no more tasks, and let the tasks that it has move away.
+/// Stops scheduling on an agent and marks its tasks for migration.
 pub(super) fn drain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event>, Rejection> {
     if !state.agents.contains_key(agent_id) {
         return Err(Rejection::AgentUnknown(agent_id.clone()));
@@ -39,7 +39,8 @@ pub(super) fn undrain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event
     Ok(vec![Event::AgentDraining { agent_id: agent_id.clone(), draining: false }])
 }
 
-/// An agent is new, back, or no longer drained: it may have much more room than the others.
+/// Records that an agent is new, reconnected or undrained, and so may have much more free capacity
+/// than the others.
 pub(super) fn arrive(state: &mut State, agent_id: &AgentId) {
     if !state.is_draining(agent_id) {
         state.arrived.insert(agent_id.clone(), state.now);
@@ -61,7 +62,7 @@ pub(super) fn rebalance(state: &mut State, task_id: &TaskId) -> Vec<Event> {
     Vec::new()
 }
 
-/// Keep tasks in place that were to move only to balance the load.
+/// Cancels the rebalancing of these tasks.
 pub(super) fn end_rebalance(state: &mut State, task_ids: &[TaskId]) -> Vec<Event> {
     for task_id in task_ids {
         let instance = task_id.instance().and_then(|id| state.instances.get_mut(&id));

@@ -127,8 +127,8 @@ pub(super) fn check_paths(
     Ok(())
 }
 
-/// Leave only groups that change, and give the version of the change to every group around it;
-/// missing groups are created.
+/// Drops unchanged groups from the draft, and sets the change's version on every ancestor group.
+/// Missing groups are created.
 pub(super) fn stamp(state: &State, draft: &mut Draft) {
     draft.groups.retain(|id, drafted| {
         let (old, new) = (state.group(id), drafted.as_ref());

@@ -1,4 +1,4 @@
-//! Names of images: the image loaded last under a name is the one that the name means.
+//! Image names. A name resolves to the image that was last loaded under it.
 
 use crate::event::Event;
 use crate::model::{IMAGE_NAMES_MAX, ImageName, State};

@@ -27,8 +27,8 @@ pub(super) fn add(
     add_of(state, app_id, version, wanted, ids)
 }
 
-/// Add waiting instances of the version that keeps running while another is on trial, at most as
-/// many as it lacks; none once the trial is over.
+/// Adds waiting instances of the stable version during a rollout, at most as many as it lacks. Adds
+/// none once the rollout is over.
 pub(super) fn add_stable(
     state: &mut State,
     app_id: &AppId,
@@ -144,7 +144,7 @@ pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
     }
 }
 
-/// Give up one volume by its name, if no task uses it or is to use it.
+/// Releases a volume by id, unless a task uses it or is about to.
 pub(super) fn give_up(
     state: &mut State,
     agent_id: &AgentId,

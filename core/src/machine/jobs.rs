@@ -52,7 +52,7 @@ pub(super) fn put(
             if !same {
                 record.succeeded_parents.clear();
             }
-            // No start comes twice because somebody sends the job again.
+            // Resubmitting a job must not repeat a start.
             let goes_on = same && (!record.job.disabled || record.left == Some(0));
             record.job = job;
             (record.next, record.left) = match before {
@@ -82,7 +82,7 @@ pub(super) fn put(
     Ok(events)
 }
 
-/// Whether one of `parents` is `name`, or waits for it.
+/// Returns whether one of `parents` is `name` or depends on it.
 fn waits_for(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool {
     let mut seen = BTreeSet::new();
     let mut open: Vec<&JobName> = parents.iter().collect();
@@ -100,7 +100,7 @@ fn waits_for(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool
     false
 }
 
-/// Make room for another job of a single run.
+/// Prunes finished one-off jobs to make room for another.
 fn forget_single(state: &mut State) {
     let over = |(name, record): (&JobName, &Arc<JobRecord>)| {
         let single = record.job.trigger == Trigger::Single && !record.runs.is_empty();
@@ -113,8 +113,8 @@ fn forget_single(state: &mut State) {
     }
 }
 
-/// Remove a job. Jobs that waited for it wait for its parents and their other ones; those that have none left
-/// get its schedule. If it was disabled, so are they.
+/// Removes a job. Its dependents inherit its parents, or its schedule if they have no parent left.
+/// If it was disabled, they are disabled too.
 pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Rejection> {
     let Some(gone) = state.jobs.remove(name) else {
         return Err(Rejection::JobUnknown(name.clone()));
@@ -148,7 +148,7 @@ pub(super) fn remove(state: &mut State, name: &JobName) -> Result<Vec<Event>, Re
     Ok(events)
 }
 
-/// Start the jobs that are due. Each due time is used up once, whoever leads.
+/// Starts the jobs that are due. Each due time is consumed once, even across leader changes.
 pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Event> {
     state.jobs_at = at;
     let mut events = Vec::new();
@@ -185,8 +185,8 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
     events
 }
 
-/// Whether a due time is known to have had its run: it comes again if a clock goes far back, or a
-/// schedule is changed just then.
+/// Returns whether a due time already had a run. A due time can recur if a clock steps far back or
+/// the schedule is changed at that moment.
 fn had_run(state: &State, name: &JobName, due: Time) -> bool {
     let present = state.runs_of(name).into_iter().filter_map(|one| one.owner.run());
     let past = state.jobs.get(name).into_iter().flat_map(|record| &record.runs);
@@ -195,7 +195,7 @@ fn had_run(state: &State, name: &JobName, due: Time) -> bool {
     all.any(|run| run == (Cause::Schedule, due))
 }
 
-/// Start a job because somebody asks for it.
+/// Starts a job on demand.
 pub(super) fn run_now(
     state: &mut State,
     name: &JobName,

@@ -1,4 +1,4 @@
-//! Keeps the data of instances that are gone for a while, in case a user still needs it.
+//! Retains the data of removed instances for a while, in case a user still needs it.
 
 use crate::level;
 use crate::model::{
@@ -7,7 +7,7 @@ use crate::model::{
 };
 use std::cmp::Reverse;
 
-/// Keep or give up the data of an instance that is gone.
+/// Retains or releases the data of a removed instance.
 pub(super) fn part_with(state: &mut State, instance: Instance) {
     let Some(reservation) = instance.reservation else { return };
     if instance.wiped || state.level < level::KEPT_DATA {
@@ -24,21 +24,21 @@ pub(super) fn part_with(state: &mut State, instance: Instance) {
     make_room(state, &agent_id);
 }
 
-/// Let the agent remove the data: data is removed in no other way.
+/// Tells the agent to delete the data. This is the only way in which data is deleted.
 pub(super) fn give_up(state: &mut State, reservation: Reservation) {
     let given_up = state.given_up.entry(reservation.agent_id).or_default();
     given_up.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
 }
 
-/// Give up kept data of an instance.
+/// Releases the retained data of an instance.
 pub(super) fn forget(state: &mut State, id: &InstanceId) {
     if let Some(data) = state.kept.remove(id) {
         give_up(state, data.reservation);
     }
 }
 
-/// Give up the oldest kept data on an agent while the total exceeds its share of the disk; never
-/// the latest.
+/// Releases the oldest retained data on an agent while the total exceeds its share of the disk. The
+/// newest is always retained.
 fn make_room(state: &mut State, agent_id: &AgentId) {
     let share = state.agents.get(agent_id).map(|agent| agent.total.disk_bytes / KEPT_DISK_PART);
     let here = state.kept.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
@@ -55,7 +55,7 @@ fn make_room(state: &mut State, agent_id: &AgentId) {
     }
 }
 
-/// Bring an instance back to its data, if there is any.
+/// Recreates an instance from its retained data, if there is any.
 pub(super) fn revive(state: &mut State, id: &InstanceId) {
     let Some(data) = state.kept.remove(id) else { return };
     let mut instance = Instance::waiting(id.clone(), data.app_id, Time(0), state.now);
@@ -79,7 +79,7 @@ pub(super) fn inherit(state: &mut State, app: &App) {
     }
 }
 
-/// Whether kept data holds a volume; returns the instance that it belonged to.
+/// Returns the instance whose retained data includes a volume.
 pub(super) fn owner(state: &State, volume: &VolumeId) -> Option<InstanceId> {
     let holds = |data: &KeptData| data.reservation.volumes.iter().any(|v| v.id == *volume);
     state.kept.iter().find(|(_, data)| holds(data)).map(|(id, _)| id.clone())

@@ -1,4 +1,4 @@
-//! The members of the cluster: founding, nodes, the join token, agents.
+//! Cluster membership: bootstrap, nodes, the join token and agents.
 
 use super::{agents, away, drain};
 use crate::command::Rejection;
@@ -54,7 +54,7 @@ pub(super) fn rotate_token(
     Ok(vec![Event::TokenRotated])
 }
 
-/// Store the sealed keys with which masters admit nodes.
+/// Stores the encrypted CA key and join token, which masters use to admit nodes.
 pub(super) fn keep_authority(
     state: &mut State,
     key_id: &str,

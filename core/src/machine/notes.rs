@@ -1,4 +1,4 @@
-//! Notes at each app who changed it.
+//! The per-app audit log of who changed what.
 
 use crate::command::{Command, Requester};
 use crate::event::Event;
@@ -6,12 +6,12 @@ use crate::level;
 use crate::model::{AppId, AppNote, Deed, State};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Notes kept for each app.
+/// Audit records retained per app.
 const NOTES_MAX: usize = 50;
-/// Of these, notes about how it scaled itself.
+/// The maximum number of those records that may be autoscaling events.
 const SCALINGS_MAX: usize = 20;
 
-/// Note what a request has done; `events` followed from it.
+/// Records a request in the audit log of each affected app. `events` are the request's results.
 pub(super) fn note(state: &mut State, command: &Command, by: &Requester, events: &[Event]) {
     if state.level < level::NOTES {
         return;
@@ -59,7 +59,7 @@ pub(super) fn note(state: &mut State, command: &Command, by: &Requester, events:
     }
 }
 
-/// Add a note. Those of an app that often scales itself never displace all others.
+/// Appends a record. Frequent autoscaling never displaces all other records.
 pub(super) fn add(notes: &mut VecDeque<AppNote>, note: AppNote) {
     let scaled = |note: &AppNote| matches!(note.deed, Deed::Scaled { .. });
     notes.push_back(note);

@@ -59,7 +59,7 @@ pub(super) fn remove_node(
     state.draining.remove(&agent_id);
     state.arrived.remove(&agent_id);
     state.subnets.remove(&agent_id);
-    // The agent that could remove the data, or give it back, is gone.
+    // The agent that could delete or restore the data is gone.
     state.given_up.remove(&agent_id);
     state.kept.retain(|_, data| data.reservation.agent_id != agent_id);
     Ok(events)

@@ -1,5 +1,5 @@
-//! Takes a deployment back by a new one, which restores what the first one changed and nothing else
-//! (Marathon's contract, section 8).
+//! Rolls back a deployment with a new one that reverts its changes and nothing else (Marathon's
+//! contract, section 8).
 
 use super::apps::{self, Request, Unlocks};
 use crate::command::{AppChange, GroupChange, Rejection};
@@ -11,7 +11,7 @@ use crate::model::{
     Time, Undo, UndoReason,
 };
 
-/// Take back deployment `id` by a new one, `deployment_id`.
+/// Rolls back deployment `id` with the new deployment `deployment_id`.
 pub(super) fn roll_back(
     state: &mut State,
     id: &DeploymentId,
@@ -103,8 +103,8 @@ fn undo(state: &State, deployment: &Deployment) -> (Vec<AppChange>, Vec<GroupCha
     (apps, groups)
 }
 
-/// An app as it was before the deployment; for an app on trial, its stable version, which is older
-/// where the deployment replaced another trial.
+/// Returns an app as it was before the deployment. For an app with a rollout this is the stable
+/// version, which is older if the deployment superseded another rollout.
 fn earlier(state: &State, deployment: &Deployment, id: &AppId) -> Option<App> {
     let stable = || {
         let rollout = deployment.rollouts.get(id)?;

@@ -1,4 +1,4 @@
-//! New versions on trial: how a trial begins, progresses and ends.
+//! The lifecycle of rollouts (canary, blue/green and automatic rollback).
 
 use crate::command::Rejection;
 use crate::deploy::review;
@@ -12,8 +12,8 @@ use crate::model::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The trials of a deployment that is about to begin: one for every app that gets a new version,
-/// not only new tasks, and whose labels ask for a trial.
+/// Returns the rollouts of a new deployment: one for each app that gets a new version, not just new
+/// tasks, and whose labels request one.
 pub(super) fn of(state: &State, deployment: &Deployment) -> BTreeMap<AppId, Rollout> {
     let actions = deployment.plan.steps.iter().flat_map(|step| &step.actions);
     let restarts = actions.filter(|action| action.kind == ActionKind::Restart);
@@ -29,14 +29,14 @@ pub(super) fn of(state: &State, deployment: &Deployment) -> BTreeMap<AppId, Roll
 
 fn trial(state: &State, old: &App, new: &App) -> Option<Rollout> {
     let same = old.has_config_of(new);
-    // A version that was itself on trial is not a version to go back to.
+    // A version whose own rollout is unfinished is not a rollback target.
     let untrusted = state.rollout(&old.id).filter(|earlier| !earlier.is_trusted());
     let (stable, stable_instances) = match untrusted {
         // The user sets the count for the app, whichever version runs.
         Some(earlier) if same => (earlier.stable, new.instances),
         Some(earlier) => (earlier.stable, earlier.stable_instances),
         None if same => return None,
-        // The version that slept answers while the new one is tried.
+        // The version that was scaled to zero serves requests during the rollout.
         None if state.apps.get(&old.id).is_some_and(|record| record.sleeps) => {
             (worked(state, old), new.instances)
         }
@@ -57,8 +57,8 @@ fn trial(state: &State, old: &App, new: &App) -> Option<Rollout> {
     })
 }
 
-/// The version that a change of `old` goes back to: itself, unless it never worked and another
-/// version did.
+/// Returns the rollback target for a change of `old`: `old` itself, unless it never worked and
+/// another version did.
 fn worked(state: &State, old: &App) -> Time {
     let record = state.apps.get(&old.id).filter(|_| state.level >= level::HISTORY);
     let fails = |record: &&AppRecord| {
@@ -67,7 +67,7 @@ fn worked(state: &State, old: &App) -> Time {
     record.filter(fails).and_then(AppRecord::way_back).map_or(old.version, |app| app.version)
 }
 
-/// Begin the trials of the step that a deployment has reached.
+/// Starts the rollouts of the deployment's current step.
 pub(super) fn enter_step(deployment: &mut Deployment, now: Time) {
     let apps: Vec<AppId> =
         deployment.current_actions().iter().map(|action| action.app_id.clone()).collect();
@@ -80,7 +80,7 @@ pub(super) fn enter_step(deployment: &mut Deployment, now: Time) {
     }
 }
 
-/// End the trials of the finished step: its new versions are no longer limited.
+/// Completes the rollouts of the finished step, which lifts the limits on their new versions.
 pub(super) fn leave_step(deployment: &mut Deployment, now: Time) {
     let apps: Vec<AppId> =
         deployment.current_actions().iter().map(|action| action.app_id.clone()).collect();

@@ -1,4 +1,4 @@
-//! Runs of jobs: how they start, what follows from the end of a task, and what is remembered.
+//! Job runs: starting them, handling task exits, and recording their history.
 
 use super::{backoff, instances};
 use crate::command::{Rejection, RunReport};
@@ -11,16 +11,16 @@ use crate::model::{
 };
 use std::sync::Arc;
 
-/// What a run ends with whose machine went away.
+/// The message of a run whose node was lost.
 const NO_OUTCOME: &str = "its machine went away: it may have ended its work or not";
 /// The message of a queued run that was dropped.
 const DISABLED: &str = "its job was disabled before it started";
 
-/// How a run ended, its exit code, and what people are told.
+/// A run's outcome, exit code and message.
 type End = (Outcome, Option<i32>, String);
 
-/// Add a run. If its job allows only one at a time, it waits for the others; for a start by the
-/// calendar or by parents, one that waits already does for both.
+/// Adds a run. If the job is not concurrent, the run is queued behind the others, and a scheduled
+/// or parent-triggered start is merged into an already queued run.
 pub(super) fn add(
     state: &mut State,
     name: &JobName,
@@ -110,8 +110,8 @@ pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
     events
 }
 
-/// An id that no other run ever had: the place in the log, and the time, as a cluster that was
-/// restored from a backup counts places again.
+/// Returns a unique run id from the log index and the time. The time is needed because a cluster
+/// restored from a backup reuses indexes.
 fn fresh_id(state: &State, name: &JobName) -> InstanceId {
     let (index, now) = (state.applied_index, state.now.0);
     let ids =
@@ -120,7 +120,7 @@ fn fresh_id(state: &State, name: &JobName) -> InstanceId {
     free.next().unwrap_or_else(|| InstanceId::compose(&name.path(), "0"))
 }
 
-/// A task of a run has ended: the run is tried again, or is over.
+/// Retries or finishes a run whose task has exited.
 pub(super) fn task_ended(
     state: &mut State,
     id: &InstanceId,
@@ -132,7 +132,7 @@ pub(super) fn task_ended(
     let Owner::Job(run) = &mut instance.owner else { return Vec::new() };
     let run = Arc::make_mut(run);
     run.started = run.started.or(task.started_at);
-    // What the agent has tried by itself, while it saw no master, counts too.
+    // Local retries by a disconnected agent count too.
     instance.incarnation = instance.incarnation.saturating_add(task.restarts);
     let wanted = instance.goal == Goal::Running;
     let finished = task.state == TaskState::Finished;
@@ -165,7 +165,7 @@ fn as_reported(code: i32) -> End {
     (outcome, Some(code), format!("status {code} was reported"))
 }
 
-/// Note what a run says of itself. An end counts once, and only where its job waits for it.
+/// Records a report from a run. A reported end counts once, and only if the job expects one.
 pub(super) fn report(
     state: &mut State,
     name: &JobName,
@@ -212,7 +212,7 @@ fn ending(task: &Task, status: &TaskStatus) -> String {
     }
 }
 
-/// Nobody knows what became of a run's task: try the run again if it may be repeated, else end it.
+/// Handles a run whose task has an unknown outcome: retries it if allowed, otherwise finishes it.
 pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     let now = state.now;
     let Some(instance) = state.instances.get_mut(id) else { return Vec::new() };
@@ -230,7 +230,7 @@ pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
     over(state, id, task.as_ref(), (Outcome::Unknown, None, NO_OUTCOME.into()))
 }
 
-/// Stop runs. One without a task is over at once.
+/// Stops runs. A run without a task finishes immediately.
 pub(super) fn stop(state: &mut State, ids: &[InstanceId], overdue: bool) -> Vec<Event> {
     let mut events = Vec::new();
     for id in ids {
@@ -252,7 +252,7 @@ pub(super) fn stop(state: &mut State, ids: &[InstanceId], overdue: bool) -> Vec<
     events
 }
 
-/// Forget a run, remember how it ended, and start what waited for it.
+/// Removes a run, records its result, and starts dependent jobs.
 fn over(
     state: &mut State,
     id: &InstanceId,
@@ -284,7 +284,7 @@ fn over(
     events
 }
 
-/// Count the outcome of a run at its job, and start what waited for it.
+/// Updates a job's counts with a run's outcome, and starts dependent jobs.
 fn count(state: &mut State, name: &JobName, past: PastRun) -> Vec<Event> {
     let (now, outcome) = (state.now, past.outcome);
     let mut events = vec![Event::RunEnded { job: name.clone(), run: Box::new(past) }];
@@ -317,7 +317,8 @@ pub(super) fn count_success(counts: &mut RunCounts, now: Time) {
     counts.last_success = Some(now);
 }
 
-/// Tell the jobs that wait for `parent`; those whose last missing parent it was start.
+/// Records the success of `parent` in its dependents, and starts those whose parents have all
+/// succeeded.
 pub(super) fn release_children(state: &mut State, parent: &JobName) -> Vec<Event> {
     let mut ready = Vec::new();
     for (name, record) in &mut state.jobs {

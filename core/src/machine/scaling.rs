@@ -1,4 +1,4 @@
-//! Apps that scale themselves.
+//! Applies autoscaling decisions.
 
 use super::{apps, notes};
 use crate::command::{AppChange, Rejection};
@@ -9,14 +9,15 @@ use crate::model::{App, AppId, AppNote, AppRecord, Deed, DeploymentId, State, Ti
 use crate::scaling::scaled_itself;
 use std::sync::Arc;
 
-/// Give a changed app the instances that its load needs now, where its number only tells of an earlier load.
+/// Raises a changed app's instance count to what its current load needs, if the given count only
+/// reflects an earlier load.
 pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
     let changes =
         |record: &&AppRecord| state.level >= level::JOBS && !app.has_config_of(&record.app);
     let Some(record) = state.apps.get(&app.id).filter(changes) else { return };
     let goes_back = record.at_version(app.version).is_some_and(|then| then.has_config_of(app));
     let needed = match policy(app).0 {
-        // Whether a new version works shows now, not at the next request.
+        // Start an instance so that a broken version shows now, not at the next request.
         policy if record.sleeps && app.instances == 0 => policy.map_or(1, |own| own.min.max(1)),
         Some(policy) if goes_back => record.app.instances.min(policy.max),
         _ => return,
@@ -26,14 +27,14 @@ pub(super) fn keep_serving(state: &State, app: &mut Arc<App>) {
     }
 }
 
-/// No request starts an app any more that went to zero by itself.
+/// Stops requests from waking an app that has scaled to zero.
 pub(super) fn stay_stopped(state: &mut State, app_id: &AppId) {
     if let Some(record) = state.apps.get_mut(app_id) {
         record.sleeps = false;
     }
 }
 
-/// Give an app another number of instances, if it still has this version.
+/// Scales an app, if it is still at `version`.
 pub(super) fn scale(
     state: &mut State,
     deployment_id: &DeploymentId,
@@ -46,7 +47,8 @@ pub(super) fn scale(
     };
     let before = record.app.instances;
     let app = App { instances, ..App::clone(&record.app) };
-    // The load may change while instances start; a deployment by anybody else comes first.
+    // The load may change while instances start, so autoscaling overrides its own deployments, but
+    // no others.
     let force = scaled_itself(record);
     let mut events = apps::change(state, deployment_id, &[AppChange::Update(app)], force)?;
     if let Some(record) = state.apps.get_mut(app_id) {

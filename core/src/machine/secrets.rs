@@ -1,5 +1,5 @@
-//! Secrets and the key they are sealed with. Everything here is encrypted: the leader encrypts a
-//! value before it proposes the command, so that neither the log nor a snapshot ever holds a value.
+//! Secrets and the data key. The leader encrypts each value before proposing it, so neither the log
+//! nor a snapshot ever contains plaintext.
 
 use crate::command::Rejection;
 use crate::event::Event;
@@ -18,7 +18,8 @@ pub(super) fn keep_data_key(
     copy: &Sealed,
 ) -> Result<Vec<Event>, Rejection> {
     let none = || DataKey { id: id.to_string(), copies: Default::default() };
-    // Two leaders may each have made a data key; everything must be sealed with the same one.
+    // Two leaders may each have generated a data key, but everything must be encrypted with the
+    // same one.
     if state.data_key.as_ref().is_some_and(|known| known.id != id) {
         return Err(Rejection::OtherDataKey);
     }

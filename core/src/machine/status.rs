@@ -1,5 +1,4 @@
-//! Applies the reports of agents on their tasks, and decides what happens to an instance when its
-//! task ends.
+//! Applies task status updates, and decides what happens to an instance when its task exits.
 
 use super::{backoff, instances, resize, runs};
 use crate::event::Event;
@@ -142,8 +141,8 @@ fn end(
     let Some(record) = state.apps.get(&app_id) else {
         return instances::remove(state, id, events);
     };
-    // An old configuration is launched again only while its own restart is still to come, or while
-    // it must keep running beside a version on trial.
+    // An old configuration is relaunched only while its restart step is still pending, or while it
+    // is the stable version of a rollout.
     let kept_up = stable.is_some_and(|stable| record.same_config(version, stable));
     let outdated = !record.is_current(version) && !later_restart && !kept_up;
     let Some(app) = record.at_version(version).filter(|_| goal == Goal::Running && !outdated)
@@ -156,8 +155,7 @@ fn end(
     }
 }
 
-/// Let the next launch wait; for a stable version that runs `beside` one on trial, only the
-/// launches of that version.
+/// Delays the next launch. With `beside`, only launches of a rollout's stable version are delayed.
 fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, beside: bool) {
     let now = state.now;
     let delay = match beside {
@@ -174,7 +172,7 @@ fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, b
 fn remember_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
     let (now, history) = (state.now, state.level >= level::HISTORY);
     let Some(instance) = state.instances.get(id) else { return };
-    // A task that is wanted can be killed only by its agent, and only because of its health.
+    // A task with goal Running is killed only by its agent, and only for failing health checks.
     let unhealthy = history
         && (task.state, task.healthy, instance.goal)
             == (TaskState::Killed, Some(false), Goal::Running);

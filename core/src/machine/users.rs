@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(act("joe", add("ci", None)), Ok(()));
         let gone = UserChange::RemoveToken { name: "old".into() };
         let unknown = Rejection::TokenUnknown { user: "joe".into(), name: "old".into() };
-        assert_eq!(act("joe", gone), Err(unknown), "its time was over");
+        assert_eq!(act("joe", gone), Err(unknown), "it has expired");
         assert_eq!(act("ann", UserChange::Remove), Err(Rejection::UserUnknown("ann".into())));
         let joe = &state.users["joe"];
         assert_eq!((joe.password.as_deref(), joe.version), (Some("hash"), 4));

@@ -14,7 +14,7 @@ pub struct Agent {
     pub id: AgentId,
     /// The node's name, also the `hostname` of constraints.
     pub name: String,
-    /// Everything that the agent lends to tasks.
+    /// The total resources that the agent offers to tasks.
     pub total: Resources,
     pub ports: Vec<PortRange>,
     /// As the agent reported them; [`super::State::attributes_of`] includes the changes of users.
@@ -24,11 +24,11 @@ pub struct Agent {
     pub reach: Reach,
 }
 
-/// How programs on other machines reach what runs on an agent. Both are empty while the agent has
-/// no network. Nodes themselves never use these addresses.
+/// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while
+/// the agent has no network. Nodes never use it to reach each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
-    /// Marathon's `host`: the address, or the name that the machine's owner gave for it.
+    /// Marathon's `host`: the IP address, or the configured host name.
     pub host: String,
     pub ip: String,
 }
@@ -37,17 +37,16 @@ pub struct Reach {
 /// [`Reach::host`]: constraints by `hostname` match both names of an agent.
 pub const REACHED_AS: &str = "@host";
 
-/// What users set for an agent. These settings override what the agent reports, and stay when it
-/// restarts.
+/// User-defined agent settings. They override what the agent reports and survive its restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentSettings {
     /// `None`: the agent has no such attribute, whatever it reports.
     pub attributes: BTreeMap<String, Option<String>>,
-    /// The roles that it lends to; empty = all.
+    /// The roles to which the agent offers resources; empty = all.
     pub roles: BTreeSet<String>,
 }
 
-/// A change of [`AgentSettings`]: what is not named here stays.
+/// A partial update of [`AgentSettings`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentChange {
     pub attributes: BTreeMap<String, Option<String>>,

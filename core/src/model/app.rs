@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 /// Label that makes an app a singleton (Marathon).
 pub const LABEL_SINGLE_INSTANCE: &str = "MARATHON_SINGLE_INSTANCE_APP";
 
-/// One app as the user wants it (Marathon v2 `AppDefinition`, section 3 of its contract).
+/// An app's desired state (Marathon v2 `AppDefinition`, section 3 of its contract).
 ///
-/// Every field of the definition is kept, also those without an effect yet, so that an answer
-/// contains everything from the request.
+/// Every field is stored, even those without an effect yet, so that responses contain everything
+/// from the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct App {
     pub id: AppId,
@@ -162,7 +162,7 @@ pub struct BackoffStrategy {
     pub max_ms: u64,
 }
 
-/// Bounds of a rolling change, in parts per million of the instances wanted.
+/// Bounds of a rolling update, in parts per million of the desired instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeStrategy {
     pub min_health_ppm: u64,
@@ -181,7 +181,7 @@ pub enum UnreachableStrategy {
     After { inactive_ms: u64, expunge_ms: u64 },
 }
 
-/// Stored only for answers of the API; an app is resident if it has persistent volumes.
+/// Stored only for API responses. An app is resident if it has persistent volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Residency {
     pub relaunch_escalation_ms: u64,
@@ -271,7 +271,7 @@ impl App {
             pod,
             last_restart: _,
         } = self;
-        // What changes most often comes first.
+        // The fields that change most often are compared first.
         *env == other.env
             && *container == other.container
             && *cmd == other.cmd

@@ -58,7 +58,7 @@ pub struct TaskSpec {
     /// Secrets that the task gets besides `env` and `volumes`.
     #[serde(default)]
     pub secrets: Vec<TaskSecret>,
-    /// What the agent does with the task while no master can be reached.
+    /// How the agent treats the task while disconnected.
     #[serde(default)]
     pub alone: AlonePolicy,
     /// Devices of the agent that the task gets.
@@ -68,7 +68,8 @@ pub struct TaskSpec {
     /// own. Empty if the master is of an older version: then checks use `host_ports`.
     #[serde(default)]
     pub check_ports: Vec<u16>,
-    /// Clients wait for it: until its checks succeed, they are also probed between their times.
+    /// Clients are waiting for the task, so its checks also run between their intervals until they
+    /// succeed.
     #[serde(default)]
     pub probe_early: bool,
     /// The address range of the containers on the agent.
@@ -95,7 +96,7 @@ impl TaskSpec {
     }
 }
 
-/// What an agent does with a task while no master can be reached.
+/// How an agent treats a task while it cannot reach a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlonePolicy {
     /// Delays between restarts by the agent itself.
@@ -108,7 +109,7 @@ pub struct AlonePolicy {
     pub irreplaceable: bool,
     /// Stop the task after this long; `None` = keep it running.
     pub stop_after_ms: Option<u64>,
-    /// What follows when the task ends.
+    /// Whether the task is restarted when it exits.
     #[serde(default)]
     pub after_end: AfterEnd,
     /// The executor enforces `stop_after_ms` too, by a longer lease, so that the task ends even
@@ -129,13 +130,13 @@ impl AlonePolicy {
     }
 }
 
-/// What its owner wants after the end of a task.
+/// Whether a task is restarted when it exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AfterEnd {
-    /// It runs again (apps).
+    /// Always restart (apps).
     #[default]
     Again,
-    /// If it failed, it runs again this many times (jobs).
+    /// Retry up to this many times on failure (jobs).
     Retry { times: u32 },
 }
 

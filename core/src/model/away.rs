@@ -1,19 +1,19 @@
-//! Agents that are away, and how long an app allows that (Marathon's `unreachableStrategy`).
+//! Unreachable agents, and how long an app tolerates them (Marathon's `unreachableStrategy`).
 //!
-//! An agent that is away may still run its tasks. The master only knows since when it has had no
-//! contact, and everything here follows from that time. It is replicated, so a new leader continues
-//! the same count.
+//! An unreachable agent may still be running its tasks. The master only knows when it lost contact,
+//! and everything here derives from that time. The time is replicated, so a new leader keeps the
+//! same deadlines.
 
 use super::lease::surely_over;
 use super::{AgentId, Goal, Instance, InstanceId, State, Task, Time, UnreachableStrategy};
 
-/// Mesos' name for the state of a task whose agent is away.
+/// Mesos' name for the state of a task on an unreachable agent.
 pub const TASK_UNREACHABLE: &str = "TASK_UNREACHABLE";
 
-/// Label that says what an agent does with a task while no master can be reached.
+/// Label that sets how a disconnected agent treats a task.
 pub const LABEL_ON_PARTITION: &str = "BRAMBLE_ON_PARTITION";
 
-/// How long an app tolerates that an instance's agent is away. `None` = for ever.
+/// The deadlines for an instance on an unreachable agent. `None` means never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
     /// From this time the instance does not count: another one is launched.
@@ -28,12 +28,12 @@ const FENCED_RUNS_LEVEL: u32 = 5;
 const FOREVER: Patience = Patience { inactive: None, expunge: None };
 
 impl State {
-    /// Whether a task's agent is away.
+    /// Returns whether a task's agent is unreachable.
     pub fn is_away(&self, task: &Task) -> bool {
         self.away.contains_key(&task.agent_id)
     }
 
-    /// Whether an instance has been away for so long that it no longer counts.
+    /// Returns whether an instance has been unreachable for so long that it no longer counts.
     pub fn is_inactive(&self, id: &InstanceId) -> bool {
         self.inactive.contains(id)
     }
@@ -44,11 +44,11 @@ impl State {
         if unknown { TASK_UNREACHABLE } else { task.state.as_str() }
     }
 
-    /// How long the absence of an instance is tolerated; `None` while its agent is not away.
+    /// Returns the deadlines of an unreachable instance; `None` while its agent is reachable.
     ///
-    /// An instance that must not run twice (a singleton, or one with volumes) never gets a second
-    /// one beside it. A singleton is forgotten once its lease is certainly over, or later if its
-    /// app says so; an instance with volumes waits for the agent that has them.
+    /// An instance that must not run twice (a singleton, or one with volumes) never gets a
+    /// concurrent replacement. A singleton is expunged once its lease has certainly expired, or
+    /// later if its app says so. An instance with volumes waits for the agent that has them.
     pub fn patience(&self, instance: &Instance) -> Option<Patience> {
         let task = instance.task.as_ref()?;
         let since = *self.away.get(&task.agent_id)?;
@@ -64,7 +64,7 @@ impl State {
             && !instance.owner.is_app()
             && app.labels.contains_key(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {
-            // The instance is not wanted any more, and its agent cannot be told to stop it.
+            // The instance should stop, but its agent cannot be told so.
             return Some(Patience { inactive: (!single).then_some(since), expunge: Some(over) });
         }
         Some(match app.unreachable {
@@ -76,9 +76,9 @@ impl State {
         })
     }
 
-    /// Instances whose agent is away, with how long that is tolerated, in id order.
+    /// Returns the instances on unreachable agents with their tolerations, in id order.
     pub fn absent(&self) -> impl Iterator<Item = (&Instance, Patience)> {
-        // Almost always no agent is away; then the instances are not searched.
+        // Skip the scan in the common case that all agents are reachable.
         let some = !self.away.is_empty();
         let all = self.instances.values().filter(move |_| some);
         all.filter_map(|instance| Some((instance, self.patience(instance)?)))

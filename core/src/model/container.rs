@@ -32,7 +32,7 @@ pub struct DockerImage {
     pub pull_config_secret: Option<String>,
 }
 
-/// A port inside the container and the ports that lead to it.
+/// A container port, and the host and service ports that map to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortMapping {
     /// 0 = the same number as the host port.

@@ -15,7 +15,7 @@ pub const MEM_BYTES_DEFAULT: u64 = 128 * BYTES_PER_MIB;
 /// Marathon's launch backoff: 1 s, growing by 1.15 up to 300 s.
 pub const BACKOFF_DEFAULT: BackoffStrategy =
     BackoffStrategy { initial_ms: 1000, factor_ppm: 1_150_000, max_ms: 300_000 };
-/// Marathon's bounds of a rolling change: never fewer than wanted, at most twice as many.
+/// Marathon's rolling update bounds: never fewer instances than desired, at most twice as many.
 pub const UPGRADE_DEFAULT: UpgradeStrategy =
     UpgradeStrategy { min_health_ppm: PPM, max_over_ppm: PPM };
 

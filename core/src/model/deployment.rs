@@ -74,10 +74,10 @@ pub struct Deployment {
     pub original: Group,
     /// The affected apps after the change; removed apps are absent.
     pub target: Group,
-    /// New versions on trial.
+    /// The rollout of each app that has one.
     #[serde(default)]
     pub rollouts: BTreeMap<AppId, Rollout>,
-    /// The deployment that this one takes back.
+    /// The deployment that this one rolls back.
     #[serde(default)]
     pub undoes: Option<Undo>,
 }

@@ -1,7 +1,7 @@
-//! Devices of machines, by ids that stay the same wherever a device is plugged in.
+//! Host devices, identified by ids that do not depend on where they are plugged in.
 //!
-//! The devices of an agent are listed in its offers and never stored, because a USB stick may be
-//! pulled out at any moment. The state only stores which device a task holds.
+//! An agent's devices are listed in its offers and never stored, because a USB device may be
+//! unplugged at any moment. The state only stores which device a task holds.
 
 use super::App;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ const ID_BYTES_MAX: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceRequest {
     pub id: String,
-    /// The path in the task; `None`: the same as on the machine.
+    /// The path in the task; `None` means the same as on the host.
     pub path: Option<String>,
 }
 
@@ -73,29 +73,29 @@ impl App {
         }
     }
 
-    /// Whether the app's tasks are bound to devices, and so to the machines that have them.
+    /// Returns whether the app's tasks need devices, which binds them to the nodes that have those.
     pub fn wants_devices(&self) -> bool {
         self.labels.contains_key(LABEL_DEVICES) && !self.devices().is_empty()
     }
 }
 
-/// Parse the label's text.
+/// Parses the label's value.
 ///
 /// # Errors
-/// What is wrong with the text, and the correct form.
+/// Describes the problem and the valid format.
 pub fn device_requests(text: &str) -> Result<Vec<DeviceRequest>, String> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let requests = parts.map(device_request).collect::<Result<Vec<_>, _>>()?;
     if requests.is_empty() {
-        return Err("names no device; write for example usb:10c4:ea60".into());
+        return Err("must list at least one device, for example usb:10c4:ea60".into());
     }
     if requests.len() > TASK_DEVICES_MAX as usize {
-        return Err(format!("names more than {TASK_DEVICES_MAX} devices"));
+        return Err(format!("must not list more than {TASK_DEVICES_MAX} devices"));
     }
     let mut paths: Vec<&str> = requests.iter().filter_map(|r| r.path.as_deref()).collect();
     paths.sort_unstable();
     if let Some(pair) = paths.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(format!("gives two devices the path {}", pair[0]));
+        return Err(format!("maps two devices to the path {}", pair[0]));
     }
     Ok(requests)
 }
@@ -109,13 +109,13 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
     let plain = |text: &str| !text.is_empty() && text.chars().all(|c| !c.is_whitespace());
     if !DEVICE_KINDS.contains(&kind) || !plain(name) || id.len() > ID_BYTES_MAX {
         return Err(format!(
-            "'{id}' is no device: write usb:VENDOR:PRODUCT (usb:10c4:ea60), \
-             usb:VENDOR:PRODUCT:SERIAL, serial:SERIAL or serial:ttyAMA0, i2c:1, gpio:0"
+            "'{id}' is not a valid device id. Use usb:VENDOR:PRODUCT (usb:10c4:ea60), \
+             usb:VENDOR:PRODUCT:SERIAL, serial:SERIAL, serial:ttyAMA0, i2c:1 or gpio:0"
         ));
     }
     if kind == "usb" && !is_usb(name) {
         return Err(format!(
-            "'{id}': vendor and product of a USB device are four hexadecimal digits each, as in \
+            "'{id}': USB vendor and product ids must be four hexadecimal digits each, as in \
              usb:10c4:ea60"
         ));
     }
@@ -124,7 +124,7 @@ fn device_request(text: &str) -> Result<DeviceRequest, String> {
         plain(rest) && rest.split('/').all(|part| !["", ".", ".."].contains(&part))
     };
     if let Some(path) = path.filter(|path| !good_path(path)) {
-        return Err(format!("'{path}': the path of a device in the task is below /dev/"));
+        return Err(format!("'{path}': the device path in the task must be under /dev/"));
     }
     Ok(DeviceRequest { id: device_id(id), path: path.map(str::to_string) })
 }
@@ -180,21 +180,21 @@ mod tests {
         let many = vec!["i2c:1"; TASK_DEVICES_MAX as usize + 1].join(",");
         let long = format!("serial:{}", "x".repeat(ID_BYTES_MAX));
         let rows = [
-            ("", "names no device"),
-            (" , ", "names no device"),
-            ("usb", "'usb' is no device"),
-            ("tty:0", "'tty:0' is no device"),
-            ("i2c:", "'i2c:' is no device"),
-            ("serial:a b", "is no device"),
+            ("", "at least one device"),
+            (" , ", "at least one device"),
+            ("usb", "'usb' is not a valid device id"),
+            ("tty:0", "'tty:0' is not a valid device id"),
+            ("i2c:", "'i2c:' is not a valid device id"),
+            ("serial:a b", "is not a valid device id"),
             ("usb:10c4", "four hexadecimal digits"),
             ("usb:10c4:ea6g", "four hexadecimal digits"),
             ("usb:10c4:ea60:", "four hexadecimal digits"),
-            ("i2c:1=/tmp/x", "below /dev/"),
-            ("i2c:1=/dev/", "below /dev/"),
-            ("i2c:1=/dev/../etc/passwd", "below /dev/"),
-            ("i2c:1=/dev/a,i2c:2=/dev/a", "two devices the path /dev/a"),
+            ("i2c:1=/tmp/x", "under /dev/"),
+            ("i2c:1=/dev/", "under /dev/"),
+            ("i2c:1=/dev/../etc/passwd", "under /dev/"),
+            ("i2c:1=/dev/a,i2c:2=/dev/a", "two devices to the path /dev/a"),
             (many.as_str(), "more than 16"),
-            (long.as_str(), "is no device"),
+            (long.as_str(), "is not a valid device id"),
         ];
         for (text, part) in rows {
             let said = device_requests(text).expect_err(text);

@@ -1,11 +1,10 @@
-//! Agents that are drained, tasks that move to balance the load, and agents that take no task
-//! because of either.
+//! Draining agents, rebalanced tasks, and the agents that are ineligible because of either.
 
 use super::{AgentId, AppId, Goal, State, Task, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Label of an app; with the value `never`, its tasks do not move only to balance the load.
+/// App label; the value `never` excludes the app's tasks from rebalancing.
 pub const LABEL_REBALANCE: &str = "BRAMBLE_REBALANCE";
 
 /// An agent takes no more tasks, and the tasks that it has move away.
@@ -14,7 +13,7 @@ pub struct Drain {
     pub since: Time,
 }
 
-/// Why an agent that has room takes no task of an app.
+/// Why an agent with free capacity is ineligible for an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closed {
     /// It is drained.

@@ -34,7 +34,7 @@ pub struct GroupChangeRecord {
     /// The version that the change made.
     pub version: Time,
     pub apps: BTreeMap<AppId, Option<Arc<App>>>,
-    /// Every changed group and all groups around what changed.
+    /// Every changed group, and all ancestors of anything that changed.
     pub groups: BTreeMap<GroupId, Option<GroupRecord>>,
 }
 

@@ -1,12 +1,11 @@
-//! The history of an app: how its tasks ended, which machines it failed on, and which of its
-//! configurations worked.
+//! An app's history: task exits, the nodes on which it failed, and the configurations that worked.
 
 use super::{AgentId, App, AppRecord, TaskId, TaskState, Time, UndoReason};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Ends of tasks kept for each app, the latest ones.
+/// Number of recent task exits retained per app.
 pub const ENDS_MAX: u32 = 5;
 /// After this many failures in a row on one agent, others are preferred: a single failure may be
 /// chance.
@@ -16,7 +15,7 @@ const AVOIDED_FOR_MS: u64 = 10 * 60 * 1000;
 /// A task that ran for so long did not fail because of its agent.
 const RAN_WELL_MS: u64 = 60 * 1000;
 
-/// The end of a task that no user or master had stopped.
+/// The exit of a task that no user or master had stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskEnd {
     pub task_id: TaskId,
@@ -43,10 +42,10 @@ pub struct Failures {
     pub last: Time,
 }
 
-/// A change that was taken back.
+/// A change that was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenBack {
-    /// The version that was taken back.
+    /// The version that was rolled back.
     pub version: Time,
     /// The version that replaced it.
     pub by: Time,
@@ -71,7 +70,7 @@ impl AppRecord {
         }
     }
 
-    /// Record the end of a task that should have kept running.
+    /// Records the exit of a task that should have kept running.
     pub(crate) fn remember_end(&mut self, end: TaskEnd) {
         if end.state != TaskState::Finished {
             let failures = self.failures.entry(end.agent_id.clone()).or_default();
@@ -94,8 +93,8 @@ impl AppRecord {
         there.map(|(agent_id, failures)| (agent_id.clone(), failures.count)).collect()
     }
 
-    /// The version to go back to: the latest of another configuration that worked. If none is known
-    /// to have worked, the latest of another configuration.
+    /// Returns the latest version with a different configuration that worked. If no configuration
+    /// is known to have worked, returns the latest different one.
     pub fn way_back(&self) -> Option<&App> {
         // A restart also makes a version, but with the same configuration.
         let config = self.app.last_config_change;

@@ -102,7 +102,8 @@ impl HostAlert {
                 "disable it in the network manager (wifi.powersave=2), or until the next boot"
             }
             HostAlertKind::VolumeMissing => {
-                "mount the disk that holds it; to give the data up, run `bramble rm APP --volumes`"
+                "mount the disk that holds it; to discard the data, run `bramble rm APP \
+                 --volumes`"
             }
             HostAlertKind::LedgerLost => "it recovers when it reaches a leader; check its disk",
             HostAlertKind::Unknown => "upgrade the masters for details",

@@ -45,7 +45,7 @@ string_id!(
     GroupId
 );
 string_id!(
-    /// One wanted copy of an app: `<safe app id>.instance-<uuid>` (Marathon 1.8).
+    /// One replica of an app: `<safe app id>.instance-<uuid>` (Marathon 1.8).
     InstanceId
 );
 string_id!(
@@ -86,14 +86,14 @@ impl GroupId {
         if self.is_root() { "/".into() } else { format!("{}/", self.0) }
     }
 
-    /// The groups around `path` (an app's or a group's), the root first.
+    /// Returns the ancestor groups of an app or group path, root first.
     pub fn around(path: &str) -> impl Iterator<Item = &str> {
         let cuts = path.char_indices().filter(|(at, c)| *c == '/' && *at > 0);
         let root = (path != "/").then_some("/");
         root.into_iter().chain(cuts.map(|(at, _)| &path[..at]))
     }
 
-    /// The group directly around `path`; the root has none.
+    /// Returns the parent group of `path`; the root has none.
     pub fn parent_of(path: &str) -> Option<Self> {
         Self::around(path).last().map(Self::new)
     }

@@ -1,4 +1,4 @@
-//! The images that names stand for in the whole cluster.
+//! The cluster-wide mapping from image names to digests.
 
 use super::{App, State, Time};
 use serde::{Deserialize, Serialize};
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Largest number of names kept; the oldest are forgotten first.
 pub const IMAGE_NAMES_MAX: u32 = 2000;
 
-/// The image that was last loaded under a name. A machine that was off may have an older image of
-/// that name.
+/// The image that was last loaded under a name. A node that was offline may have an older image
+/// with that name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageName {
     /// One for each platform.

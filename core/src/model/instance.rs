@@ -6,7 +6,7 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 
-/// One wanted copy of an app, or a run of a job, with one task after another.
+/// A replica of an app or a run of a job. It has one task at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     pub id: InstanceId,
@@ -67,7 +67,7 @@ pub struct Task {
     pub agent_id: AgentId,
     /// The agent's name.
     pub host: String,
-    /// How other machines reach the task's ports.
+    /// The address at which other hosts reach the task's ports.
     #[serde(default)]
     pub reach: Reach,
     /// Host ports, in definition order (a mapping without host port takes none).
@@ -99,7 +99,7 @@ pub struct Task {
     /// For a pod: its containers, in definition order; empty for an app.
     #[serde(default)]
     pub containers: Vec<TaskContainer>,
-    /// How often the agent has restarted the task by itself, while no master could be reached.
+    /// Number of local restarts while the agent was disconnected.
     #[serde(default)]
     pub restarts: u32,
     /// Devices of the agent that the task holds, in the order of the app's label.
@@ -220,7 +220,7 @@ impl TaskState {
     }
 }
 
-/// How the message of a task begins that ended by itself, as in Mesos.
+/// The prefix of the message of a task that exited by itself, as in Mesos.
 pub const EXITED_WITH: &str = "Command exited with status";
 
 /// An agent's report on a task. The agent keeps it until the master has committed it.
@@ -244,7 +244,7 @@ pub struct TaskStatus {
     /// The size with which the task runs; `None` until it runs.
     #[serde(default)]
     pub size: Option<SizeReport>,
-    /// How often the agent has restarted the task by itself, while no master could be reached.
+    /// Number of local restarts while the agent was disconnected.
     #[serde(default)]
     pub restarts: u32,
     /// The last lines that the task wrote to its standard error; only at the end of a failed task.

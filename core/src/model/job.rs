@@ -1,5 +1,4 @@
-//! Jobs: what runs at certain times, after other jobs or when somebody asks for it, and then ends
-//! (Chronos).
+//! Jobs (Chronos): commands that run to completion on a schedule, after other jobs or on demand.
 
 use super::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use super::{
@@ -13,15 +12,15 @@ use std::sync::Arc;
 
 /// Largest number of jobs.
 pub const JOBS_MAX: u32 = 20_000;
-/// Runs of one job that are under way at the same time; with more, the next ones wait.
+/// Maximum number of active runs per job. Further starts wait.
 pub const RUNS_AT_ONCE_MAX: u32 = 100;
-/// Past runs that are kept, of all jobs together.
+/// Past runs retained across all jobs.
 const RUNS_KEPT_MAX: usize = 20_000;
-/// Of these for one job, at most and at least.
+/// Maximum and minimum number of past runs retained per job.
 const RUNS_KEPT_OF_JOB: (usize, usize) = (50, 3);
-/// Jobs for a single run that are kept after it.
+/// Finished one-off jobs that are retained.
 pub const SINGLE_RUNS_KEPT_MAX: u32 = 100;
-/// Characters kept of what a run ended with.
+/// Maximum length of a run's stored exit message.
 const MESSAGE_CHARS_MAX: usize = 300;
 /// The beginning of the paths of jobs among apps. No app can have it: `@` is not allowed in its id.
 const PATH: &str = "/@jobs/";
@@ -40,7 +39,7 @@ impl JobName {
         &self.0
     }
 
-    /// Where its runs belong among the tasks of apps: for their ids, and for the rights of users.
+    /// Returns the app path under which the job's runs appear, for task ids and user permissions.
     pub fn path(&self) -> AppId {
         let mut path = String::from(PATH);
         for c in self.0.chars() {
@@ -62,7 +61,7 @@ impl fmt::Display for JobName {
 }
 
 impl InstanceId {
-    /// The beginning of the ids of all runs of jobs.
+    /// The id prefix of all job runs.
     pub const OF_JOBS: &str = "@jobs_";
 }
 
@@ -73,12 +72,12 @@ impl AppId {
     }
 }
 
-/// A job as a user wants it.
+/// A job's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     pub name: JobName,
     pub trigger: Trigger,
-    /// What each run does. Its id is [`JobName::path`], its version that of the job.
+    /// The definition of each run. Its id is [`JobName::path`], and its version is the job's.
     pub app: Arc<App>,
     /// How often a run that failed is started again; the delay is the backoff of `app`.
     pub retries: u32,
@@ -95,15 +94,15 @@ pub struct Job {
     /// A run is stopped after this long.
     pub stop_after_ms: Option<u64>,
     pub description: String,
-    /// Addresses of the people who answer for it, and their name.
+    /// The owners' addresses and name.
     pub owner: String,
     pub owner_name: String,
     /// The command as the user wrote it: with `shell` a line, else a program with `arguments`.
     pub command: String,
     pub shell: bool,
     pub arguments: Vec<String>,
-    /// Other fields as Chronos writes them, as a JSON object: `app` has what they mean, and an answer
-    /// contains everything from the request.
+    /// The remaining Chronos fields as a JSON object, so that responses contain everything from the
+    /// request. `app` holds their parsed form.
     pub written: String,
 }
 
@@ -111,7 +110,7 @@ pub struct Job {
 pub const RETRY_DELAY_MS: u64 = 60_000;
 /// Milliseconds by which a start may be late, unless the job says something else (Chronos).
 pub const LATE_MS: u64 = 60_000;
-/// Milliseconds for which the machine of a run may be away before its outcome counts as unknown.
+/// How long a run's node may be unreachable before the outcome counts as unknown.
 const AWAY_MS: u64 = 60_000;
 /// Default seconds for which a run of a job that is not concurrent continues without a master.
 pub const DISCONNECT_S: u64 = 60;
@@ -119,7 +118,7 @@ pub const DISCONNECT_S: u64 = 60;
 pub const TOO_LONG: &str = "it took longer than its job allows (maxCompletionTime)";
 
 impl Job {
-    /// A job with everything else as it usually is. `app` says what a run does.
+    /// Creates a job with default settings. `app` defines its runs.
     pub fn new(name: JobName, trigger: Trigger, mut app: App) -> Self {
         app.id = name.path();
         app.backoff =
@@ -157,15 +156,15 @@ impl Job {
     }
 }
 
-/// What starts a job.
+/// The condition that starts a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trigger {
     Schedule(Schedule),
     /// Each of these jobs has succeeded since the last start.
     Parents(BTreeSet<JobName>),
-    /// Only somebody who asks for it.
+    /// On demand only.
     Request,
-    /// As `Request`, and only once: the job is forgotten some time after its run.
+    /// Like `Request`, but only once. The job is removed some time after its run.
     Single,
 }
 
@@ -187,7 +186,7 @@ pub enum Rule {
     Cron(String),
 }
 
-/// What happens to starts that were missed: no master led, or the clock jumped.
+/// How to handle starts that were missed because there was no leader or the clock jumped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Missed {
     /// They are left out once they are late, also if they had to wait for the previous run.
@@ -199,7 +198,7 @@ pub enum Missed {
     All,
 }
 
-/// A job, and what became of it.
+/// A job with its schedule state and history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRecord {
     pub job: Job,
@@ -239,7 +238,7 @@ impl RunCounts {
     }
 }
 
-/// Whose tasks an instance has. What differs between owners is what happens after the end of a task.
+/// The owner of an instance, which decides what happens when a task exits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
     /// An app: another task follows.
@@ -266,7 +265,7 @@ impl Owner {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     pub job: JobName,
-    /// What it does, and whose it is, also if the job is changed or removed meanwhile.
+    /// The job's definition and owner, copied in case the job is changed or removed.
     pub app: Arc<App>,
     pub owner: String,
     pub cause: Cause,
@@ -278,7 +277,7 @@ pub struct Run {
     pub retries: u32,
     pub delay: LaunchDelay,
     pub stop_after_ms: Option<u64>,
-    /// The time for it is over: its end counts as a failure.
+    /// The run exceeded its time limit, so its exit counts as a failure.
     pub overdue: bool,
     /// The last try that failed.
     pub failed: Option<FailedTry>,
@@ -288,7 +287,7 @@ pub struct Run {
     pub processed: u64,
 }
 
-/// A try of a run that failed, while the run goes on.
+/// A failed attempt of a run that is still active.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedTry {
     pub task_id: TaskId,
@@ -306,7 +305,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// For programs.
+    /// Returns the machine-readable name.
     pub fn as_str(self) -> &'static str {
         match self {
             Cause::Schedule => "schedule",
@@ -330,9 +329,9 @@ pub struct PastRun {
     /// Elements that it says it has processed.
     pub processed: u64,
     pub exit_code: Option<i32>,
-    /// What the agent said at the end, or why there is no outcome.
+    /// The agent's final message, or the reason why there is no outcome.
     pub message: String,
-    /// The last task and where it ran; `None`: it never found a place.
+    /// The last task and where it ran; `None` if the run was never scheduled.
     pub last: Option<(TaskId, AgentId, String)>,
 }
 
@@ -342,14 +341,14 @@ pub enum Outcome {
     Failed,
     /// Somebody stopped it.
     Killed,
-    /// Its machine went away while it ran: it may have done its work or not.
+    /// The node was lost during the run, which may or may not have completed.
     Unknown,
     /// Its command has ended, and the work goes on elsewhere until its end is reported.
     Unreported,
 }
 
 impl Outcome {
-    /// For programs.
+    /// Returns the machine-readable name.
     pub fn as_str(self) -> &'static str {
         match self {
             Outcome::Succeeded => "succeeded",
@@ -377,7 +376,7 @@ impl State {
             || !self.runs_of(name).is_empty()
     }
 
-    /// Remember a run; the oldest ones are forgotten.
+    /// Records a finished run and prunes the oldest ones.
     pub(crate) fn remember_run(&mut self, name: &JobName, mut run: PastRun) {
         let (most, least) = RUNS_KEPT_OF_JOB;
         let kept = (RUNS_KEPT_MAX / self.jobs.len().max(1)).clamp(least, most);

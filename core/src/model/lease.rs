@@ -1,14 +1,14 @@
-//! The lease of tasks that must not run twice: how long it lasts, and when it is certainly over.
+//! Leases for tasks that must not run twice: their duration, and when they have certainly expired.
 //!
-//! An agent requests the lease and notes the time on its own clock. A leader that proves, after it
-//! got the request, that it still leads answers with a time to live. The deadline is the time of
-//! the request plus that time to live, so that a late answer does not extend the lease. The task's
+//! An agent requests the lease and notes the time on its own clock. The leader confirms its
+//! leadership after receiving the request, then responds with a time to live. The deadline is the
+//! request time plus that time to live, so a late response does not extend the lease. The task's
 //! executor enforces the deadline, with or without an agent.
 //!
-//! Why a replacement is safe: a leader has no session with an agent any more when it records the
-//! agent as away, and the previous leader last proved its leadership before this one was elected.
-//! So every deadline is earlier than the record plus [`LEASE_MS`], if all clocks run equally fast.
-//! The margin covers clocks that do not, and the time that a kill takes.
+//! Replacement is safe because a leader has no session with an agent when it records the agent as
+//! unreachable, and the previous leader last confirmed its leadership before this one was elected.
+//! Every deadline is therefore earlier than that record plus [`LEASE_MS`] if all clocks run at the
+//! same rate. The margin covers clock drift and the time that a kill takes.
 
 use super::Time;
 
@@ -21,11 +21,11 @@ pub const LEASE_RENEW_MS: u64 = 2_000;
 /// The last part of a lease, in which the task is to stop, in milliseconds.
 pub const LEASE_GRACE_MS: u64 = 2_000;
 
-/// So long a task surely runs without a master before it is asked to end, in milliseconds: its last renewal
-/// may be as old as the pause between two.
+/// The minimum time that a task runs without a master before it is asked to stop. The last renewal
+/// may be a full renewal interval old.
 pub const SURELY_RUNS_MS: u64 = LEASE_MS - LEASE_RENEW_MS - LEASE_GRACE_MS;
 
-/// When the lease of every task is over whose agent is away since `away`.
+/// Returns when all leases have certainly expired on an agent that is unreachable since `away`.
 pub fn surely_over(away: Time) -> Time {
     away.plus_ms(LEASE_MS + LEASE_MARGIN_MS)
 }
@@ -59,9 +59,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-        /// All events are on one true time line. An agent asks, a leader then proves that it leads,
-        /// another is elected later and records the agent as away after its waiting time; clocks
-        /// differ in rate by up to 5 %. Nothing of the old task runs when the new one may begin.
+        /// All events are on one true timeline. An agent requests a lease, and a leader confirms
+        /// its leadership. A later leader records the agent as unreachable after its timeout. Clock
+        /// rates differ by up to 5 %. The old task must be dead before its replacement may start.
         #[test]
         fn a_lease_ends_before_its_replacement_begins(
             asked in 0u64..1_000_000,

@@ -24,27 +24,27 @@ pub struct Node {
     pub admitted_at: Time,
 }
 
-/// The identity of the cluster, written by its founder.
+/// The identity of the cluster, written at bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// UUID; also Mesos' framework id in compatible answers.
+    /// UUID; also the Mesos framework id in compatible responses.
     pub id: String,
     /// Certificate of the cluster's CA, DER.
     pub ca_certificate: Vec<u8>,
     /// Lower-case hex SHA-256 of the join secret: the token itself is never stored here.
     pub join_secret_sha256: String,
     pub founded_at: Time,
-    /// The authority's private key, sealed with the data key, so that every master can admit nodes.
+    /// The CA's private key, encrypted with the data key, so that every master can admit nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<Sealed>,
-    /// The join token, also sealed, so that every master can show it.
+    /// The join token, also encrypted, so that every master can show it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join_token: Option<Sealed>,
     /// Certificates of earlier CAs, latest last: nodes that were off during a change still present
     /// certificates of these CAs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous: Vec<Vec<u8>>,
-    /// A removed master still knows the authority's key and the data key: both must be replaced.
+    /// A removed master still knows the CA key and the data key, so both must be replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rotation_due: bool,
 }
@@ -59,7 +59,7 @@ pub struct Removed {
     pub at: Time,
 }
 
-/// Earlier CAs kept. A node that was off during more changes has to join again.
+/// Number of previous CAs retained. A node that was offline for more rotations has to rejoin.
 pub const PREVIOUS_MAX: u32 = 8;
 /// How many removed nodes are recorded, the latest ones. An older one still cannot connect, because
 /// it is no member; only its error message is less clear.
@@ -68,19 +68,19 @@ pub const REMOVED_MAX: u32 = 1024;
 /// A join token as commands carry it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedToken {
-    /// The data key it is sealed with.
+    /// The id of the data key that encrypts the token.
     pub key_id: String,
     pub token: Sealed,
 }
 
-/// New keys of the cluster, all replaced in one command: what is sealed with the data key can be
-/// read only with that key.
+/// The cluster's new keys. They are replaced in one command, because data encrypted with the data
+/// key is readable only with that key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewKeys {
     /// Id of the data key that is replaced.
     pub replaces: String,
     pub data_key: DataKey,
-    /// Every secret, sealed anew, with the version from which it was read.
+    /// Every secret, re-encrypted, with the version from which it was read.
     pub secrets: BTreeMap<String, (u64, Sealed)>,
     /// DER.
     pub ca_certificate: Vec<u8>,

@@ -14,14 +14,15 @@ pub struct Offer {
     pub id: String,
     pub agent_id: AgentId,
     pub hostname: String,
-    /// Everything the agent lends, minus what its assignments up to `generation` take. Reservations
-    /// besides those are in the state.
+    /// The agent's total resources, minus those of its assignments up to `generation`. Other
+    /// reservations are in the state.
     pub free: Resources,
     /// Free host ports: the ports of the range without an assignment and without a listener.
     pub ports: Vec<PortRange>,
-    /// As the agent reports them; the placer uses them with the changes of users.
+    /// As reported by the agent. The scheduler applies user overrides.
     pub attributes: BTreeMap<String, String>,
-    /// The roles that the agent lends to; empty = all. The agent itself does not know them.
+    /// The roles to which the agent offers resources; empty = all. The agent itself does not know
+    /// them.
     #[serde(default)]
     pub roles: BTreeSet<String>,
     /// The assignment set this offer already accounts for.
@@ -34,13 +35,13 @@ pub struct Offer {
     /// Ports on which the agent's node itself listens: no task gets them.
     #[serde(default)]
     pub own_ports: Vec<u16>,
-    /// Service ports at which the agent's node does not answer, because programs of the machine have them.
+    /// Service ports that the node does not serve, because other host processes use them.
     #[serde(default)]
     pub occupied_ports: Vec<u16>,
-    /// What the machine's owner does not allow; empty if an older agent does not report it.
+    /// Permissions that the node denies; empty if an older agent does not report them.
     #[serde(default)]
     pub forbids: BTreeSet<Permission>,
-    /// The agent does not start again what has ended and is to stay so. Older agents do.
+    /// The agent does not restart finished job runs. Older agents do.
     #[serde(default)]
     pub knows_jobs: bool,
 }

@@ -1,4 +1,4 @@
-//! Uses of a machine by an app that only the machine's owner can allow.
+//! Host access that a node's operator must explicitly allow.
 
 use super::{App, Fetch, PodVolume, Volume, VolumeSource};
 use crate::docker::{DEFAULT_CAPABILITIES, Parameters};
@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 /// By default a node allows none of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Permission {
-    /// Containers with all rights of the machine's root.
+    /// Containers with full root privileges on the host.
     Privileged,
-    /// Files, directories and devices of the machine.
+    /// Host files, directories and devices.
     HostVolumes,
 }
 
@@ -27,7 +27,7 @@ impl Permission {
     pub fn describe(self) -> &'static str {
         match self {
             Permission::Privileged => "privileged apps",
-            Permission::HostVolumes => "apps with files or devices of the machine",
+            Permission::HostVolumes => "apps that use host files or devices",
         }
     }
 }
@@ -37,7 +37,7 @@ fn of_machine(fetch: &Fetch) -> bool {
 }
 
 impl App {
-    /// The permissions that the app needs from a machine's owner.
+    /// Returns the permissions that the app needs from a node.
     pub fn permissions(&self) -> BTreeSet<Permission> {
         let mut needs = BTreeSet::new();
         let mut files = self.fetch.iter().any(of_machine);

@@ -128,7 +128,7 @@ pub struct PodVolume {
 pub enum VolumeSource {
     /// A directory that is created and removed with each instance.
     Ephemeral,
-    /// A path of the agent's machine.
+    /// A path on the host.
     Host(String),
     Persistent {
         /// `root`, `path` or `mount`.
@@ -184,7 +184,7 @@ fn quoted(word: &str) -> String {
 }
 
 impl Pod {
-    /// What one instance takes: the sum over its containers.
+    /// Returns the resources of one instance: the sum over its containers.
     pub fn resources(&self) -> Resources {
         self.containers.iter().fold(Resources::default(), |sum, c| sum.plus(&c.resources))
     }

@@ -1,8 +1,7 @@
-//! What the probes of a task found: as the agent reports it, and as the state stores it.
+//! Probe results, as reported by the agent and as stored in the state.
 //!
-//! Probe results must not fill the log: an agent reports only when the result of a check changes,
-//! not each probe. So counters and times are those of the last change, and the times are cluster
-//! time.
+//! To keep the log small, an agent reports only when a check's result changes. Counters and times
+//! therefore refer to the last change, and the times are cluster time.
 
 use super::Time;
 use serde::{Deserialize, Serialize};
@@ -21,7 +20,7 @@ pub struct HealthReport {
     /// `None` until a probe has counted.
     pub alive: Option<bool>,
     pub consecutive_failures: u32,
-    /// What went wrong, if the result changed to a failure.
+    /// The cause, if the result changed to a failure.
     pub cause: Option<String>,
 }
 
@@ -42,12 +41,12 @@ pub struct HttpAnswer {
     pub body: String,
 }
 
-/// What a generic check found last.
+/// The last result of a generic check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckResult {
     /// `None`: it did not end in time, or could not be run.
     Exit(Option<i32>),
-    /// `None`: no answer.
+    /// `None`: no response.
     Http(Option<u16>),
     Tcp(bool),
 }

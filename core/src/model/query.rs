@@ -23,22 +23,22 @@ pub struct Usage {
 }
 
 impl App {
-    /// Whether a task of this app does its work: it runs and, if it has such checks, is healthy and
-    /// ready (Marathon's contract, sections 5.3 and 8).
+    /// Returns whether a task is running and passes its health and readiness checks, if it has any
+    /// (Marathon's contract, sections 5.3 and 8).
     pub fn is_ready(&self, task: &Task) -> bool {
         task.state == TaskState::Running
             && (!self.has_health_checks() || task.healthy == Some(true))
             && task.probes.are_ready(self.readiness_checks.len())
     }
 
-    /// Whether probes tell when its tasks are ready.
+    /// Returns whether the app has health or readiness checks.
     pub fn is_checked(&self) -> bool {
         self.has_health_checks() || !self.readiness_checks.is_empty()
     }
 }
 
 impl State {
-    /// The record of an app that is no pod.
+    /// Returns the record of an app that is not a pod.
     pub fn app(&self, id: &AppId) -> Option<&AppRecord> {
         self.apps.get(id).filter(|record| !record.app.is_pod())
     }
@@ -48,7 +48,7 @@ impl State {
         self.apps.get(id).filter(|record| record.app.is_pod())
     }
 
-    /// All apps that are no pods, in order.
+    /// Returns all apps that are not pods, in order.
     pub fn only_apps(&self) -> impl Iterator<Item = &AppRecord> {
         self.apps.values().filter(|record| !record.app.is_pod())
     }
@@ -83,7 +83,7 @@ impl State {
     pub fn waits_for_run(&self, instance: &Instance) -> bool {
         let Some(run) = instance.owner.run() else { return false };
         let concurrent = self.jobs.get(&run.job).is_some_and(|record| record.job.concurrent);
-        // One that failed goes on when it is tried again; the others follow in their order.
+        // A run that is being retried goes first; the others follow in due order.
         let turn = |one: &Instance| (one.incarnation == 1, one.owner.run().map(|run| run.due));
         let goes_on = |other: &&Instance| {
             other.task.is_some() || (turn(other), &other.id) < (turn(instance), &instance.id)
@@ -155,7 +155,7 @@ impl State {
         attributes
     }
 
-    /// The roles that an agent lends to; empty = all.
+    /// Returns the roles to which an agent offers resources; empty = all.
     pub fn roles_of(&self, agent_id: &AgentId) -> BTreeSet<String> {
         self.agent_settings.get(agent_id).map(|s| s.roles.clone()).unwrap_or_default()
     }
@@ -185,12 +185,12 @@ impl State {
         self.deployments.values().map(Arc::as_ref).filter(move |d| d.touches(app_id))
     }
 
-    /// An app's new version on trial.
+    /// Returns an app's rollout, if it has one.
     pub fn rollout(&self, app_id: &AppId) -> Option<&Rollout> {
         self.deployments.values().find_map(|d| d.rollouts.get(app_id))
     }
 
-    /// An app's new version on trial, mutable.
+    /// Returns an app's rollout mutably.
     pub(crate) fn rollout_mut(&mut self, app_id: &AppId) -> Option<&mut Rollout> {
         self.deployments
             .values_mut()
@@ -198,7 +198,7 @@ impl State {
             .and_then(|deployment| Arc::make_mut(deployment).rollouts.get_mut(app_id))
     }
 
-    /// An app's new version on trial while the stable version still runs beside it.
+    /// Returns an app's rollout while the stable version still runs next to the new one.
     pub fn held(&self, app_id: &AppId) -> Option<&Rollout> {
         self.rollout(app_id).filter(|rollout| rollout.is_held())
     }

@@ -1,8 +1,8 @@
-//! What an instance keeps on one agent from one task to the next: its volumes.
+//! Reservations: the volumes that an instance keeps on one agent across its tasks.
 //!
-//! An instance and its volumes stay together until a user gives them up by name. Nothing else may
-//! free them: scaling or a restart loses no data. The data of an instance that is gone (its app was
-//! removed, its agent was away for too long) is kept for a while.
+//! An instance keeps its volumes until a user explicitly releases them. Nothing else may free them,
+//! so scaling and restarts lose no data. The data of a removed instance (its app was removed, or
+//! its agent was unreachable for too long) is retained for a while.
 
 use super::{
     Agent, AgentId, App, AppId, BYTES_PER_MIB, Goal, Instance, InstanceId, Resources, State, Time,
@@ -31,7 +31,7 @@ pub struct LocalVolume {
     pub size_bytes: u64,
 }
 
-/// Data of an instance that is gone.
+/// The retained data of a removed instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptData {
     pub app_id: AppId,
@@ -42,14 +42,14 @@ pub struct KeptData {
     pub since: Time,
 }
 
-/// For how long data without an instance is kept.
+/// How long the data of a removed instance is retained.
 pub const KEPT_FOR_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// What all such data on one agent may take, as the divisor of its disk size. If there is more, the
-/// oldest is removed first.
+/// Retained data may use an agent's disk size divided by this. Beyond that, the oldest data is
+/// deleted first.
 pub const KEPT_DISK_PART: u64 = 4;
 
 impl KeptData {
-    /// When the data is given up.
+    /// Returns when the data expires.
     pub fn until(&self) -> Time {
         self.since.plus_ms(KEPT_FOR_MS)
     }
@@ -123,15 +123,16 @@ impl App {
 }
 
 impl Instance {
-    /// Whether the instance is parked: without a task, not wanted, only with its reserved volumes.
+    /// Returns whether the instance is parked: stopped and without a task, but still holding its
+    /// volumes.
     pub fn is_parked(&self) -> bool {
         self.goal == Goal::Stopped && self.task.is_none()
     }
 }
 
 impl State {
-    /// What is reserved on each agent besides tasks: volumes of instances and of removed apps, and
-    /// volumes given up whose data the agent has not removed yet.
+    /// Returns the reservations on each agent apart from tasks: volumes of instances and removed
+    /// apps, and released volumes that the agent has not deleted yet.
     pub fn reserved(&self) -> BTreeMap<&AgentId, Resources> {
         let own = self.instances.values().filter_map(|i| i.reservation.as_ref());
         let kept = own.chain(self.kept.values().map(|kept| &kept.reservation));

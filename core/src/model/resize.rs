@@ -54,19 +54,19 @@ impl Unresizable {
     pub fn describe(&self) -> String {
         match self {
             Unresizable::NewTask => "more than its size has changed".into(),
-            Unresizable::NotRunning => "it did not run yet".into(),
-            Unresizable::AgentAway => "its agent is away".into(),
-            Unresizable::NoRoom => "its agent has no room for the new size".into(),
-            Unresizable::Constraint => "a constraint does not hold any more where it is".into(),
+            Unresizable::NotRunning => "it is not running yet".into(),
+            Unresizable::AgentAway => "its agent is unreachable".into(),
+            Unresizable::NoRoom => "its agent has no capacity for the new size".into(),
+            Unresizable::Constraint => "its agent no longer satisfies a constraint".into(),
             Unresizable::Refused(why) => why.clone(),
         }
     }
 }
 
 impl App {
-    /// Whether a resize is enough to turn tasks of `earlier` into tasks of this app. Never for a
-    /// pod: its size is the sum of its containers' sizes, and each container has its own. Labels for
-    /// which `beside` is true concern no task.
+    /// Returns whether a resize is enough to turn tasks of `earlier` into tasks of this app. Always
+    /// false for a pod, whose containers each have their own size. Labels for which `beside` is
+    /// true do not affect tasks.
     pub fn only_resizes(&self, earlier: &App, beside: impl Fn(&str) -> bool) -> bool {
         let sized = |app: &App| {
             let mut config = app.config();

@@ -1,5 +1,5 @@
-//! Trials of new versions: the version that an app goes back to, and the progress of the new one.
-//! `labels::rollout` reads the labels that ask for a trial.
+//! Rollouts: the progress of a new version, and its rollback target. `labels::rollout` parses the
+//! labels that request one.
 
 use super::{AppId, DeploymentId, LaunchDelay, Time};
 use serde::{Deserialize, Serialize};
@@ -7,9 +7,9 @@ use std::fmt;
 
 /// Label that rolls a change back automatically if not all instances are healthy after this time.
 pub const LABEL_ROLLBACK_AFTER: &str = "BRAMBLE_ROLLBACK_AFTER";
-/// Label that starts a few instances of a new version first.
+/// Label that enables canary deployments.
 pub const LABEL_CANARY: &str = "BRAMBLE_CANARY";
-/// Label that starts a whole second set of a new version first.
+/// Label that enables blue/green deployments.
 pub const LABEL_BLUE_GREEN: &str = "BRAMBLE_BLUEGREEN";
 
 /// Label that says how long a new instance without checks has to run before it counts as working.
@@ -32,7 +32,7 @@ pub enum RolloutKind {
 pub enum Phase {
     /// Its step has not begun.
     Pending,
-    /// Canaries or the second set start.
+    /// The canaries or the green set are starting.
     Trying,
     /// The new instances work: a user has to promote or withdraw them.
     Waiting,
@@ -42,14 +42,14 @@ pub enum Phase {
     Proven,
 }
 
-/// One app's new version on trial. Apps without such labels have none.
+/// The rollout of an app's new version. Apps without rollout labels have none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
     pub kind: RolloutKind,
     pub phase: Phase,
-    /// The version to go back to: the last one that was not itself on trial.
+    /// The rollback target: the last version without an unfinished rollout of its own.
     pub stable: Time,
-    /// The wanted number of instances of the stable version.
+    /// The desired instance count of the stable version.
     pub stable_instances: u32,
     pub rollback_after_ms: Option<u64>,
     /// When the present phase must be over; `None`: no limit.
@@ -60,19 +60,19 @@ pub struct Rollout {
 }
 
 impl Rollout {
-    /// Whether canaries or a second set run, or start, beside a stable version that keeps running.
+    /// Returns whether canaries or a green set are starting or running next to the stable version.
     pub fn is_held(&self) -> bool {
         self.kind != RolloutKind::Rolling && matches!(self.phase, Phase::Trying | Phase::Waiting)
     }
 
-    /// Whether the app may go back to this version later: a user promoted it, or it worked before
-    /// its deadline.
+    /// Returns whether this version may become a rollback target: it was promoted, or became
+    /// healthy before its deadline.
     pub fn is_trusted(&self) -> bool {
         self.deadline.is_none() && matches!(self.phase, Phase::Rolling | Phase::Proven)
     }
 
-    /// Instances of the new version wanted in the present phase, if the app has `instances` in the
-    /// end.
+    /// Returns the desired count of new instances in the current phase, given the app's final count
+    /// `instances`.
     pub fn fresh(&self, instances: u32) -> u32 {
         match self.kind {
             RolloutKind::Canary { count } if self.is_held() => count.max(1).min(instances),
@@ -89,14 +89,14 @@ impl Rollout {
     }
 }
 
-/// The deployment that another one takes back.
+/// Identifies a deployment that another one rolls back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
     pub id: DeploymentId,
     pub reason: UndoReason,
 }
 
-/// Why a deployment was taken back.
+/// Why a deployment was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UndoReason {
     /// By a user; this is possible for every deployment.

@@ -1,7 +1,6 @@
-//! Secrets as the cluster stores them: sealed, with the sealed copies of the key that decrypts
-//! them.
+//! Stored secrets, and the per-master encrypted copies of the data key.
 //!
-//! No type here can hold an unencrypted value; only masters and agents encrypt and decrypt.
+//! No type here can hold a plaintext value; only masters and agents encrypt and decrypt.
 
 use super::{
     App, EnvValue, NodeId, Pod, PodContainer, State, TaskSpec, Time, Volume, VolumeSource,
@@ -70,19 +69,19 @@ pub fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::E
     deserializer.deserialize_byte_buf(Bytes)
 }
 
-/// The key with which all secrets are sealed, with a copy for each master.
+/// The key that encrypts all secrets, with a copy for each master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataKey {
     /// Distinguishes this key from earlier and later ones.
     pub id: String,
-    /// The key itself; each copy is sealed for one master.
+    /// The key itself, encrypted separately for each master.
     pub copies: BTreeMap<NodeId, Sealed>,
 }
 
 /// A secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretRecord {
-    /// Sealed with the data key.
+    /// Encrypted with the data key.
     pub value: Sealed,
     /// The number of values that the secret has had, from 1.
     pub version: u64,
@@ -96,8 +95,8 @@ pub struct TaskSecret {
     /// Name of the secret.
     pub source: String,
     pub usage: SecretUse,
-    /// The value as the agent keeps it, sealed with the agent's own key. `None` until the agent has
-    /// it, and if the cluster had no such secret when the assignment was sent.
+    /// The value, encrypted with the agent's own key. `None` until the agent has it, or if the
+    /// secret did not exist when the assignment was sent.
     pub value: Option<Sealed>,
 }
 

@@ -9,7 +9,7 @@ pub enum InstanceStanding {
     /// Starting.
     Staging,
     Stable,
-    /// A container is unhealthy, or its agent is away.
+    /// A container is unhealthy, or the agent is unreachable.
     Degraded,
     /// Ended, or being stopped.
     Terminal,

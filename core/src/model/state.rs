@@ -18,27 +18,27 @@ pub const APP_VERSIONS_BYTES_MAX: u32 = 8 * 1024 * 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// `None` until the founder has written it.
+    /// `None` until the cluster is bootstrapped.
     pub cluster: Option<Cluster>,
     pub nodes: BTreeMap<NodeId, Node>,
     /// Removed nodes. A node that is admitted again is deleted from this list.
     #[serde(default)]
     pub removed: BTreeMap<NodeId, Removed>,
     pub agents: BTreeMap<AgentId, Agent>,
-    /// Agents that are away, since when.
+    /// Unreachable agents, with the time at which each became unreachable.
     #[serde(default)]
     pub away: BTreeMap<AgentId, Time>,
-    /// Instances that have been away for so long that they no longer count.
+    /// Instances that have been unreachable for so long that they no longer count.
     #[serde(default)]
     pub inactive: BTreeSet<InstanceId>,
-    /// What users set for agents.
+    /// User-defined agent settings.
     #[serde(default)]
     pub agent_settings: BTreeMap<AgentId, AgentSettings>,
     /// Agents that take no more tasks, and whose tasks move away.
     #[serde(default)]
     pub draining: BTreeMap<AgentId, Drain>,
-    /// When agents were added, returned, or took tasks again after draining: for a while, tasks
-    /// move onto them.
+    /// When agents joined, reconnected or were undrained. Tasks are rebalanced onto them for a
+    /// while.
     #[serde(default)]
     pub arrived: BTreeMap<AgentId, Time>,
     /// When a task last began to move only to balance the load; 0 = never.
@@ -60,22 +60,21 @@ pub struct State {
     /// What the latest changes replaced, oldest first: earlier versions of groups.
     #[serde(default)]
     pub group_history: VecDeque<GroupChangeRecord>,
-    /// The key with which secrets are sealed; `None` until the first one is made.
+    /// The key that encrypts secrets; `None` until the first one is generated.
     #[serde(default)]
     pub data_key: Option<DataKey>,
     /// By name.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretRecord>,
-    /// Volumes given up, with their bytes, that their agents still have to remove. Agents remove
-    /// only volumes that are named here; these are never needed again, so an old copy of this map
+    /// Released volumes that their agents still have to delete, with their sizes in bytes. Agents
+    /// delete only volumes listed here. These are never needed again, so a stale copy of this map
     /// is harmless.
     #[serde(default)]
     pub given_up: BTreeMap<AgentId, BTreeMap<VolumeId, u64>>,
     /// Images that were loaded into the cluster, by full name.
     #[serde(default)]
     pub image_names: BTreeMap<String, ImageName>,
-    /// Data whose instances are gone, by the instance it belonged to. The app gets it back when it
-    /// is created again.
+    /// Retained data of removed instances. An app gets it back if it is recreated.
     #[serde(default)]
     pub kept: BTreeMap<InstanceId, KeptData>,
     /// Each agent's part of the address range for containers.
@@ -112,7 +111,7 @@ pub struct AppRecord {
     pub versions: Vec<Arc<App>>,
     pub delay: LaunchDelay,
     pub last_failure: Option<TaskFailure>,
-    /// The ends of tasks that should have kept running, the latest last.
+    /// Unexpected task exits, oldest first.
     #[serde(default)]
     pub ends: Vec<TaskEnd>,
     /// The agents on which the present configuration failed.
@@ -121,22 +120,22 @@ pub struct AppRecord {
     /// Configurations that worked, by the time of their change.
     #[serde(default)]
     pub worked: BTreeSet<Time>,
-    /// The last change that was taken back.
+    /// The last change that was rolled back.
     #[serde(default)]
     pub taken_back: Option<TakenBack>,
-    /// What users did with it, the latest last.
+    /// The audit log, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub notes: VecDeque<AppNote>,
-    /// It went to zero by itself: the next request starts it.
+    /// The app has scaled to zero, and the next request starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sleeps: bool,
 }
 
-/// Something that a user did with an app, or its load.
+/// A record in an app's audit log: a user action or an autoscaling event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppNote {
     pub at: Time,
-    /// `None`: somebody on the machine itself, or nobody was asked.
+    /// `None` for a local client or if no authentication was required.
     pub user: Option<String>,
     /// The client's address.
     pub from: String,
@@ -145,14 +144,14 @@ pub struct AppNote {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deed {
-    /// Created, changed or restarted: the version that it got has the time of the note.
+    /// Created, updated or restarted. The new version equals the record's time.
     Deployed,
     TakenBack,
     Promoted,
     Stopped {
         tasks: u32,
     },
-    /// It scaled itself: the version that it got has the time of the note.
+    /// Autoscaled. The new version equals the record's time.
     Scaled {
         before: u32,
         instances: u32,

@@ -14,14 +14,15 @@ pub struct SubnetShare {
 }
 
 impl State {
-    /// The part of an agent; `None` for an agent that has not registered since this feature exists.
+    /// Returns an agent's subnet; `None` if the agent has not registered since subnets were
+    /// introduced.
     pub fn subnet_share(&self, agent_id: &AgentId) -> Option<SubnetShare> {
         let number = *self.subnets.get(agent_id)?;
         let given = self.subnets.values().max().map_or(0, |last| last.saturating_add(1));
         Some(SubnetShare { number, given })
     }
 
-    /// Give an agent the lowest free part, unless it already has one.
+    /// Allocates the lowest free subnet to an agent, unless it already has one.
     pub(crate) fn give_subnet(&mut self, agent_id: &AgentId) {
         if self.subnets.contains_key(agent_id) {
             return;

@@ -1,9 +1,9 @@
-//! The condition of a machine, as its hardware reports it. Sent with offers, never stored.
+//! Hardware health readings of a host. Sent with offers, never stored.
 
 use super::HostAlert;
 use serde::{Deserialize, Serialize};
 
-/// Readings of a machine; `None` if it has no such sensor.
+/// A host's readings; `None` where it has no such sensor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vitals {
     /// The temperature of its hottest thermal zone, in whole degrees Celsius.
@@ -14,7 +14,7 @@ pub struct Vitals {
     pub throttled: Option<Trouble>,
     /// How much of its SD card's life is used, in percent, as the card estimates it.
     pub wear_percent: Option<u8>,
-    /// What was written to its disks since it started, in GiB.
+    /// GiB written to its disks since boot.
     pub written_gib: Option<u64>,
     /// Bytes of a memory page; 0 = not known.
     pub page_bytes: u64,
@@ -31,7 +31,7 @@ pub struct Vitals {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trouble {
     Never,
-    /// At some time since the machine started, but not now.
+    /// At some time since boot, but not now.
     Earlier,
     Now,
 }

@@ -1,5 +1,5 @@
-//! Plans placements with the room that agents have according to the state, without their present
-//! offers; and checks whether an agent still suits a task that runs there.
+//! Simulates placements using the agents' capacity according to the state instead of live offers,
+//! and checks whether an agent still suits a running task.
 
 use super::constraint::{self, Host, Rules, Tally};
 use super::{INSTANCES_CONSIDERED_MAX, Policy, Reason, accepts_role, place, with_what_is_known};
@@ -40,8 +40,8 @@ impl AgentFit {
     }
 }
 
-/// The free room on agents according to the state. Room that is promised to one app is not promised
-/// to another.
+/// The agents' free capacity according to the state. Capacity reserved for one app is unavailable
+/// to others.
 pub(crate) struct CapacityPlan<'a> {
     state: &'a State,
     offers: Vec<Offer>,
@@ -51,14 +51,14 @@ pub(crate) struct CapacityPlan<'a> {
     landings: Vec<Landing<'a>>,
 }
 
-/// An instance without a task, and the place that was found for it.
+/// A simulated placement of an instance without a task.
 pub(crate) struct Landing<'a> {
     pub app: &'a App,
     pub agent_id: AgentId,
     pub need: Resources,
 }
 
-/// The result of a request for room.
+/// The result of reserving capacity.
 #[derive(Default)]
 pub(crate) struct Promise {
     /// How many instances of the app without a task would be placed, including those of earlier
@@ -95,8 +95,8 @@ impl<'a> CapacityPlan<'a> {
         Promise { landing: u32::try_from(landing).unwrap_or(u32::MAX), in_the_way }
     }
 
-    /// Where a task that has to leave its agent would be placed, by the placer's own rules; no room
-    /// is promised.
+    /// Returns where the scheduler would place a task that has to leave its agent. Reserves
+    /// nothing.
     pub fn landing_of(&self, app: &'a App, leaves: &Instance) -> Option<AgentId> {
         let mut demand = one_more(self.state, app, Some(&leaves.id));
         let from = leaves.task.as_ref()?.agent_id.clone();

@@ -21,7 +21,7 @@ pub(crate) fn field_value<'a>(
     let attribute = |key: &str| attributes.get(key).map(|text| printed(text));
     match field {
         "hostname" | "@hostname" => Some(Cow::Borrowed(name)),
-        // The region and the zone of a machine are ordinary attributes here.
+        // A node's region and zone are ordinary attributes here.
         "@region" | "@zone" => attribute(field).or_else(|| attribute(&field[1..])),
         _ => attribute(field),
     }

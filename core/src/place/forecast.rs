@@ -1,8 +1,7 @@
-//! Predicts where an app's instances would be placed, without placing them, and what prevents the
-//! others.
+//! Predicts where an app's instances would be placed, and what blocks the others.
 //!
-//! This module answers "where would it run?" and "why is it not running?". It uses the placer's
-//! rules, never has rules of its own, and changes nothing.
+//! This module answers "where would it run?" and "why is it not running?". It uses only the
+//! scheduler's rules and changes nothing.
 
 use super::{Offer, Policy, Reason, place, with_what_is_known, without_reserved};
 use crate::model::{
@@ -27,12 +26,12 @@ pub struct Forecast {
     /// Why one more does not fit on each agent, in the order of [`Reason::FUNNEL`]; empty if all
     /// get a place.
     pub in_the_way: Vec<(AgentId, Vec<Reason>)>,
-    /// Agents of the cluster without an offer now: they are away, or just returning.
+    /// Agents without a current offer, because they are unreachable or reconnecting.
     pub silent: Vec<AgentId>,
 }
 
-/// Predict where the instances of `app`, with this definition, would run. The tasks that it
-/// replaces count as gone: what tasks of another configuration hold is free.
+/// Predicts where the instances of this definition of `app` would run. Resources of the tasks that
+/// it replaces count as free.
 pub fn forecast(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     let (kept, replaced) = split(state, app);
     let wanted = app.instances.saturating_sub(count(&kept));
@@ -62,7 +61,7 @@ fn considered(
     let silent = silent.cloned().collect();
     let mut forecast = Forecast { silent, wanted, ..Forecast::default() };
     give_back(&mut offers, &going);
-    // Constraints consider only tasks of this configuration, as the placer does.
+    // Like the scheduler, consider only tasks of this configuration for constraints.
     let moves = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
     let current = kept.iter().copied().filter(|i| state.is_current(i) && !moves(i));
     let current: Vec<&Instance> = current.collect();

@@ -1,7 +1,6 @@
-//! Decides where waiting instances run: offers x demands -> placements, or the reasons against
-//! them.
+//! The scheduler: matches demands to offers, and returns placements or the reasons against them.
 //!
-//! Demands are placed in order; each placement is subtracted from its offer before the next one.
+//! Demands are placed in order, and each placement is subtracted from its offer before the next.
 //! The result depends only on the arguments.
 
 mod capacity_plan;

@@ -80,8 +80,7 @@ fn nth(ranges: &[PortRange], mut index: u64) -> Option<u16> {
     None
 }
 
-/// Add to the offers what only the state holds: the agents' attributes and roles as users set them,
-/// and fixed ports.
+/// Adds data from the state to offers: user-defined attributes and roles, and fixed ports.
 pub fn with_what_is_known(
     state: &State,
     mut offers: Vec<Offer>,

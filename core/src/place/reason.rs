@@ -5,7 +5,7 @@ use crate::model::{BYTES_PER_MIB, Permission, ROLE_ANY};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// The roles that the app accepts, and those that the agent lends to (none: all).
+    /// The roles that the app accepts, and the agent's roles (empty means all).
     UnfulfilledRole {
         accepted: Vec<String>,
         roles: Vec<String>,
@@ -14,7 +14,7 @@ pub enum Reason {
     UnfulfilledConstraint {
         rule: String,
     },
-    /// The owner of `host` does not allow it. Marathon has no name for this; it is reported as an
+    /// The node `host` denies this permission. Marathon has no name for this; it is reported as an
     /// unfulfilled constraint.
     Forbidden {
         permission: Permission,
@@ -63,7 +63,7 @@ pub enum Reason {
         id: String,
         taken: bool,
     },
-    /// The agent is of an older version, which would start a run of a job again after its end.
+    /// The agent runs an older version, which would restart a finished job run.
     KnowsNoJobs {
         host: String,
     },
@@ -110,20 +110,20 @@ impl Reason {
     pub fn describe(&self) -> String {
         match self {
             Reason::UnfulfilledRole { accepted, roles } => {
-                format!("role: takes {}, the agent lends to {}", list(accepted), list(roles))
+                format!("role mismatch: the app accepts {}, the agent offers {}", list(accepted), list(roles))
             }
-            Reason::UnfulfilledConstraint { rule } => format!("constraint [{rule}] does not hold"),
+            Reason::UnfulfilledConstraint { rule } => format!("constraint [{rule}] is not satisfied"),
             Reason::Forbidden { permission, .. } => {
-                format!("{} are not allowed there", permission.describe())
+                format!("{} are not allowed on this node", permission.describe())
             }
             Reason::SecretMissing { name } => format!("secret '{name}' does not exist"),
             Reason::NoCorrespondingReservationFound { host } => {
                 format!("the instance's volumes are on {host}")
             }
             Reason::AgentMaintenance { .. } => {
-                "the agent is drained: it takes no tasks".to_string()
+                "node is draining".to_string()
             }
-            Reason::TaskLeaves => "a task of the app moves away from there".to_string(),
+            Reason::TaskLeaves => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
                 short("cpus", *need_milli, *free_milli, 1000, "")
             }
@@ -137,20 +137,20 @@ impl Reason {
                 short("gpus", u64::from(*need), u64::from(*free), 1, "")
             }
             Reason::InsufficientPorts { wanted, missing, .. } if missing.is_empty() => {
-                format!("{wanted} host ports are wanted, fewer are free")
+                format!("not enough free host ports (needs {wanted})")
             }
             Reason::InsufficientPorts { own, .. } if !own.is_empty() => {
-                format!("host port {} is bramble's own there", numbers(own))
+                format!("host port {} is used by bramble", numbers(own))
             }
             Reason::InsufficientPorts { missing, .. } => {
-                format!("host port {} is not free", numbers(missing))
+                format!("host port {} is in use", numbers(missing))
             }
-            Reason::DeviceMissing { id, taken: false } => format!("no device {id} there"),
+            Reason::DeviceMissing { id, taken: false } => format!("device {id} not found"),
             Reason::DeviceMissing { id, taken: true } => {
-                format!("device {id} is held by another task")
+                format!("device {id} is in use by another task")
             }
-            Reason::KnowsNoJobs { .. } => "its version knows no jobs yet".to_string(),
-            Reason::DeclinedScarceResources => "the agent keeps scarce resources back".to_string(),
+            Reason::KnowsNoJobs { .. } => "this version of bramble does not support jobs".to_string(),
+            Reason::DeclinedScarceResources => "the agent reserves its scarce resources".to_string(),
         }
     }
 
@@ -162,20 +162,22 @@ impl Reason {
                 format!("add \"{role}\" to acceptedResourceRoles, or give the agent another role")
             }
             Reason::UnfulfilledConstraint { rule } => {
-                format!("change or drop the constraint [{rule}]")
+                format!("change or remove the constraint [{rule}]")
             }
             Reason::Forbidden { permission, host } => {
                 let setting = permission.setting();
                 format!(
-                    "start {host} with --{setting}, or write {setting} = true into its bramble.toml"
+                    "start {host} with --{setting}, or set {setting} = true in its \
+                     bramble.toml"
                 )
             }
             Reason::SecretMissing { name } => format!("bramble secret put {name}"),
             Reason::NoCorrespondingReservationFound { host } => {
-                format!("bring {host} back, or give the data up: DELETE its tasks with wipe=true")
+                format!("bring {host} back online, or discard the data: DELETE the tasks with \
+                     wipe=true")
             }
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
-            Reason::TaskLeaves => "wait until it has moved".to_string(),
+            Reason::TaskLeaves => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
                 less("cpus", *need_milli, *free_milli, 1000, "")
             }
@@ -189,21 +191,22 @@ impl Reason {
                 less("gpus", u64::from(*need), u64::from(*free), 1, "")
             }
             Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
-                "ask for fewer host ports".to_string()
+                "request fewer host ports".to_string()
             }
             Reason::InsufficientPorts { own, .. } if !own.is_empty() => {
-                "take another port, or start the node with another --http (API) or --quic (cluster)"
+                "choose another port, or start the node with a different --http (API) or \
+                 --quic (cluster)"
                     .to_string()
             }
             Reason::InsufficientPorts { missing, .. } => {
-                format!("free host port {}, or ask for port 0 (any)", numbers(missing))
+                format!("free host port {}, or request port 0 (any)", numbers(missing))
             }
-            Reason::DeviceMissing { id, taken: false } => format!("plug {id} in there"),
+            Reason::DeviceMissing { id, taken: false } => format!("connect {id} to this node"),
             Reason::DeviceMissing { .. } => {
-                "plug another one in, or stop the task that holds it".to_string()
+                "connect another device, or stop the task that uses it".to_string()
             }
             Reason::KnowsNoJobs { host } => format!("update bramble on {host}"),
-            Reason::DeclinedScarceResources => "ask for the scarce resource".to_string(),
+            Reason::DeclinedScarceResources => "request the scarce resource".to_string(),
         }
     }
 }
@@ -279,15 +282,15 @@ mod tests {
             (Reason::InsufficientGpus { need: 1, free: 0 }, "gpus: needs 1, 0 free, 1 short"),
             (
                 Reason::InsufficientPorts { wanted: 3, missing: vec![80, 443], own: vec![] },
-                "host port 80, 443 is not free",
+                "host port 80, 443 is in use",
             ),
             (
                 Reason::InsufficientPorts { wanted: 3, missing: vec![], own: vec![] },
-                "3 host ports are wanted, fewer are free",
+                "not enough free host ports (needs 3)",
             ),
             (
                 Reason::InsufficientPorts { wanted: 1, missing: vec![8080], own: vec![8080] },
-                "host port 8080 is bramble's own there",
+                "host port 8080 is used by bramble",
             ),
             (
                 Reason::NoCorrespondingReservationFound { host: "n1".into() },
@@ -295,21 +298,21 @@ mod tests {
             ),
             (
                 Reason::UnfulfilledConstraint { rule: "rack LIKE r1".into() },
-                "constraint [rack LIKE r1] does not hold",
+                "constraint [rack LIKE r1] is not satisfied",
             ),
             (Reason::SecretMissing { name: "a/b".into() }, "secret 'a/b' does not exist"),
             (
                 Reason::AgentMaintenance { host: "n1".into() },
-                "the agent is drained: it takes no tasks",
+                "node is draining",
             ),
-            (Reason::TaskLeaves, "a task of the app moves away from there"),
+            (Reason::TaskLeaves, "a task of the app is migrating off this node"),
             (
                 Reason::DeviceMissing { id: "usb:10c4:ea60".into(), taken: false },
-                "no device usb:10c4:ea60 there",
+                "device usb:10c4:ea60 not found",
             ),
             (
                 Reason::DeviceMissing { id: "i2c:1".into(), taken: true },
-                "device i2c:1 is held by another task",
+                "device i2c:1 is in use by another task",
             ),
         ];
         for (reason, text) in cases {

@@ -1,4 +1,4 @@
-//! Why a run of a job waits, in the words of the command line.
+//! Explains to users why a job run is pending.
 
 use super::{Offer, present};
 use crate::model::{Instance, State, Time};
@@ -8,17 +8,17 @@ pub fn why_a_run_waits(state: &State, offers: Vec<Offer>, one: &Instance, now: T
     let Some(run) = one.owner.run().filter(|_| one.task.is_none()) else { return String::new() };
     if let Some(failed) = &run.failed {
         let number = one.incarnation.saturating_sub(1);
-        let told = format!("try {number} failed: {}", failed.message);
+        let told = format!("attempt {number} failed: {}", failed.message);
         return match run.delay.until.since_ms(now).div_ceil(1000) {
             0 => told,
-            seconds => format!("{told}; the next one begins in {seconds} s"),
+            seconds => format!("{told}; retrying in {seconds} s"),
         };
     }
     if state.waits_for_run(one) {
-        return "it waits for another run of this job".into();
+        return "waiting for another run of this job".into();
     }
     if let Some(secret) = state.missing_secrets(&run.app).first() {
-        return format!("it waits for the secret {secret}, which is not there");
+        return format!("waiting for the missing secret {secret}");
     }
     let outlook = present(state, offers, &run.app);
     if outlook.unplaced == 0 {
@@ -31,7 +31,7 @@ pub fn why_a_run_waits(state: &State, offers: Vec<Offer>, one: &Instance, now: T
     });
     let reasons: Vec<String> = reasons.collect();
     match reasons.is_empty() {
-        true => "no machine is there for it".into(),
-        false => format!("no machine has room for it ({})", reasons.join("; ")),
+        true => "no nodes available".into(),
+        false => format!("no node can run it ({})", reasons.join("; ")),
     }
 }

@@ -1,4 +1,4 @@
-//! Routes for HTTP, as the labels of marathon-lb ask for them.
+//! HTTP routes, configured by marathon-lb labels.
 
 use crate::labels::LABEL_CERTIFICATE;
 use crate::model::AppId;
@@ -6,28 +6,28 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Which requests at ports 80 and 443 a port of a service gets, and what is done to them.
+/// The rules that match and rewrite requests on ports 80 and 443 for one service port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HttpRoute {
     /// In lower case; not empty.
     pub hosts: Vec<String>,
-    /// How the path begins, one of these; empty: any.
+    /// Path prefixes; empty matches any path.
     pub paths: Vec<String>,
-    /// For `paths`.
+    /// Match `paths` case-insensitively.
     pub any_case: bool,
-    /// Routes with a larger one are tried first.
+    /// Routes with a higher weight are tried first.
     pub weight: i32,
-    /// Requests without TLS are sent to the same address with it.
+    /// Redirect plain HTTP requests to HTTPS.
     pub to_https: bool,
-    /// A cookie leads a client to the same task again.
+    /// Pin each client to a task with a cookie.
     pub sticky: bool,
     /// Tell browsers to use TLS from now on.
     pub hsts: bool,
     pub user: Option<HttpUser>,
     /// Removed from the beginning of the path.
     pub strip: Option<String>,
-    /// Where redirects of the task to its own root lead instead.
+    /// Replaces the task's own root in its redirects.
     pub location: Option<String>,
     /// Where requests for `/` are sent.
     pub start: Option<String>,
@@ -37,16 +37,16 @@ pub struct HttpRoute {
     pub clients: Vec<String>,
 }
 
-/// What gateways answer to a server for ACME that asks whether a host is the cluster's (RFC 8555, section 8.3).
+/// The data with which gateways respond to an ACME HTTP challenge (RFC 8555, section 8.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostProof {
     pub host: String,
-    /// Of the key of the cluster's account at that server.
+    /// The thumbprint of the cluster's ACME account key.
     pub thumbprint: String,
 }
 
 impl HostProof {
-    /// The answer to a request, if it is such a question.
+    /// Returns the response to a request, if it is this challenge.
     pub fn answer(&self, host: &str, path: &str) -> Option<String> {
         let token = path.strip_prefix("/.well-known/acme-challenge/")?;
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
@@ -55,12 +55,12 @@ impl HostProof {
     }
 }
 
-/// Who may use a route.
+/// The basic authentication credentials of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HttpUser {
     pub realm: String,
     pub name: String,
-    /// As crypt(3) writes it.
+    /// The hash in crypt(3) format.
     pub password: String,
 }
 
@@ -97,7 +97,7 @@ impl HttpRoute {
         })
     }
 
-    /// How long the part of the path is that the route names; `None`: the request is not for it.
+    /// Returns the length of the matched path prefix; `None` if the route does not match.
     pub fn matches(&self, path: &str) -> Option<usize> {
         let begins = |prefix: &&String| match self.any_case {
             true => {
@@ -136,19 +136,20 @@ fn ascii_host(host: &str) -> String {
     host.to_lowercase().split('.').map(encode).collect::<Vec<_>>().join(".")
 }
 
-/// marathon-lb's word for yes.
+/// Parses a boolean as marathon-lb does.
 fn is_true(value: &str) -> bool {
     ["true", "t", "yes", "y"].iter().any(|yes| value.eq_ignore_ascii_case(yes))
 }
 
-/// `realm:name:hash`. What cannot be read lets nobody in: the label says that the app is not for everybody.
+/// Parses `realm:name:hash`. A malformed value denies everybody, because the label shows that the
+/// app is not public.
 fn user(text: &str) -> HttpUser {
     let mut parts = text.splitn(3, ':').map(str::to_string);
     let mut part = || parts.next().unwrap_or_default();
     HttpUser { realm: part(), name: part(), password: part() }
 }
 
-/// A route, with the app and what it leads to.
+/// A route with its app and target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routed<T> {
     pub route: Arc<HttpRoute>,
@@ -194,7 +195,7 @@ impl<T: Clone> HttpRoutes<T> {
         self.0.contains_key(host)
     }
 
-    /// The route of a request: of those with the largest weight, the one that names most of the path.
+    /// Finds the route for a request: the highest weight wins, then the longest path prefix.
     pub fn find(&self, host: &str, path: &str) -> Option<&Routed<T>> {
         let mut best: Option<(&Routed<T>, usize)> = None;
         for routed in self.0.get(host)? {

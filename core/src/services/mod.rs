@@ -1,5 +1,5 @@
-//! The service table: where the tasks of each app can be reached. Every node has a copy, from which it answers
-//! names. Without IO.
+//! The service table: where the tasks of each app can be reached. Every node has a copy, from which
+//! it serves DNS. No IO happens here.
 
 mod cidr;
 mod http;
@@ -28,7 +28,7 @@ use trial::Versioned;
 pub struct ServiceTable {
     pub services: BTreeMap<AppId, Arc<Service>>,
     pub nodes: Arc<Vec<NodeAddress>>,
-    /// While a certificate is ordered.
+    /// Set while a certificate order is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<HostProof>,
 }
@@ -40,7 +40,7 @@ pub struct NodeAddress {
     pub ip: IpAddr,
     pub agent: bool,
     pub master: bool,
-    /// Whether it is the master that leads.
+    /// Whether the node is the leader.
     pub leads: bool,
 }
 
@@ -69,7 +69,7 @@ pub struct ServicePort {
     /// The networks outside the cluster that may connect; empty: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<String>,
-    /// Its numbers that an older app has, with that app.
+    /// Port numbers that an older app already uses, with that app.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub taken: BTreeMap<u16, AppId>,
 }
@@ -82,9 +82,9 @@ fn is_default(options: &PortOptions) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     pub task_id: TaskId,
-    /// The address of its machine.
+    /// The address of the task's node.
     pub ip: IpAddr,
-    /// Its ports on that machine, in definition order.
+    /// The task's host ports, in definition order.
     pub ports: Vec<u16>,
     pub readiness: Readiness,
     /// Its share of the connections, compared with the other tasks of the app.
@@ -111,8 +111,8 @@ pub enum Readiness {
 }
 
 impl Service {
-    /// The backends that clients are sent to: those that are ready; without any, all that run, unless
-    /// clients can wait for a better one.
+    /// Returns the backends that receive traffic: the ready ones or, if there are none, all running
+    /// ones, unless clients can wait for a ready one.
     pub fn serving(&self) -> impl Iterator<Item = &Backend> {
         self.serving_among(|_| true)
     }
@@ -133,14 +133,14 @@ impl Service {
         })
     }
 
-    /// Whether gateways hold its clients until an instance runs.
+    /// Returns whether gateways hold clients until an instance runs (scale to zero).
     pub fn wakes(&self) -> bool {
         self.ports.iter().any(|port| port.options.wakes)
     }
 }
 
-/// The services of a state at `now`. Those that are equal to `before` are shared with it. Also gives when time alone
-/// changes them next.
+/// Builds the services of a state at `now`, sharing unchanged ones with `before`. Also returns when
+/// the passage of time next changes them.
 pub fn services(
     state: &State,
     before: &BTreeMap<AppId, Arc<Service>>,
@@ -177,7 +177,7 @@ pub fn services(
     (table, next)
 }
 
-/// The ports of an app, with the apps that have them where it lost them.
+/// Returns an app's ports, with the apps that won any port conflicts.
 pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     let of_app = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
     let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
@@ -193,7 +193,7 @@ fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Op
     if state.is_away(task) {
         return None;
     }
-    // A machine without a network is alone, and has its tasks at its loopback address.
+    // A node without a network is disconnected, and reaches its tasks on loopback.
     let ip = address(state, &task.agent_id).unwrap_or(Ipv4Addr::LOCALHOST.into());
     let (readiness, ready_at) = readiness(state, instance, task, now);
     let ports = own_ports(state, instance, task);
@@ -223,7 +223,7 @@ fn own_ports(state: &State, instance: &Instance, task: &Task) -> Vec<u16> {
     now.iter().enumerate().map(place).collect()
 }
 
-/// The address at which other machines reach an agent, if it has reported one.
+/// Returns the advertised IP address of an agent, if it has reported one.
 pub fn address(state: &State, agent_id: &AgentId) -> Option<IpAddr> {
     state.agents.get(agent_id)?.reach.ip.parse().ok()
 }

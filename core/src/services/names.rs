@@ -1,4 +1,4 @@
-//! The names of apps, tasks and nodes, as mesos-dns gives them: `web-prod.marathon.mesos` for the app
+//! DNS names of apps, tasks and nodes, as in mesos-dns: `web-prod.marathon.mesos` for the app
 //! `/prod/web`.
 
 use super::{Backend, NodeAddress, Service, ServiceTable};
@@ -6,13 +6,13 @@ use crate::model::{AppId, Protocol, TaskId};
 use ::core::net::IpAddr;
 use std::collections::BTreeMap;
 
-/// All names end with it.
+/// The DNS zone of all names.
 pub const ZONE: &str = "mesos";
-/// The names of virtual addresses end with it, as in DC/OS.
+/// The suffix of VIP names, as in DC/OS.
 const VIP_ZONE: &str = ".marathon.l4lb.thisdcos.directory";
 /// The one framework.
 const FRAMEWORK: &str = "marathon";
-/// Longest part of a name between two dots. Bytes.
+/// Maximum length of a DNS label in bytes.
 const LABEL_MAX: usize = 63;
 /// Characters of a task's name that tell it from the others of its app.
 const HASH_CHARS: usize = 5;
@@ -25,11 +25,11 @@ pub struct SrvTarget {
     pub port: u16,
 }
 
-/// The names of a service table.
+/// The DNS records of a service table.
 #[derive(Debug, Default)]
 pub struct Names {
     table: ServiceTable,
-    /// Two apps may have one name (`/a/b` and `/b-a`): it stands for both.
+    /// Two apps may share a name (`/a/b` and `/b-a`), which then resolves to both.
     apps: BTreeMap<String, Vec<AppId>>,
 }
 
@@ -47,12 +47,12 @@ impl Names {
         &self.table
     }
 
-    /// Whether a name is below [`ZONE`], so that nobody else knows it.
+    /// Returns whether a name is in [`ZONE`], which no upstream server knows.
     pub fn is_ours(name: &str) -> bool {
         parts(name).last().is_some_and(|last| last == ZONE)
     }
 
-    /// Whether a name is that of a virtual address, at which every node answers.
+    /// Returns whether a name belongs to a VIP, which every node serves.
     pub fn is_vip(&self, name: &str) -> bool {
         let name = parts(name).join(".");
         let Some(name) = name.strip_suffix(VIP_ZONE) else { return false };
@@ -75,7 +75,7 @@ impl Names {
             [master, ZONE] => vec![self.master(master)?],
             [label, FRAMEWORK, ZONE] | [label, FRAMEWORK, "slave", ZONE] => {
                 match self.backends(label) {
-                    // A connection to its service port, at any gateway, starts it.
+                    // A connection to the service port on any gateway wakes the app.
                     Some(_) if self.sleeps(label) => self.nodes(|node| node.agent),
                     Some(backends) => backends.map(|backend| backend.ip).collect(),
                     None => vec![self.task(label)?.ip],
@@ -199,12 +199,12 @@ pub fn label_of(id: &AppId) -> String {
     parts.reverse();
     let mut label = parts.join("-").replace('.', "-").to_ascii_lowercase();
     label.truncate(LABEL_MAX);
-    // A name may not end with it.
+    // A DNS label must not end with a hyphen.
     label.truncate(label.trim_end_matches('-').len());
     label
 }
 
-/// The whole name of an app.
+/// Returns the fully qualified DNS name of an app.
 pub fn name_of(id: &AppId) -> String {
     format!("{}.{FRAMEWORK}.{ZONE}", label_of(id))
 }
@@ -214,14 +214,14 @@ fn task_name(label: &str, id: &TaskId) -> String {
     format!("{}.{FRAMEWORK}.{ZONE}", task_label(label, id))
 }
 
-/// A number that stands for a text, the same on every node and in every version (FNV-1a).
+/// Hashes a text identically on every node and in every version (FNV-1a).
 pub fn fingerprint(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
         (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// mesos-dns ends it with the number of the agent; here that is always 0.
+/// Returns a task's DNS label. mesos-dns ends it with the agent's number, which is always 0 here.
 fn task_label(label: &str, id: &TaskId) -> String {
     const DIGITS: &[u8; 32] = b"abcdefghijkmnopqrstuwxyz13456789";
     let mut hash = fingerprint(id.as_str());
@@ -230,7 +230,7 @@ fn task_label(label: &str, id: &TaskId) -> String {
         text.push(char::from(DIGITS[(hash % 32) as usize]));
         hash /= 32;
     }
-    // The whole fits between two dots.
+    // The result must fit into one DNS label.
     let room = LABEL_MAX - HASH_CHARS - "--s0".len();
     format!("{}-{text}-s0", &label[..label.len().min(room)])
 }

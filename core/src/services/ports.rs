@@ -1,4 +1,4 @@
-//! The ports of a service, and what its labels say about them.
+//! Service ports, and the labels that configure them.
 
 use super::{HttpRoute, ServicePort, http};
 use crate::labels::{
@@ -10,23 +10,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// DC/OS's labels of a port begin with it: `VIP_0`.
+/// The prefix of DC/OS port labels such as `VIP_0`.
 const VIP_PREFIX: &str = "VIP_";
 
 type Labels = BTreeMap<String, String>;
 
-/// How every node answers at a service port.
+/// How every node serves a service port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PortOptions {
     pub open_to: OpenTo,
     pub balance: Balance,
-    /// Begin each connection to a task with the address of the client (PROXY protocol, version 1).
+    /// Send the client's address to the task (PROXY protocol, version 1).
     pub tells_client: bool,
-    /// Without a task, connections and requests wait until one runs, which they start.
+    /// Without a running task, connections and requests start one and wait for it.
     #[serde(skip_serializing_if = "is_false")]
     pub wakes: bool,
-    /// They also wait until it is ready: the app has checks that tell it.
+    /// They also wait until the task is ready, because the app has checks.
     #[serde(skip_serializing_if = "is_false")]
     pub awaits_checks: bool,
     /// Clients outside the cluster can use only the HTTP route, not the service port.
@@ -38,7 +38,7 @@ fn is_false(value: &bool) -> bool {
     !value
 }
 
-/// Whose connections a service port accepts, from most to least.
+/// Which clients a service port accepts, from most to least permissive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OpenTo {
     #[default]
@@ -61,13 +61,13 @@ impl FromStr for OpenTo {
     }
 }
 
-/// Which task gets a connection.
+/// The load-balancing algorithm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Balance {
     #[default]
     Random,
     LeastConnections,
-    /// The same one for the same client.
+    /// Source affinity: a client always gets the same task.
     Client,
 }
 
@@ -104,7 +104,7 @@ impl ServicePort {
         }
     }
 
-    /// What the labels of its app, and its own, ask for the port with this index.
+    /// Applies the app's labels and the port's own labels to the port with this index.
     fn with_labels(self, index: usize, app: &Labels, own: &Labels) -> ServicePort {
         let vips = own.iter().filter(|(label, _)| label.starts_with(VIP_PREFIX));
         let (mut options, route) = (options(app, own).0, HttpRoute::of(app, index));
@@ -121,15 +121,15 @@ impl ServicePort {
         }
     }
 
-    /// The numbers at which nodes answer for it, each once.
+    /// Returns the distinct port numbers on which nodes serve this port.
     pub fn numbers(&self) -> impl Iterator<Item = u16> {
         let vips = self.vips.iter().map(|vip| vip.port).filter(|port| *port != self.number);
         (self.number != 0).then_some(self.number).into_iter().chain(vips)
     }
 }
 
-/// The options that the labels of an app ask for, with those of a port before them; what cannot be read has no
-/// effect.
+/// Parses the port options from labels. Port labels override app labels, and invalid values are
+/// ignored.
 pub(crate) fn options(app: &Labels, port: &Labels) -> (PortOptions, Vec<BadLabel>) {
     let wakes = app.contains_key(LABEL_AUTOSCALE_IDLE);
     let (mut options, mut bad) = (PortOptions { wakes, ..PortOptions::default() }, Vec::new());
@@ -169,17 +169,17 @@ pub(super) fn ports(app: &App) -> Vec<ServicePort> {
     ports
 }
 
-/// Whether gateways see any client of an app that could start it.
+/// Returns whether any traffic to the app passes through a gateway, which can wake it.
 pub(crate) fn can_be_woken(app: &App) -> bool {
     ports(app).iter().any(|port| {
-        // An app gets its service ports after it was checked; a pod has none.
+        // An app gets its service ports after validation; a pod has none.
         let is_led = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();
         is_led && port.protocol != Protocol::Udp && port.options.open_to != OpenTo::Nobody
     })
 }
 
 fn labelled_ports(app: &App) -> Vec<ServicePort> {
-    // marathon-lb counts all ports of an app, also those that no host port leads to.
+    // marathon-lb indexes all ports of an app, including those without a host port.
     if let Some(pod) = &app.pod {
         let endpoints = pod.containers.iter().flat_map(|container| &container.endpoints);
         let on_host = endpoints.enumerate().filter(|(_, endpoint)| endpoint.host_port.is_some());
@@ -199,7 +199,7 @@ fn labelled_ports(app: &App) -> Vec<ServicePort> {
     published.map(|(n, at)| port(at).with_labels(n, &app.labels, &at.labels)).collect()
 }
 
-/// Which app has a service port, where several want it.
+/// The owner of each service port, for resolving conflicts.
 #[derive(Default)]
 pub(super) struct Holders<'a>(BTreeMap<(bool, u16), Holder<'a>>);
 
@@ -251,7 +251,7 @@ impl<'a> Holders<'a> {
     }
 }
 
-/// Whether UDP, for each transport of a protocol.
+/// Returns, for each transport of a protocol, whether it is UDP.
 fn transports(protocol: Protocol) -> impl Iterator<Item = bool> {
     let all: &[bool] = match protocol {
         Protocol::Tcp => &[false],

@@ -1,5 +1,5 @@
-//! What a new version on trial gets: the part of the connections that its canaries stand for, and none while it is
-//! a second set.
+//! Splits traffic during a rollout: canaries get their percentage, and a green set gets none until
+//! it is promoted.
 
 use super::{Backend, Readiness};
 use crate::labels::asked;
@@ -10,7 +10,7 @@ const WHOLE: u32 = 100;
 /// A task, and whether it is of the new version.
 pub(super) type Versioned = (Backend, bool);
 
-/// Weigh the tasks of an app with a version on trial.
+/// Sets the backend weights of an app during a rollout.
 pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
     match rollout.kind {
         RolloutKind::BlueGreen => {
@@ -26,7 +26,7 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
                     |(task, new): &&Versioned| *new == wanted && task.readiness == Readiness::Ready;
                 tasks.iter().filter(ready).count() as u32
             };
-            // Each version's tasks share its part.
+            // The tasks of each version share that version's percentage.
             let (new, old) = (percent * ready(false), (WHOLE - percent) * ready(true));
             if new == 0 || old == 0 {
                 return;

@@ -4,7 +4,8 @@ use super::{decimal, port_variables};
 use crate::model::{BYTES_PER_MIB, EnvValue, Instance, Run, Task};
 use std::collections::BTreeMap;
 
-/// Variables that say which run it is, and what it may use; those of the job never replace them.
+/// Builds a run's environment. The job's variables never override those that identify the run and
+/// its resources.
 pub(super) fn environment(run: &Run, instance: &Instance, task: &Task) -> Vec<(String, String)> {
     let app = &run.app;
     let mut env: BTreeMap<String, String> = port_variables(app, task).into_iter().collect();

@@ -99,7 +99,8 @@ pub(super) fn secrets(app: &App, found: &mut Violations) {
         if source.is_empty() {
             found.add(at, "must not be empty");
         } else {
-            let message = "must name a secret: letters, digits and '._-', in parts between '/'";
+            let message = "must be a secret name: letters, digits and '._-', in segments separated by \
+                 '/'";
             found.require(secret_name(source).is_some(), at, message);
         }
     }

@@ -43,7 +43,7 @@ fn image(app: &App, kind: ContainerKind, docker: &DockerImage, found: &mut Viola
     );
 }
 
-/// Refuse options that can never work now, not at every start.
+/// Rejects options that can never work, so that they fail now instead of at every start.
 fn parameters(app: &App, image: &DockerImage, found: &mut Violations) {
     for (i, parameter) in image.parameters.iter().enumerate() {
         let path = format!("/container/docker/parameters({i})");
@@ -60,8 +60,8 @@ fn parameters(app: &App, image: &DockerImage, found: &mut Violations) {
                     same,
                     path,
                     format!(
-                        "the app is on the {own} network: write the one it shall have into \
-                         networks, as in [{{\"mode\": \"host\"}}]"
+                        "the app is on the {own} network. Set the network in networks \
+                         instead, as in [{{\"mode\": \"host\"}}]"
                     ),
                 );
             }

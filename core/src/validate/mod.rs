@@ -1,7 +1,7 @@
-//! Rules for definitions of apps and pods beyond well-formed JSON.
+//! Semantic validation of app and pod definitions.
 //!
-//! The result depends only on the definition, not on other apps, machines or settings, and nothing
-//! is corrected here. Every rule is checked, so that one answer names all errors (Marathon's
+//! The result depends only on the definition, not on other apps, nodes or settings, and nothing is
+//! corrected here. Every rule is checked, so that one response lists all errors (Marathon's
 //! contract, sections 3 to 7; the messages are those its clients already know).
 
 mod checks;

@@ -279,7 +279,7 @@ fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violation
         found.require(
             mount.mount_path.is_empty() || !RESERVED_PATHS.contains(&place(&mount.mount_path)),
             format!("{path}/mountPath"),
-            "must not be the root, nor where the output of the container goes",
+            "must not be the root directory, stdout or stderr",
         );
         let Some(volume) = pod.volume(&mount.name) else {
             let message = format!("references an undefined volume '{}'", mount.name);

@@ -1,4 +1,4 @@
-//! Labels that ask for canaries, a second set, automatic rollback, or instances by the load.
+//! Validates the canary, blue/green, automatic rollback and autoscaling labels.
 
 use super::Violations;
 use crate::labels::{asked, policy};

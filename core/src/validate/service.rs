@@ -1,4 +1,4 @@
-//! Labels that say how nodes answer at service ports.
+//! Validates the labels that configure service ports and routes.
 
 use super::Violations;
 use crate::labels::LABEL_AUTOSCALE_IDLE;
@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 pub(super) fn check(app: &App, found: &mut Violations) {
     if app.labels.contains_key(LABEL_AUTOSCALE_IDLE) && !can_be_woken(app) {
-        let told = "needs a service port for TCP that is not off, or a route: a request there starts the app again";
+        let told = "requires an enabled TCP service port or a route, so that a request can wake \
+             the app";
         found.add(format!("/labels/{LABEL_AUTOSCALE_IDLE}"), told);
     }
     let none = BTreeMap::new();

@@ -43,7 +43,7 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
     found.require(
         !parts.split('/').any(|part| matches!(part, "" | "." | "..")),
         &inside,
-        "must not be empty or hold dots or nothing between slashes",
+        "must not be empty or contain empty, '.' or '..' segments",
     );
     found.require(
         !container_path.contains(char::is_control),
@@ -56,14 +56,14 @@ pub(super) fn persistent(app: &App, volume: &Volume, path: &str, found: &mut Vio
     found.require(
         container_path.len() <= longest,
         &inside,
-        format!("must be at most {longest} bytes long beside the app's id"),
+        format!("must be at most {longest} bytes long for this app id"),
     );
     found.require(*mode == VolumeMode::ReadWrite, format!("{path}/mode"), "must be equal to RW");
     let at = format!("{path}/persistent");
     found.require(
         kind == "root",
         format!("{at}/type"),
-        "must be root: agents lend one disk, none of type path or mount",
+        "must be root: path and mount disks are not supported",
     );
     found.require(
         profile_name.is_none(),
