@@ -1,4 +1,4 @@
-//! `bramble-image`: makes, configures and writes images of nodes.
+//! `bramble-image`: builds, configures and flashes node images.
 
 use anyhow::{Context, Result, bail};
 use bramble_disk::board::Board;
@@ -16,7 +16,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Images of bramble nodes: build, configure, flash.
+/// Build, configure and flash bramble node images
 #[derive(Parser)]
 #[command(version = option_env!("BRAMBLE_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION")))]
 struct Arguments {
@@ -26,85 +26,85 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Build an image, and beside it the update for nodes that run already
+    /// Build a node image and the matching update file for running nodes
     Build(BuildArgs),
-    /// Change the settings in an image or on a card
+    /// Change the settings in an image or on an SD card
     Configure(ConfigureArgs),
-    /// Write an image to a card, verify it, and give it its settings
+    /// Write an image to an SD card, verify it and apply settings
     Flash(FlashArgs),
-    /// Make a Vagrant box of an x86 image
+    /// Create a Vagrant box from an x86 image
     Box(BoxArgs),
-    /// Run the machines of a VagrantConfig.yaml under QEMU, without Vagrant
+    /// Run the VMs in a VagrantConfig.yaml with QEMU, without Vagrant
     Lab(LabArgs),
-    /// Print the list of images that Raspberry Pi Imager reads
+    /// Print an image manifest for Raspberry Pi Imager
     Manifest(ManifestArgs),
 }
 
-/// Settings of a node; what is not given stays as it is in the image.
+/// Node settings. Omitted settings keep their value in the image.
 #[derive(Args)]
 struct SettingsArgs {
-    /// Its name [default: bramble- and four digits of its network card's address]
+    /// Set the hostname [default: bramble- and the last four digits of the MAC address]
     #[arg(long)]
     hostname: Option<String>,
-    /// What `bramble token` prints: the cluster it joins
+    /// Join the cluster with this token, as printed by `bramble token`
     #[arg(long)]
     token: Option<String>,
-    /// auto, master or agent
+    /// Set the node's role: auto, master or agent
     #[arg(long)]
     role: Option<String>,
-    /// An attribute that constraints of apps can ask for; may be given again
+    /// Set an attribute for placement constraints (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     attribute: Vec<(String, String)>,
-    /// The wireless network it joins
+    /// Connect to this Wi-Fi network
     #[arg(long, value_name = "NAME")]
     wifi_ssid: Option<String>,
-    /// Of that network
+    /// Set the Wi-Fi password
     #[arg(long, value_name = "PASSWORD")]
     wifi_password: Option<String>,
-    /// Two letters, for example DE
+    /// Set the two-letter Wi-Fi country code, for example DE
     #[arg(long, value_name = "COUNTRY")]
     wifi_country: Option<String>,
-    /// Instead of DHCP, for example 192.168.1.5/24
+    /// Use a static address instead of DHCP, for example 192.168.1.5/24
     #[arg(long, value_name = "ADDRESS/PREFIX")]
     address: Option<String>,
-    /// The router, beside `--address`
+    /// Set the default gateway for `--address`
     #[arg(long, value_name = "ADDRESS")]
     gateway: Option<String>,
-    /// Name server; may be given again
+    /// Use this DNS server (repeatable)
     #[arg(long, value_name = "ADDRESS")]
     dns: Vec<String>,
-    /// A file with a public key that may log in as root; may be given again
+    /// Allow root login with the SSH public keys in this file (repeatable)
     #[arg(long, value_name = "FILE")]
     ssh_key: Vec<PathBuf>,
-    /// PEM file with a CA certificate to trust, for example a private registry's; may be repeated,
-    /// and replaces the CAs that were configured before
+    /// Trust the CA in this PEM file, for example a private registry's (repeatable; replaces
+    /// previously configured CAs)
     #[arg(long, value_name = "FILE")]
     ca_cert: Vec<PathBuf>,
-    /// Let other machines use its API without being asked who they are
+    /// Allow remote API access without authentication
     #[arg(long)]
     open_api: bool,
-    /// Any setting of `bramble up`; may be given again
+    /// Set any `bramble up` setting (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
-    /// The bramble that is asked whether it would take its settings [default: beside this program,
-    /// built here, in PATH; where there is none, the node says what it left out]
+    /// Validate the settings with this bramble binary. Without one, the node reports invalid
+    /// settings at boot [default: next to bramble-image, the local build, or in PATH]
     #[arg(long, value_name = "FILE", env = "BRAMBLE", hide_env_values = true)]
     bramble: Option<OsString>,
 }
 
 #[derive(Args)]
 struct ConfigureArgs {
-    /// An image, or the disk of a card
+    /// Image file or SD card device
     image: PathBuf,
-    /// Let it join the cluster that `bramble cluster new NAME` made keys for, unless a --token is
-    /// given; it does not found it: that is `flash --cluster`
+    /// Join the cluster whose keys `bramble cluster new NAME` created, unless --token is given. To
+    /// bootstrap the cluster, use `flash --cluster`
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     cluster: Option<String>,
-    /// Where these keys are
+    /// Read the cluster keys from this directory
     #[arg(long, value_name = "DIR", default_value = ".", requires = "cluster")]
     keys: PathBuf,
-    /// Take a setting out, called as in bramble.toml: hostname, network, network.dns; may be given
-    /// again
+    /// Remove a setting by its bramble.toml name, such as hostname, network or network.dns
+    /// (repeatable)
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -113,11 +113,11 @@ struct ConfigureArgs {
 
 #[derive(Args)]
 struct FlashArgs {
-    /// An image, plain or packed by xz or gzip
+    /// Image file, raw or compressed with xz or gzip
     image: PathBuf,
-    /// The whole disk of the card, for example /dev/sdb
+    /// SD card device (the whole disk), for example /dev/sdb
     device: PathBuf,
-    /// Give it the keys that `bramble cluster new NAME` made; the first card founds the cluster
+    /// Use the keys that `bramble cluster new NAME` created; the first card bootstraps the cluster
     #[arg(
         long,
         value_name = "NAME",
@@ -125,7 +125,7 @@ struct FlashArgs {
         conflicts_with = "token"
     )]
     cluster: Option<String>,
-    /// Where these keys are
+    /// Read the cluster keys from this directory
     #[arg(long, value_name = "DIR", default_value = ".", requires = "cluster")]
     keys: PathBuf,
     #[command(flatten)]
@@ -134,72 +134,73 @@ struct FlashArgs {
 
 #[derive(Args)]
 struct BoxArgs {
-    /// An image made by `build --board x86`
+    /// Image built with `build --board x86`
     image: PathBuf,
-    /// The box to write
+    /// Write the box to this file
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
     #[arg(long, value_enum, default_value = "libvirt")]
     provider: Provider,
-    /// Size of a machine's disk
+    /// Set the VM's disk size
     #[arg(long, value_parser = size, default_value = "8G")]
     size: u64,
 }
 
 #[derive(Args)]
 struct ManifestArgs {
-    /// Images for the Pi, plain or packed by xz or gzip
+    /// Raspberry Pi images, raw or compressed with xz or gzip
     #[arg(required = true)]
     images: Vec<PathBuf>,
-    /// Where they will be fetched from
+    /// Set the base URL from which the images are downloaded
     #[arg(long)]
     url: String,
-    /// What to call it
+    /// Set the release name
     #[arg(long, default_value = env!("CARGO_PKG_VERSION"))]
     release: String,
-    /// Day of release [default: today]
+    /// Set the release date [default: today]
     #[arg(long, value_name = "YYYY-MM-DD")]
     date: Option<String>,
-    /// They were built with --pi-files for a Pi 5
+    /// Mark the images as built with --pi-files for a Pi 5
     #[arg(long)]
     pi_5: bool,
 }
 
 #[derive(Args)]
 struct BuildArgs {
-    /// For which machines
+    /// Build for this board
     #[arg(long, value_enum)]
     board: Board,
-    /// The image to write
+    /// Write the image to this file
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
     #[arg(long, value_enum, default_value = "raw")]
     format: Format,
-    /// The bramble to put into it, statically linked [default: the one cross/build.sh made]
+    /// Include this statically linked bramble binary [default: the output of cross/build.sh]
     #[arg(long, value_name = "FILE")]
     bramble: Option<PathBuf>,
-    /// The bramble-init to put into it [default: the one cross/build.sh made]
+    /// Include this bramble-init binary [default: the output of cross/build.sh]
     #[arg(long, value_name = "FILE")]
     init: Option<PathBuf>,
-    /// Kernel, modules and firmware as the Pi's makers publish them (for --board pi)
+    /// Use the official Raspberry Pi kernel, modules and firmware in this directory (--board pi
+    /// only)
     #[arg(long, value_name = "DIR")]
     pi_files: Option<PathBuf>,
-    /// Firmware for the radios of Pis that packages lack, as in the /lib/firmware of a Raspberry Pi OS
+    /// Add Wi-Fi firmware that the packages lack, from a Raspberry Pi OS /lib/firmware directory
     #[arg(long, value_name = "DIR")]
     firmware: Option<PathBuf>,
-    /// An archive of an OCI image that nodes have from the beginning; may be given again
+    /// Preload this container image archive on each node (repeatable)
     #[arg(long, value_name = "TAR")]
     preload: Vec<PathBuf>,
-    /// Size of the disk, for example 4G; nodes use all of the card they are on anyway
+    /// Set the disk size, for example 4G; nodes grow to fill their disk at boot
     #[arg(long, value_parser = size)]
     size: Option<u64>,
-    /// What to call its version [default: bramble's, and a digest of what is in it]
+    /// Set the version name [default: bramble's version and a content digest]
     #[arg(long, value_name = "VERSION")]
     release: Option<String>,
-    /// Where packages are kept between builds
+    /// Cache downloaded packages in this directory
     #[arg(long, value_name = "DIR", default_value = "target/images")]
     cache: PathBuf,
-    /// Ask for new lists of packages first
+    /// Update the package lists first
     #[arg(long)]
     refresh: bool,
     /// Print a JSON object instead of text
@@ -207,9 +208,9 @@ struct BuildArgs {
     json: bool,
 }
 
-/// Parse a size: `512M`, `4G`.
+/// Parses a size: `512M`, `4G`.
 fn size(text: &str) -> Result<u64, String> {
-    const FORM: &str = "write a number with M or G, for example 4G";
+    const FORM: &str = "expected a number followed by M or G, for example 4G";
     let text = text.trim_end_matches("iB").trim_end_matches('B');
     let (number, unit) = match text.strip_suffix(['M', 'm']) {
         Some(number) => (number, 1 << 20),
@@ -219,14 +220,15 @@ fn size(text: &str) -> Result<u64, String> {
     number.checked_mul(unit).ok_or_else(|| FORM.into())
 }
 
-/// Parse `name=value`.
+/// Parses `name=value`.
 fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.trim().into(), value.trim().into()))
 }
 
 fn main() -> ExitCode {
-    // A release has no tables for unwinding: with RUST_BACKTRACE, each error would abort it.
+    // Release builds have no unwind tables, so capturing a backtrace for an error would abort the
+    // process when RUST_BACKTRACE is set.
     // SAFETY: there is no other thread yet.
     #[allow(unsafe_code)]
     unsafe {
@@ -250,7 +252,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The path of a program that was built from this tree for a board.
+/// Returns the path of a binary built from this source tree for a board.
 fn built(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
     if let Some(path) = given {
         return Ok(path);
@@ -262,7 +264,7 @@ fn built(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
     let Some(path) = newest else {
         let (flag, cpu) = (name.trim_start_matches("bramble-"), board.cpu());
         bail!(
-            "there is no {}; build it with `make cross TARGET={cpu}`, or give --{flag}",
+            "{} not found. Build it with `make cross TARGET={cpu}` or pass --{flag}",
             paths[0].display()
         );
     };
@@ -285,7 +287,7 @@ fn build(args: BuildArgs) -> Result<()> {
         refresh: args.refresh,
     };
     let built = build::build(&order, &Progress::steps(build::STEPS))?;
-    let bytes = |path: &Path| path.metadata().map(|found| found.len()).context("reading its size");
+    let bytes = |path: &Path| path.metadata().map(|found| found.len()).context("failed to read the update file's size");
     if args.json {
         let packages: serde_json::Map<_, _> = built
             .packages
@@ -300,7 +302,7 @@ fn build(args: BuildArgs) -> Result<()> {
         println!("{told}");
     } else {
         println!("{}: bramble {} for {}", built.image.display(), built.version, order.board.name());
-        println!("{}: the same for `bramble os update`", built.update.display());
+        println!("{}: update file for `bramble os update`", built.update.display());
         tell(&built.notes);
     }
     Ok(())
@@ -316,13 +318,13 @@ impl SettingsArgs {
         let mut ssh_keys = Vec::new();
         for path in &self.ssh_key {
             let text = std::fs::read_to_string(path)
-                .with_context(|| format!("reading {}", path.display()))?;
+                .with_context(|| format!("failed to read {}", path.display()))?;
             let keys = text.lines().map(str::trim).filter(|line| !line.is_empty());
             let known = ssh_keys.len();
             ssh_keys.extend(keys.map(String::from));
             if ssh_keys.len() == known {
                 bail!(
-                    "{} holds no key; give a public one, such as ~/.ssh/id_ed25519.pub",
+                    "{} contains no key. Pass a public key file such as ~/.ssh/id_ed25519.pub",
                     path.display()
                 );
             }
@@ -385,12 +387,12 @@ fn list(args: ManifestArgs) -> Result<()> {
         None => time::OffsetDateTime::now_utc().date(),
         Some(text) => time::Date::parse(&text, &form)
             .ok()
-            .with_context(|| format!("--date is {text:?}; write a day, for example 2026-11-28"))?,
+            .with_context(|| format!("invalid --date {text:?}: expected a date such as 2026-11-28"))?,
     };
     let date = date.format(&form)?;
     if !args.url.contains("://") {
         bail!(
-            "--url is {:?}; write where they will be, for example https://example.org/images",
+            "invalid --url {:?}: expected a URL such as https://example.org/images",
             args.url
         );
     }

@@ -1,8 +1,8 @@
-//! Fetches packages of the machine's distribution, for any architecture.
+//! Downloads packages from the host's distribution, for any architecture.
 //!
-//! apt works in a directory of its own (sources, lists, architecture), so that it needs no rights
-//! and the machine's configuration does not change; sources and keys are those of the machine.
-//! Packages stay in the cache: a second image with the same packages needs no network.
+//! apt runs in a private directory (sources, lists, architecture), so it needs no privileges and
+//! leaves the host's configuration unchanged. It uses the host's sources and keys. Packages are
+//! cached, so a second image with the same packages needs no network.
 
 use super::error::{DiskError, Doing, at};
 use super::tool::{run, tool};
@@ -15,7 +15,7 @@ use std::process::Command;
 
 /// The component with firmware that is not free software.
 const FIRMWARE_COMPONENT: &str = "non-free-firmware";
-/// Most packages that are fetched for programs and their libraries.
+/// Maximum number of packages that are fetched for programs and their libraries.
 const CLOSURE_MAX: usize = 200;
 
 /// apt in its own root, for one architecture.
@@ -24,12 +24,12 @@ pub struct Apt {
     packages: PathBuf,
     architecture: &'static str,
     refreshed: bool,
-    /// Other builds with this cache wait for it.
+    /// Serializes builds that share this cache.
     _alone: Flock<File>,
 }
 
 impl Apt {
-    /// Prepare apt's directory below `cache`. With `suite`, packages come from that suite on the
+    /// Prepares apt's directory below `cache`. With `suite`, packages come from that suite on the
     /// host's Debian mirror instead of from the host's own suites.
     ///
     /// # Errors
@@ -44,14 +44,14 @@ impl Apt {
         let packages = cache.join("packages");
         let directories = ["sources", "keys", "state/lists/partial", "cache/archives/partial"];
         for directory in directories.map(|name| root.join(name)).iter().chain([&packages]) {
-            fs::create_dir_all(directory).doing(at("making", directory))?;
+            fs::create_dir_all(directory).doing(at("create", directory))?;
         }
-        let root = root.canonicalize().doing(at("finding", &root))?;
+        let root = root.canonicalize().doing(at("resolve", &root))?;
         let lock = packages.join("lock");
-        let file = File::create(&lock).doing(at("writing", &lock))?;
+        let file = File::create(&lock).doing(at("write", &lock))?;
         let alone = Flock::lock(file, FlockArg::LockExclusive);
         let alone =
-            alone.map_err(|(_, error)| std::io::Error::from(error)).doing(at("locking", &lock))?;
+            alone.map_err(|(_, error)| std::io::Error::from(error)).doing(at("lock", &lock))?;
         let apt = Apt { root, packages, architecture, refreshed: false, _alone: alone };
         apt.write("state/status", "")?;
         apt.write("sources/own.list", &machine_sources(suite)?)?;
@@ -66,11 +66,11 @@ impl Apt {
         if fs::read_to_string(&path).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        fs::write(&path, text).doing(at("writing", &path))
+        fs::write(&path, text).doing(at("write", &path))
     }
 
-    /// Overrides the machine's settings for caches of the lists: images of containers turn them
-    /// off, and apt then reads its lists for seconds at each call.
+    /// Re-enables apt's list caches. Container images disable them, and apt then spends seconds
+    /// parsing its lists on every call.
     fn configuration(&self) -> String {
         let root = self.root.display();
         let architecture = self.architecture;
@@ -96,7 +96,7 @@ impl Apt {
         )
     }
 
-    /// Give apt the keys of the machine's archives.
+    /// Gives apt the keys of the machine's archives.
     fn link_keys(&self) -> Result<(), DiskError> {
         let keys = self.root.join("keys");
         for (directory, wanted) in [
@@ -109,7 +109,7 @@ impl Apt {
                 let key = name.ends_with(".gpg") || name.ends_with(".asc");
                 let link = keys.join(&name);
                 if key && name.contains(wanted) && !link.exists() {
-                    symlink(entry.path(), &link).doing(at("linking", &link))?;
+                    symlink(entry.path(), &link).doing(at("link", &link))?;
                 }
             }
         }
@@ -122,18 +122,18 @@ impl Apt {
         command
     }
 
-    /// Download the lists of packages.
+    /// Downloads the lists of packages.
     ///
     /// # Errors
-    /// apt failed, and gives the reason.
+    /// apt failed.
     pub fn refresh(&mut self) -> Result<(), DiskError> {
         run(self.command("apt-get").arg("update"))?;
         self.refreshed = true;
         Ok(())
     }
 
-    /// The packages and, with `libraries`, all libraries that they need. One call of apt for each
-    /// level, because apt reads all its lists at each call.
+    /// Returns the packages and, with `libraries`, all libraries that they need. One call of apt
+    /// for each level, because apt reads all its lists at each call.
     fn closure(&self, names: &[&str], libraries: bool) -> Result<BTreeSet<String>, DiskError> {
         let mut found: BTreeSet<String> = names.iter().map(ToString::to_string).collect();
         let mut asked: Vec<String> = found.iter().cloned().collect();
@@ -155,7 +155,7 @@ impl Apt {
         Ok(lines.map(|(_, name)| name.trim().to_string()).collect())
     }
 
-    /// The packages of the newest kernel. Newer kernels are split into several.
+    /// Returns the packages of the newest kernel. Newer kernels are split into several.
     ///
     /// # Errors
     /// The distribution has no package of that name.
@@ -164,7 +164,7 @@ impl Apt {
             let mut needed = apt.depends(&[meta.to_string()])?.into_iter();
             let image = needed.find(|name| name.starts_with("linux-image-"));
             let image =
-                image.ok_or_else(|| DiskError::Refused(format!("{meta} names no kernel")))?;
+                image.ok_or_else(|| DiskError::Refused(format!("{meta} does not depend on a kernel package")))?;
             let version = image.trim_start_matches("linux-image").to_string();
             let mut packages = vec![image];
             packages.extend(apt.depends(&packages)?.into_iter().filter(|n| n.ends_with(&version)));
@@ -172,10 +172,10 @@ impl Apt {
         })
     }
 
-    /// Fetch packages, with or without the libraries that they need, and unpack each.
+    /// Downloads and unpacks packages, optionally with the libraries that they need.
     ///
     /// # Errors
-    /// There is no package of that name, or the download failed.
+    /// A package does not exist or the download failed.
     pub fn unpack(&mut self, names: &[&str], libraries: bool) -> Result<Vec<Package>, DiskError> {
         self.with_lists(|apt| {
             let all = apt.closure(names, libraries)?;
@@ -183,8 +183,8 @@ impl Apt {
         })
     }
 
-    /// Run `part` with the present lists. Old lists name packages that have been replaced since; if
-    /// `part` fails, download new lists and try once more.
+    /// Runs `part` with the cached package lists. Stale lists name packages that have since been
+    /// replaced, so a failure refreshes the lists and retries once.
     fn with_lists<T>(
         &mut self,
         mut part: impl FnMut(&Apt) -> Result<T, DiskError>,
@@ -220,7 +220,7 @@ impl Apt {
             run(self.command("apt-get").arg("download").args(names))?;
         }
         if files.len() < names.len() || !files.iter().all(here) {
-            let said = format!("{} packages were asked for, {} are here", names.len(), files.len());
+            let said = format!("requested {} packages but found {}", names.len(), files.len());
             return Err(DiskError::Tool { program: "apt-get download".into(), said });
         }
         files.iter().map(|(file, _)| self.unpacked(file)).collect()
@@ -233,7 +233,7 @@ impl Apt {
             let partial = self.packages.join(format!("{stem}.partial-{}", std::process::id()));
             let unpacked =
                 run(tool("dpkg-deb").arg("-x").arg(self.packages.join(file)).arg(&partial))
-                    .and_then(|_| fs::rename(&partial, &tree).doing(at("making", &tree)));
+                    .and_then(|_| fs::rename(&partial, &tree).doing(at("create", &tree)));
             if let Err(error) = unpacked {
                 let _ = fs::remove_dir_all(&partial);
                 // Another process may have unpacked it meanwhile.
@@ -256,8 +256,8 @@ pub struct Package {
     pub tree: PathBuf,
 }
 
-/// The machine's own sources, those of its distribution, in one-line form. They are recognised by a
-/// component `main`, which the additional archives of vendors do not have.
+/// Returns the host's distribution sources in one-line format. They are recognized by the `main`
+/// component, which third-party repositories lack.
 fn machine_sources(suite: Option<&str>) -> Result<String, DiskError> {
     let format = "$(REPO_URI) $(RELEASE) $(COMPONENT) $(ORIGIN)";
     let mut command = tool("apt-get");
@@ -265,18 +265,18 @@ fn machine_sources(suite: Option<&str>) -> Result<String, DiskError> {
     let listed = run(&mut command)?;
     let listed = String::from_utf8_lossy(&listed);
     if let Some(suite) = suite {
-        let text = format!("this board needs a kernel from Debian's {suite}; build it on Debian");
+        let text = format!("this board needs a kernel from Debian {suite}. Build the image on Debian");
         return source_of_suite(&listed, suite).ok_or(DiskError::Refused(text));
     }
     let sources = sources_of(&listed);
     if sources.is_empty() {
-        let text = "apt knows no source with a component main; run apt-get update first";
+        let text = "apt has no source with a main component. Run apt-get update first";
         return Err(DiskError::Refused(text.into()));
     }
     Ok(sources)
 }
 
-/// The source for `suite` on the mirror that serves the host's Debian release.
+/// Returns the source for `suite` on the mirror that serves the host's Debian release.
 fn source_of_suite(listed: &str, suite: &str) -> Option<String> {
     listed.lines().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [uri, release, "main", "Debian"] if !release.ends_with("-security") => {

@@ -1,15 +1,15 @@
-//! The kinds of machines for which images are built, and what each needs of a distribution.
+//! Supported boards, and the packages and kernel modules that each one needs.
 
 use clap::ValueEnum;
 
-/// A kind of machine.
+/// A hardware platform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Board {
     /// Raspberry Pi 3, 4, 400, Zero 2 W
     Pi,
     /// ARM machines and virtual machines with UEFI
     Arm64Uefi,
-    /// PCs and virtual machines, by BIOS or UEFI
+    /// PCs and virtual machines with BIOS or UEFI
     X86,
     /// Raspberry Pi 5, with a newer kernel that uses 16 KB pages
     Pi5,
@@ -22,7 +22,7 @@ const PI_5_SUITE: &str = "trixie-backports";
 /// Loaded before the root is mounted: modules for its file systems.
 const FILE_SYSTEMS: &[&str] =
     &["nls_cp437", "nls_ascii", "nls_utf8", "vfat", "ext4", "loop", "squashfs"];
-/// Restarts a Pi: without this module, a kernel that has crashed stays down for ever.
+/// The Pi's reset driver. Without it, a crashed kernel never reboots.
 const RESTART_PI: &[&str] = &["bcm2835_wdt"];
 /// Loaded next, until the node's disk is found: modules for disks and their controllers.
 const STORAGE: &[&str] = &[
@@ -84,8 +84,8 @@ const STORAGE_PI_5: &[&str] = &[
 /// Every module with this prefix is in the image, so that any nftables rule can be loaded.
 pub const NFTABLES_PREFIX: &str = "nft_";
 
-/// Loaded on every machine once bramble answers: modules for containers and their networks. If one
-/// is needed earlier, the kernel loads it itself.
+/// Container and networking modules, loaded once bramble responds. The kernel loads any that are
+/// needed earlier on demand.
 const CONTAINERS: &[&str] = &[
     "overlay",
     "veth",
@@ -227,11 +227,11 @@ const ON_DEMAND_PI_5: &[&str] = &[
     "drivetemp",
     "virtio_net",
 ];
-/// Missing in some kernels: parts of brcmfmac, which are new in Linux 6.2, and modules that only
-/// the Pi's makers have.
+/// Modules that some kernels lack: parts of brcmfmac that are new in Linux 6.2, and modules that
+/// only the Raspberry Pi vendor kernel has.
 const OF_SOME_KERNELS: &[&str] = &["brcmfmac_wcc", "brcmfmac_cyw", "raspberrypi_hwmon", "rp1"];
-/// Modules that a kernel of the Pi's makers must have, because they build it differently each year:
-/// for the card, the network and containers.
+/// The modules required of a Raspberry Pi vendor kernel, whose configuration changes between
+/// releases: SD card, network and containers.
 const OF_MAKERS: &[&str] = &[
     "sdhci_iproc",
     "vfat",
@@ -271,13 +271,13 @@ impl Board {
         0x6272_0000 + self as u32
     }
 
-    /// The board for which a disk was made; none if bramble did not make it.
+    /// Returns the board that a disk was built for, or `None` if it is not a bramble image.
     pub fn of_disk(signature: u32) -> Option<Board> {
         let mut all = Board::value_variants().iter().copied();
         all.find(|board| board.disk_signature() == signature)
     }
 
-    /// The name in `release.toml` and update files.
+    /// Returns the name in `release.toml` and update files.
     pub fn name(self) -> &'static str {
         match self {
             Board::Pi => "pi",
@@ -287,18 +287,18 @@ impl Board {
         }
     }
 
-    /// The distribution's name for the processor's architecture.
+    /// Returns the distribution's name for the processor's architecture.
     pub fn architecture(self) -> &'static str {
         if self == Board::X86 { "amd64" } else { "arm64" }
     }
 
-    /// The processor's name in `cross/build.sh`.
+    /// Returns the processor's name in `cross/build.sh`.
     pub fn cpu(self) -> &'static str {
         if self == Board::X86 { "x86_64" } else { "aarch64" }
     }
 
-    /// Directories with programs that this project's own build made: the compiler decides which C
-    /// library they use (`cross/toolchain.sh`).
+    /// Returns the target triples of this project's builds. The compiler determines the C library
+    /// (`cross/toolchain.sh`).
     pub fn targets(self) -> [&'static str; 2] {
         match self {
             Board::X86 => ["x86_64-unknown-linux-gnu", "x86_64-unknown-linux-musl"],
@@ -306,12 +306,12 @@ impl Board {
         }
     }
 
-    /// The machine's number in ELF files.
+    /// Returns the ELF `e_machine` value.
     pub fn machine(self) -> u64 {
         if self == Board::X86 { super::elf::MACHINE_X86_64 } else { super::elf::MACHINE_AARCH64 }
     }
 
-    /// The package that depends on the newest kernel.
+    /// Returns the package that depends on the newest kernel.
     pub fn kernel(self) -> &'static str {
         match self {
             Board::X86 => "linux-image-amd64",
@@ -320,12 +320,12 @@ impl Board {
         }
     }
 
-    /// The Debian suite of the kernel; `None`: the build host's.
+    /// Returns the Debian suite of the kernel; `None`: the build host's.
     pub fn kernel_suite(self) -> Option<&'static str> {
         (self == Board::Pi5).then_some(PI_5_SUITE)
     }
 
-    /// Whether the Raspberry Pi firmware boots the image, rather than GRUB.
+    /// Returns whether the Raspberry Pi firmware boots the image, rather than GRUB.
     pub fn is_pi(self) -> bool {
         matches!(self, Board::Pi | Board::Pi5)
     }
@@ -372,7 +372,7 @@ impl Board {
         CONTAINERS
     }
 
-    /// All modules in the image.
+    /// Returns all modules in the image.
     pub fn modules(self) -> impl Iterator<Item = &'static str> {
         let own = match self {
             Board::Pi => [ON_DEMAND_PI, &[]],
@@ -384,7 +384,8 @@ impl Board {
         self.first_modules().chain(self.storage_modules()).chain(late)
     }
 
-    /// The modules that the kernel must have: that of the distribution, or that of the Pi's makers.
+    /// Returns the modules required of the distribution's kernel or, with `makers`, of the
+    /// vendor's.
     pub fn needed_modules(self, makers: bool) -> Vec<&'static str> {
         if makers {
             return OF_MAKERS.to_vec();
@@ -392,14 +393,14 @@ impl Board {
         self.modules().filter(|name| !OF_SOME_KERNELS.contains(name)).collect()
     }
 
-    /// Kernel arguments besides the slot; the first process writes to the last console.
+    /// Returns the kernel command line without the slot. PID 1 writes to the last console.
     pub fn arguments(self) -> String {
         let own = match self {
             Board::Pi => "console=tty1 console=ttyS1,115200 cgroup_enable=memory",
             Board::Pi5 => "console=tty1 console=ttyAMA10,115200 cgroup_enable=memory",
             Board::Arm64Uefi => "console=tty0 console=ttyAMA0",
-            // With one processor, the kernel would replace all its locks by faster code, which
-            // takes an emulated machine a second and brings other machines almost nothing.
+            // On a single CPU the kernel would patch out its SMP locks, which takes a second under
+            // emulation and gains almost nothing elsewhere.
             Board::X86 => "console=tty0 console=ttyS0,115200 noreplace-smp",
         };
         // The distribution's kernel would otherwise test its ciphers at every start.

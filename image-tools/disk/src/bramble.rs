@@ -1,4 +1,4 @@
-//! Runs the bramble program of this machine, to create keys and to check settings.
+//! Runs the host's bramble binary to create keys and validate settings.
 
 use super::error::{DiskError, Doing};
 use super::settings::Settings;
@@ -14,35 +14,35 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const PROGRAM: &str = "bramble";
-/// File with the path of the last `make build`, relative to the top of the tree.
+/// File that holds the path of the last `make build` output, relative to the repository root.
 const BUILT: &str = "target/bramble-path";
 /// Prefix of its settings as environment variables.
 const ENVIRONMENT: &str = "BRAMBLE_";
 /// The settings are read from this file, whose name then appears in messages.
 const INPUT: &str = "/dev/stdin";
-/// Longest wait for an answer: bramble answers at once, but another program of that name may not.
+/// bramble responds immediately, but an unrelated binary with the same name may hang.
 const PATIENCE: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Most bytes of its error message that are shown.
+/// Maximum number of bytes of its error message that are shown.
 const SAID_MAX: u64 = 2000;
 
-/// Find the program: as given, else beside this one, else what was built here, else in PATH. None:
-/// there is no bramble program.
+/// Finds the bramble binary: the given path, then next to this executable, then the local build,
+/// then `PATH`. Returns `None` if there is none.
 ///
 /// # Errors
-/// The given path is not a program.
+/// The given path is not an executable.
 pub fn program(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     let is_program = |path: &PathBuf| {
         path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 1 != 0)
     };
-    // A script passes an empty path to say that there is no program.
+    // Scripts pass an empty path to mean that no binary was given.
     if let Some(path) = given.filter(|path| !path.as_os_str().is_empty()) {
         if is_program(&path.to_path_buf()) {
             // Without a directory in front, the name would be searched in PATH.
-            let path = fs::canonicalize(path).doing(|| format!("finding {}", path.display()))?;
+            let path = fs::canonicalize(path).doing(|| format!("failed to resolve {}", path.display()))?;
             return Ok(Some(path));
         }
-        let text = format!("{} is no program; --bramble names bramble's", path.display());
+        let text = format!("{} is not an executable. Pass the bramble binary with --bramble", path.display());
         return Err(DiskError::Refused(text));
     }
     let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.join(PROGRAM)));
@@ -55,11 +55,11 @@ pub fn program(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     Ok(beside.into_iter().chain(built).chain(found).find(is_program))
 }
 
-/// Let bramble check the settings, which a node would do only when nobody is near to correct them.
-/// Without the program, nothing is checked.
+/// Validates the settings with bramble, because a node would only reject them when nobody is there
+/// to fix them. Skips validation if no binary is found.
 ///
 /// # Errors
-/// bramble refuses a setting, or cannot be started.
+/// bramble rejects a setting or cannot be started.
 pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError> {
     // Other settings may depend on those that the card has already.
     let told = Settings {
@@ -86,23 +86,24 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
     }
     let who = program.display();
     let (status, said) =
-        answer(&mut command, &text).doing(|| format!("asking {who} about the settings"))?;
+        answer(&mut command, &text).doing(|| format!("failed to validate the settings with {who}"))?;
     if status.is_some_and(|status| status.success()) {
         return Ok(());
     }
     let said = said.trim().trim_start_matches("bramble: ");
     let said = said.replace(&format!("{INPUT}: "), "").replace(&format!(" ({INPUT})"), "");
     Err(DiskError::Refused(match status {
-        None => format!("{who} does not answer within {} s about settings", PATIENCE.as_secs()),
-        Some(status) if said.is_empty() => format!("{who} failed ({status}) over the settings"),
+        None => format!("{who} did not validate the settings within {} s", PATIENCE.as_secs()),
+        Some(status) if said.is_empty() => format!("{who} failed ({status}) while validating the settings"),
         Some(_) => {
-            format!("a node would refuse this: {said} (asked {who}; --bramble names another)")
+            format!("invalid settings: {said} (validated by {who}; use --bramble to choose \
+                 another binary)")
         }
     }))
 }
 
-/// Give a text to a program, and return its exit status and error output; no status if it takes too
-/// long.
+/// Pipes `text` to a command and returns its exit status and stderr. The status is `None` on
+/// timeout.
 fn answer(command: &mut Command, text: &str) -> io::Result<(Option<ExitStatus>, String)> {
     let command = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
@@ -149,7 +150,7 @@ mod tests {
         )
         .unwrap();
         let said = super::program(Some(&program)).unwrap_err().to_string();
-        assert!(said.contains("is no program"), "{said}");
+        assert!(said.contains("is not an executable"), "{said}");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         let found = super::program(Some(&program)).unwrap();
         assert_eq!(found, Some(program.canonicalize().unwrap()));
@@ -161,7 +162,7 @@ mod tests {
         assert!(check(&with("90s")).is_ok());
         let said = check(&with("lots")).unwrap_err().to_string();
         assert!(
-            said.starts_with("a node would refuse this: a is \"lots\": write a time"),
+            said.starts_with("invalid settings: a is \"lots\": write a time"),
             "{said}"
         );
         // A setting that belongs to those on the card, and not to bramble.

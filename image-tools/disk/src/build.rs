@@ -1,6 +1,6 @@
-//! Builds an image: collects its parts and writes its partitions, without root and loop mounts.
+//! Builds an image without root privileges or loop mounts.
 //!
-//! The same packages, programs and settings give the same bytes.
+//! Builds are reproducible: the same packages, binaries and settings produce the same bytes.
 
 use super::board::Board;
 use super::data;
@@ -28,12 +28,12 @@ use std::path::{Path, PathBuf};
 pub const STEPS: u64 = 8;
 /// Digits of the contents' digest in a version.
 const VERSION_DIGITS: usize = 8;
-/// Most characters of a version that the user chose.
+/// Maximum number of characters of a version that the user chose.
 const RELEASE_LETTERS_MAX: usize = 64;
-/// Bytes read and written at a time; a part of zeros is left out of the image file.
+/// Copy buffer size. All-zero chunks are skipped, which keeps the image sparse.
 const COPY_BYTES: usize = 1 << 20;
 
-/// What to build.
+/// Options for building an image.
 #[derive(Clone, Debug)]
 pub struct Order {
     pub board: Board,
@@ -47,7 +47,7 @@ pub struct Order {
     /// A directory like `/lib/firmware`, with files that the packages lack.
     pub firmware: Option<PathBuf>,
     pub preload: Vec<PathBuf>,
-    /// Size of the whole disk. Bytes.
+    /// Size of the whole disk, in bytes.
     pub size: Option<u64>,
     /// Name of the version; without it, a name derived from the content.
     pub release: Option<String>,
@@ -62,16 +62,16 @@ pub struct Built {
     pub image: PathBuf,
     /// The update file with the slot, for nodes that run already.
     pub update: PathBuf,
-    /// Size of the disk. Bytes.
+    /// Size of the disk, in bytes.
     pub bytes: u64,
     /// Bytes of an update slot that the system occupies.
     pub slot_bytes: u64,
     pub packages: Vec<(String, String)>,
-    /// What does not work on some machines of this board.
+    /// Warnings about features that do not work on some models of this board.
     pub notes: Vec<String>,
 }
 
-/// Build an image.
+/// Builds an image.
 ///
 /// # Errors
 /// A part is missing or unreadable, or a tool of the machine failed; then no image is left.
@@ -79,13 +79,13 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     check_output(&order.output)?;
     let update = order.output.with_extension("update");
     if update == order.output {
-        let text = format!("{} is where its update goes; choose another name", update.display());
+        let text = format!("{} is reserved for the update file. Choose another output name", update.display());
         return Err(DiskError::Refused(text));
     }
     check_output(&update)?;
     for input in order.preload.iter().chain([&order.bramble, &order.init]) {
         if [&update, &order.output].contains(&input) {
-            let text = format!("{} is read for the image; choose another -o", input.display());
+            let text = format!("{} is an input of this build. Choose another path with -o", input.display());
             return Err(DiskError::Refused(text));
         }
     }
@@ -94,11 +94,11 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     order.release.as_deref().map_or(Ok(()), check_release)?;
     data::check(&order.preload)?;
     check_size(order)?;
-    fs::create_dir_all(&order.cache).doing(at("making", &order.cache))?;
+    fs::create_dir_all(&order.cache).doing(at("create", &order.cache))?;
     let work = Work::new(&order.cache)?;
     let parts =
         gather(order.board, &order.cache, order.pi_files.as_deref(), order.refresh, progress)?;
-    progress.step("packing the root");
+    progress.step("building the root file system");
     let (slot, version, notes) = slot_of(order, &parts, &work)?;
     let raw = work.path("disk");
     progress.step("writing the partitions");
@@ -127,7 +127,7 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     })
 }
 
-/// The tools of this machine that the build needs.
+/// Returns the tools of this machine that the build needs.
 fn programs(order: &Order) -> Vec<&'static str> {
     let mut programs = vec!["mksquashfs", "mke2fs"];
     // A Pi needs no boot loader besides its firmware.
@@ -140,21 +140,23 @@ fn programs(order: &Order) -> Vec<&'static str> {
     programs
 }
 
-/// The download takes long, so errors that can be found before are found here.
+/// Validates the inputs before the slow download starts.
 fn check_programs(order: &Order) -> Result<(), DiskError> {
     for (path, flag) in [(&order.bramble, "--bramble"), (&order.init, "--init")] {
-        let bytes = fs::read(path).doing(at("reading", path))?;
+        let bytes = fs::read(path).doing(at("read", path))?;
         let shown = path.display();
         let machine = Elf::new(&bytes).and_then(|elf| elf.machine());
         if machine != Ok(order.board.machine()) {
             let (board, cpu) = (order.board.name(), order.board.cpu());
             let text =
-                format!("{shown} is no program for {board}; give {flag} one built for {cpu}");
+                format!("{shown} is not an executable for {board}. Pass {flag} a binary built \
+                     for {cpu}");
             return Err(DiskError::Refused(text));
         }
         if Elf::new(&bytes).and_then(|elf| elf.needed()).is_ok_and(|needed| !needed.is_empty()) {
             let text = format!(
-                "{shown} is not statically linked, so a node cannot start it; give {flag} one that is"
+                "{shown} is dynamically linked and cannot run on a node. Pass {flag} a \
+                 static binary"
             );
             return Err(DiskError::Refused(text));
         }
@@ -163,11 +165,11 @@ fn check_programs(order: &Order) -> Result<(), DiskError> {
     for (flag, directory) in for_pi {
         match directory {
             Some(_) if order.board != Board::Pi => {
-                return Err(DiskError::Refused(format!("{flag} is for --board pi alone")));
+                return Err(DiskError::Refused(format!("{flag} requires --board pi")));
             }
             Some(path) if !path.is_dir() => {
                 return Err(DiskError::Refused(format!(
-                    "{flag}: {} is no directory",
+                    "{flag}: {} is not a directory",
                     path.display()
                 )));
             }
@@ -177,14 +179,15 @@ fn check_programs(order: &Order) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// The name appears in tables and in files of boot loaders.
+/// Validates a release name, which appears in tables and boot loader files.
 fn check_release(name: &str) -> Result<(), DiskError> {
     let good = |c: char| c.is_ascii_alphanumeric() || ".-_+~".contains(c);
     if (1..=RELEASE_LETTERS_MAX).contains(&name.len()) && name.chars().all(good) {
         return Ok(());
     }
     let text = format!(
-        "--release is {name:?}; write letters, digits and \".-_+~\", {RELEASE_LETTERS_MAX} at most"
+        "invalid --release {name:?}: use at most {RELEASE_LETTERS_MAX} letters, digits and \
+         \".-_+~\""
     );
     Err(DiskError::Refused(text))
 }
@@ -194,13 +197,13 @@ fn check_size(order: &Order) -> Result<(), DiskError> {
     match order.size.filter(|bytes| *bytes < least) {
         None => Ok(()),
         Some(_) => Err(DiskError::Refused(format!(
-            "--size is less than the image's partitions need; give {}M or more, or leave it out",
+            "--size is too small for the image's partitions. Use at least {}M or omit it",
             least.div_ceil(1 << 20)
         ))),
     }
 }
 
-/// The files of a slot, the version derived from them, and what does not work with them.
+/// Returns the slot's files, the version derived from them, and warnings for the user.
 fn slot_of(
     order: &Order,
     parts: &Parts,
@@ -208,7 +211,7 @@ fn slot_of(
 ) -> Result<(Volume, String, Vec<String>), DiskError> {
     let board = order.board;
     let initramfs = initramfs::make(board, &order.init, &parts.modules, &parts.modules_directory)?;
-    let kernel = fs::read(&parts.kernel).doing(at("reading", &parts.kernel))?;
+    let kernel = fs::read(&parts.kernel).doing(at("read", &parts.kernel))?;
     // An ARM kernel cannot unpack itself, but boot loaders can unpack it, and then read less from a
     // slow card.
     let packed = kernel.starts_with(&[0x1f, 0x8b]) || board == Board::X86;
@@ -217,7 +220,7 @@ fn slot_of(
     for bytes in [&initramfs, &kernel] {
         digest.update(Sha256::digest(bytes));
     }
-    let bramble = fs::read(&order.bramble).doing(at("reading", &order.bramble))?;
+    let bramble = fs::read(&order.bramble).doing(at("read", &order.bramble))?;
     digest.update(Sha256::digest(&bramble));
     for (name, version) in &parts.packages {
         digest.update(format!("{name} {version}\n"));
@@ -250,7 +253,7 @@ fn slot_of(
     }
     let mut files = BTreeMap::new();
     for (name, content) in slot.files() {
-        files.insert(name.to_string(), digest_of(content).doing(|| format!("reading {name}"))?);
+        files.insert(name.to_string(), digest_of(content).doing(|| format!("failed to read {name}"))?);
     }
     let release = Release { version: version.clone(), board: board.name().into(), files };
     slot.add(layout::RELEASE_FILE, Content::Bytes(release.render().into_bytes()));
@@ -263,7 +266,7 @@ fn digest_of(content: &Content) -> io::Result<String> {
     Ok(hex::encode(digest.finalize()))
 }
 
-/// The positions of the partitions, with their numbers. Bytes.
+/// Returns the positions of the partitions, with their numbers, in bytes.
 fn partitions(data: u64) -> [(u8, std::ops::Range<u64>); 4] {
     let mut next = layout::ALIGN_BYTES;
     let kinds = [layout::TYPE_FAT32, layout::TYPE_FAT32, layout::TYPE_FAT32, layout::TYPE_LINUX];
@@ -286,13 +289,13 @@ fn write_disk(
 ) -> Result<(Written, u64), DiskError> {
     let [config, a, b, data] = partitions(data::size(&order.preload)?);
     let bytes = order.size.unwrap_or(data.1.end).next_multiple_of(SECTOR_BYTES);
-    let mut disk = File::create_new(path).doing(at("writing", path))?;
-    disk.set_len(bytes).doing(at("writing", path))?;
+    let mut disk = File::create_new(path).doing(at("write", path))?;
+    disk.set_len(bytes).doing(at("write", path))?;
     let mut volume = |number: &(u8, std::ops::Range<u64>), volume: &Volume, name: &str| {
         let seek = disk.seek(SeekFrom::Start(number.1.start));
-        seek.doing(at("writing", path))?;
+        seek.doing(at("write", path))?;
         let bytes = number.1.end - number.1.start;
-        volume.write(&mut disk, bytes).doing(|| format!("writing partition {name}"))
+        volume.write(&mut disk, bytes).doing(|| format!("failed to write partition {name}"))
     };
     let bios = (order.board == Board::X86).then(|| grub::bios(&parts.firmware, work.top()));
     let bios = bios.transpose()?;
@@ -307,7 +310,7 @@ fn write_disk(
     for partition in table {
         found.push(partition.map_err(|error| DiskError::Mbr(path.display().to_string(), error))?);
     }
-    let table: [Partition; 4] = found.try_into().expect("four were put in");
+    let table: [Partition; 4] = found.try_into().expect("the table has four partitions");
     let code = bios.as_ref().map_or(&[][..], |bios| &bios.code);
     let first = mbr::write(code, order.board.disk_signature(), &table);
     let core = bios.as_ref().map_or(&[][..], |bios| &bios.core);
@@ -315,7 +318,7 @@ fn write_disk(
         .and_then(|_| disk.write_all(&first))
         .and_then(|()| disk.write_all(core))
         .and_then(|()| disk.sync_all())
-        .doing(at("writing", path))?;
+        .doing(at("write", path))?;
     Ok((written, bytes))
 }
 
@@ -341,20 +344,20 @@ fn first_partition(order: &Order, parts: &Parts, work: &Work) -> Result<Volume, 
     Ok(first)
 }
 
-/// Copy a file to a position on the disk, leaving out parts of zeros.
+/// Copies a file to a position on the disk, leaving out parts of zeros.
 fn copy_into(source: &Path, disk: &mut File, start: u64) -> Result<(), DiskError> {
-    let mut file = File::open(source).doing(at("reading", source))?;
+    let mut file = File::open(source).doing(at("read", source))?;
     let mut part = vec![0; COPY_BYTES];
     let mut position = start;
     loop {
-        let read = file.read(&mut part).doing(at("reading", source))?;
+        let read = file.read(&mut part).doing(at("read", source))?;
         if read == 0 {
             return Ok(());
         }
         if part[..read].iter().any(|byte| *byte != 0) {
             disk.seek(SeekFrom::Start(position))
                 .and_then(|_| disk.write_all(&part[..read]))
-                .doing(|| "writing the data partition".into())?;
+                .doing(|| "failed to write the data partition".into())?;
         }
         position += read as u64;
     }

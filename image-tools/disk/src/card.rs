@@ -1,4 +1,4 @@
-//! Configures or writes an image or card as the user orders, and gives the messages for the user.
+//! The `configure` and `flash` commands. Both return the messages to print.
 
 use super::bramble;
 use super::cluster::{Founding, Keys, Lost, Part, founded_by, token_of};
@@ -18,11 +18,11 @@ pub struct Order {
     pub cluster: Option<String>,
     /// The directory with these keys.
     pub keys: PathBuf,
-    /// The bramble program that checks the settings; none: search for one.
+    /// The bramble binary that validates the settings; `None` searches for one.
     pub bramble: Option<PathBuf>,
 }
 
-/// Change the settings in an image or on a card. Gives messages for the user.
+/// Changes the settings in an image or on a card. Returns messages for the user.
 ///
 /// # Errors
 /// There is nothing to change, keys or card are missing, or a node would refuse the settings: then
@@ -36,7 +36,7 @@ pub fn configure(path: &Path, order: Order) -> Result<Vec<String>, DiskError> {
         _ => settings.cluster = cluster,
     }
     if settings.is_empty() {
-        let text = "nothing to set; `bramble-image configure --help` lists what can be";
+        let text = "no settings given. See `bramble-image configure --help`";
         return Err(DiskError::Refused(text.into()));
     }
     bramble::check(bramble.as_deref(), &settings)?;
@@ -45,8 +45,8 @@ pub fn configure(path: &Path, order: Order) -> Result<Vec<String>, DiskError> {
         && token_of(&held) != *token
     {
         return Err(DiskError::Refused(format!(
-            "{} is to found cluster {}, and would not start with another cluster's token; write it \
-             anew with `bramble-image flash`",
+            "{} is set up to bootstrap cluster {} and would not start with another \
+             cluster's token. Reflash it with `bramble-image flash`",
             path.display(),
             founded_by(&held)
         )));
@@ -56,12 +56,12 @@ pub fn configure(path: &Path, order: Order) -> Result<Vec<String>, DiskError> {
     Ok(told.into_iter().chain(alone(&target)).collect())
 }
 
-/// Write an image to a card, which joins the order's cluster or founds it. Gives messages for the
-/// user.
+/// Writes an image to an SD card that joins or bootstraps the requested cluster. Returns messages
+/// for the user.
 ///
 /// # Errors
-/// Image, keys or card are missing or refused, before anything is written; or writing failed: then
-/// the card does not start.
+/// The image, keys or card are missing or invalid, and nothing was written; or writing failed, and
+/// the card does not boot.
 pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, DiskError> {
     let mut changes = Changes { settings: order.settings, founding: None };
     let image = Image::open(image)?;
@@ -80,7 +80,7 @@ pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, D
     };
     let lost = held.filter(|_| founding.is_none_or(|founding| !founding.again));
     let lost = lost.and_then(|held| Lost::new(&held, &order.keys, &shown));
-    // The new founding file replaces an earlier one for a cluster of the same name.
+    // The new bootstrap file replaces an earlier one for a cluster of the same name.
     let lost = lost.filter(|lost| founding.is_none() || lost.cluster != cluster);
     bramble::check(order.bramble.as_deref(), &changes.settings)?;
     let ready = flash::check(&image, &target, &changes)?;
@@ -93,9 +93,9 @@ pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, D
     match part {
         Some(Part::Founds(founding)) => {
             founding.done()?;
-            told.push(format!("This is the card that founds cluster {cluster}."));
+            told.push(format!("This card bootstraps cluster {cluster}."));
         }
-        Some(Part::Joins(other)) => told.push(format!("It joins cluster {cluster}: {other}.")),
+        Some(Part::Joins(other)) => told.push(format!("This card joins cluster {cluster}: {other}.")),
         None => {}
     }
     told.extend(lost.map(|lost| lost.to_string()));
@@ -104,28 +104,30 @@ pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, D
     Ok(told)
 }
 
-/// What the user has to do with the card next.
+/// Returns instructions for the user's next steps.
 fn next(node: &NodeConfig) -> String {
     let port = node.api_port();
-    let named = node.hostname.as_ref().map(|name| format!(", and at http://{name}.local:{port}"));
+    let named = node.hostname.as_ref().map(|name| format!(", and it will be reachable at http://{name}.local:{port}"));
     let mut text = format!(
-        "Put it into its machine and power on. Its address will be in {} on the card's first \
-         partition{}.",
+        "Insert the card and power on the node. The node writes its address to {} on the \
+         card's first partition{}.",
         layout::STATUS_FILE,
         named.unwrap_or_default()
     );
     if !node.has_open_api() {
-        text += " Its API is closed: the screen and that file show a code that adds the first user in its page. \
-                 `bramble-image configure CARD --open-api` opens it to everybody.";
+        text += " The API requires authentication: the console and that file show a setup code \
+             for creating the first user in the web UI. To disable authentication, run \
+             `bramble-image configure CARD --open-api`.";
     }
     text
 }
 
-/// The node may have joined a cluster before, or get its token later: this is no error.
+/// Warns about an agent without a token. This is not an error, because the node may have joined a
+/// cluster already or may get its token later.
 fn alone(target: &Target) -> Option<String> {
     let node = target.settings()?;
-    let text = "It is an agent without a token, and belongs to no cluster unless it joined one \
-                before: give it --token or --cluster.";
+    let text = "This node is an agent without a token, so it has no cluster unless it joined one \
+         before. Pass --token or --cluster.";
     (node.role == Role::Agent && node.token == Token::None).then(|| text.into())
 }
 
@@ -158,16 +160,16 @@ mod tests {
             assert!(next.contains("power on") && next.contains("--open-api"), "{next}");
             told[1..].join(" ")
         };
-        let founds = "This is the card that founds cluster home.";
-        let lost = "It was to found cluster home, which no card does now: write another one with \
-                    --cluster home.";
+        let founds = "This card bootstraps cluster home.";
+        let lost = "Cluster home no longer has a bootstrap card: flash another card with --cluster \
+             home.";
         assert_eq!(flash("a", "home", "auto"), founds);
-        assert!(flash("b", "home", "auto").contains("/a founds it"));
+        assert!(flash("b", "home", "auto").contains("/a bootstraps it"));
         assert_eq!(flash("a", "", "auto"), lost);
         assert_eq!(flash("b", "home", "auto"), founds);
         let configure = |card: &str, cluster| configure(&path(card), order(cluster, "agent"));
         let said = configure("b", "other").unwrap_err().to_string();
-        assert!(said.contains("is to found cluster home"), "{said}");
+        assert!(said.contains("is set up to bootstrap cluster home"), "{said}");
         assert!(flash("b", "home", "agent").ends_with(lost));
         assert!(configure("a", "").unwrap()[1].contains("an agent without a token"));
         assert_eq!(configure("a", "other").unwrap().len(), 1);

@@ -1,9 +1,10 @@
-//! The keys of a cluster without nodes, as `bramble cluster new NAME` wrote them, and the one card
-//! that gets the founding file.
+//! Manages the keys that `bramble cluster new NAME` created, and ensures that only one SD card gets
+//! the bootstrap file.
 //!
-//! While that card is written, the founding file is locked, which ends with the process.
-//! `NAME.founded` records that the file is on a card. It is written before that card can start: two
-//! cards with the file would found two clusters, while a record without a card does no harm.
+//! The bootstrap file is locked while that card is written; the lock is released when the process
+//! exits. `NAME.founded` records that the file is on a card. The record is written before the card
+//! becomes bootable: two cards with the file would bootstrap two clusters, while a record without a
+//! card is harmless.
 
 use super::configure::Changes;
 use super::error::{DiskError, Doing, at};
@@ -15,12 +16,12 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What lines of a founding file begin with. The last is added for the card it is written to: it tells
-/// that one from others that were in the same reader.
+/// Line prefixes in a bootstrap file. `CARD` is added when flashing, to distinguish cards that were
+/// written in the same reader.
 const NAME: &str = "name: ";
 const TOKEN: &str = "token: ";
 const CARD: &str = "card: ";
-/// Lines of `NAME.founded` beside that one.
+/// Additional line prefixes in `NAME.founded`.
 const STATE: &str = "state: ";
 const DEVICE: &str = "device: ";
 
@@ -30,19 +31,19 @@ pub struct Keys {
     directory: PathBuf,
 }
 
-/// What a card does in the cluster.
+/// Whether a card bootstraps or joins the cluster.
 pub enum Part {
     Founds(Founding),
-    /// Another card founds the cluster; the text says which.
+    /// Another card bootstraps the cluster; the text says which.
     Joins(String),
 }
 
-/// The founding file is being written to a card.
+/// The bootstrap file is being written to a card.
 pub struct Founding {
     mark: Mark,
-    /// The card already has the founding file.
+    /// The card already has the bootstrap file.
     pub again: bool,
-    /// Prevents other processes from founding meanwhile.
+    /// Prevents other processes from writing a bootstrap card concurrently.
     _lock: Flock<File>,
 }
 
@@ -54,15 +55,15 @@ struct Mark {
     id: String,
 }
 
-/// What `NAME.founded` says of its card.
+/// The card's state according to `NAME.founded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MarkState {
-    /// The founding file is on it, and it may not be able to start.
+    /// The card has the bootstrap file but may not be bootable.
     Unfinished,
     Founds,
 }
 
-/// A founding file is being lost: its card is written over with something else.
+/// A bootstrap card that is being overwritten with something else.
 pub struct Lost {
     pub cluster: String,
     /// None: the cluster's keys are not in the directory, or no card was recorded.
@@ -83,15 +84,16 @@ impl Keys {
     fn read(&self, path: &Path) -> Result<String, DiskError> {
         fs::read_to_string(path).map_err(|cause| match cause.kind() {
             ErrorKind::NotFound => DiskError::Refused(format!(
-                "there is no {}; `bramble cluster new {}` makes it, --keys says where it is",
+                "{} not found. Create it with `bramble cluster new {}` or pass its \
+                 directory with --keys",
                 path.display(),
                 self.name
             )),
-            _ => DiskError::Io { doing: format!("reading {}", path.display()), cause },
+            _ => DiskError::Io { doing: format!("failed to read {}", path.display()), cause },
         })
     }
 
-    /// Add the cluster's token to the settings.
+    /// Adds the cluster's token to the settings.
     ///
     /// # Errors
     /// The token is missing, or cannot be read.
@@ -101,11 +103,11 @@ impl Keys {
         Ok(())
     }
 
-    /// Let a card join the cluster; the first card founds it. `held` is the founding file that the
-    /// card has already.
+    /// Adds the cluster's keys to `changes`; the first card bootstraps the cluster. `held` is the
+    /// bootstrap file already on the card.
     ///
     /// # Errors
-    /// The files are missing or cannot be read, or the founding card was not finished.
+    /// The files are missing or unreadable, or the bootstrap card was left incomplete.
     pub fn give(
         &self,
         card: &str,
@@ -114,13 +116,13 @@ impl Keys {
     ) -> Result<Part, DiskError> {
         self.give_token(&mut changes.settings)?;
         if changes.settings.role.as_deref() == Some("agent") {
-            return Ok(Part::Joins("an agent founds none; a card of another role does".into()));
+            return Ok(Part::Joins("an agent cannot bootstrap a cluster, so a card with another role must".into()));
         }
         let path = self.path("founding");
         let founding = self.read(&path)?;
-        let file = File::open(&path).doing(at("opening", &path))?;
+        let file = File::open(&path).doing(at("open", &path))?;
         let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) else {
-            return Ok(Part::Joins("the card that is being written right now founds it".into()));
+            return Ok(Part::Joins("the card that is being written right now bootstraps it".into()));
         };
         let held = held.filter(|held| token_of(held) == token_of(founding.as_bytes()));
         let mark = self.path("founded");
@@ -128,27 +130,28 @@ impl Keys {
             let (state, device) = MarkState::read(&text);
             if state == MarkState::Unfinished {
                 let text = format!(
-                    "the card that founds cluster {} was not finished ({}); remove that file and \
-                     write the same card again",
+                    "the bootstrap card of cluster {} was not finished ({}). Remove that \
+                     file and flash the same card again",
                     self.name,
                     mark.display()
                 );
                 return Err(DiskError::Refused(text));
             }
-            // If two cards have the file, because the record was removed, only the last one founds.
+            // If the record was removed and two cards have the file, only the latest is the
+            // bootstrap card.
             if held.is_none_or(|held| line(held, CARD) != line(text.as_bytes(), CARD)) {
                 let card = match device.as_str() {
                     "" => "another card".to_string(),
-                    device => format!("the card that was {device}"),
+                    device => format!("the card flashed at {device}"),
                 };
-                return Ok(Part::Joins(format!("{card} founds it, as {} says", mark.display())));
+                return Ok(Part::Joins(format!("{card} bootstraps it, according to {}", mark.display())));
             }
         }
-        // The other cards join with the token in the founding file.
+        // The other cards join with the token in the bootstrap file.
         if changes.settings.token != Some(token_of(founding.as_bytes())) {
             let text = format!(
-                "{} and {} are not of one cluster, or one is damaged; use both as `bramble cluster \
-                 new {}` made them",
+                "{} and {} belong to different clusters, or one is corrupt. Use the pair \
+                 that `bramble cluster new {}` created",
                 path.display(),
                 self.path("token").display(),
                 self.name
@@ -163,12 +166,12 @@ impl Keys {
     }
 }
 
-/// The name of a founding file's cluster.
+/// Returns the cluster name in a bootstrap file.
 pub fn founded_by(founding: &[u8]) -> String {
     line(founding, NAME)
 }
 
-/// The token in a founding file.
+/// Returns the token in a bootstrap file.
 pub fn token_of(founding: &[u8]) -> String {
     line(founding, TOKEN)
 }
@@ -180,7 +183,7 @@ fn line(founding: &[u8], beginning: &str) -> String {
 }
 
 impl MarkState {
-    /// The state, and the device of the card.
+    /// Returns the state, and the device of the card.
     fn read(text: &str) -> (MarkState, String) {
         match line(text.as_bytes(), STATE).as_str() {
             "unfinished" => (MarkState::Unfinished, line(text.as_bytes(), DEVICE)),
@@ -189,7 +192,7 @@ impl MarkState {
         }
     }
 
-    /// The first format has a sentence only.
+    /// Parses the legacy format, which has only a sentence.
     fn read_sentence(text: &str) -> (MarkState, String) {
         let device = text.split_once("on the card that was ").map_or("", |(_, rest)| rest);
         let device = device.split(". ").next().unwrap_or_default().lines().next();
@@ -200,7 +203,7 @@ impl MarkState {
         (state, device.unwrap_or_default().to_string())
     }
 
-    /// As `NAME.founded` says it.
+    /// Returns the value stored in `NAME.founded`.
     fn name(self) -> &'static str {
         match self {
             MarkState::Unfinished => "unfinished",
@@ -210,7 +213,8 @@ impl MarkState {
 }
 
 impl Mark {
-    /// Write what programs read after `sentence`, which is for people, and for programs of the first format.
+    /// Writes the record. `sentence` is for people and for versions that only read the legacy
+    /// format.
     fn note(&self, state: MarkState, sentence: &str) -> Result<(), DiskError> {
         let Mark { card, id, .. } = self;
         let state = state.name();
@@ -218,7 +222,7 @@ impl Mark {
         let mut file = OpenOptions::new();
         let file = file.write(true).create(true).truncate(true).open(&self.path);
         file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .doing(at("writing", &self.path))
+            .doing(at("write", &self.path))
     }
 
     fn unfinished(&self) -> Result<(), DiskError> {
@@ -229,8 +233,8 @@ impl Mark {
 }
 
 impl Lost {
-    /// For a card with the founding file `held` that will be overwritten; the keys may be in
-    /// `directory`. None: another card founds that cluster now.
+    /// Tracks overwriting a card that has the bootstrap file `held`. The keys may be in
+    /// `directory`. Returns `None` if another card now bootstraps that cluster.
     pub fn new(held: &[u8], directory: &Path, card: &str) -> Option<Lost> {
         let (cluster, id) = (founded_by(held), line(held, CARD));
         let keys = Keys::new(&cluster, directory);
@@ -245,7 +249,7 @@ impl Lost {
         Some(Lost { cluster, mark, here })
     }
 
-    /// Record that writing begins: until it is done, the card's state is unknown.
+    /// Records that writing begins: until it is done, the card's state is unknown.
     ///
     /// # Errors
     /// The record cannot be written.
@@ -253,29 +257,29 @@ impl Lost {
         self.mark.as_ref().map_or(Ok(()), Mark::unfinished)
     }
 
-    /// Record that the founding file is gone, so that another card may get it.
+    /// Records that the bootstrap file is gone, so that another card may get it.
     ///
     /// # Errors
     /// The record cannot be removed.
     pub fn done(&self) -> Result<(), DiskError> {
         let Some(mark) = &self.mark else { return Ok(()) };
-        fs::remove_file(&mark.path).doing(at("removing", &mark.path))
+        fs::remove_file(&mark.path).doing(at("remove", &mark.path))
     }
 }
 
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = &self.cluster;
-        write!(f, "It was to found cluster {cluster}, which no card does now: ")?;
+        write!(f, "Cluster {cluster} no longer has a bootstrap card: ")?;
         if !self.here {
-            write!(f, "remove {cluster}.founded beside its keys, and ")?;
+            write!(f, "remove {cluster}.founded from its key directory, and ")?;
         }
-        write!(f, "write another one with --cluster {cluster}.")
+        write!(f, "flash another card with --cluster {cluster}.")
     }
 }
 
 impl Founding {
-    /// Record that writing begins, which destroys the content of the card.
+    /// Records that writing begins, which destroys the content of the card.
     ///
     /// # Errors
     /// As [`Founding::placed`].
@@ -283,7 +287,7 @@ impl Founding {
         if self.again { self.placed() } else { Ok(()) }
     }
 
-    /// Record that the founding file is on the card, which cannot start yet.
+    /// Records that the bootstrap file is on the card, which cannot start yet.
     ///
     /// # Errors
     /// The record cannot be written.
@@ -291,7 +295,7 @@ impl Founding {
         self.mark.unfinished()
     }
 
-    /// Record that the card can start.
+    /// Records that the card can start.
     ///
     /// # Errors
     /// As [`Founding::placed`].
@@ -339,7 +343,7 @@ mod tests {
             let mut changes = Changes::default();
             keys.give("/dev/sdx", held, &mut changes).map(|part| (part, changes))
         };
-        // Returns also the founding file that the card gets.
+        // Also returns the bootstrap file that the card gets.
         let founds = |held| match give(held).unwrap() {
             (Part::Founds(founding), changes) => {
                 assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ab-cd"));
@@ -350,7 +354,7 @@ mod tests {
             (Part::Joins(other), _) => panic!("{other}"),
         };
         let joins = || match give(None).unwrap() {
-            (Part::Founds(_), _) => panic!("two found"),
+            (Part::Founds(_), _) => panic!("two bootstrap cards"),
             (Part::Joins(other), changes) => {
                 assert_eq!(
                     (changes.founding, changes.settings.cluster.as_deref()),
@@ -364,15 +368,15 @@ mod tests {
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ab-cd\n").unwrap();
         assert!(give(None).is_err());
         fs::write(dir.path().join("home.founding"), "token: of another").unwrap();
-        assert!(give(None).err().unwrap().to_string().contains("not of one cluster"));
+        assert!(give(None).err().unwrap().to_string().contains("belong to different clusters"));
         fs::write(dir.path().join("home.founding"), KEY).unwrap();
         let role = Some("agent".into());
         let agent = Settings { role, ..Settings::default() };
         let mut agent = Changes { settings: agent, founding: None };
         assert!(matches!(keys.give("/dev/sdx", None, &mut agent), Ok(Part::Joins(_))));
         assert_eq!(agent.founding, None);
-        // An interrupted writing does not use up the founding file; while a card is written, others
-        // join.
+        // An interrupted write does not use up the bootstrap file. Other cards join during the
+        // write.
         drop(founds(None));
         let (founding, _) = founds(None);
         assert!(joins().contains("right now"));
@@ -384,40 +388,39 @@ mod tests {
         let (founding, first) = founds(None);
         founding.placed().unwrap();
         founding.done().unwrap();
-        assert!(joins().contains("/dev/sdx founds it"), "{}", joins());
+        assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // The cluster may have a new token by now, with which cards still join.
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ef-gh\n").unwrap();
         let (part, changes) = give(None).unwrap();
         assert!(matches!(part, Part::Joins(_)));
         assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ef-gh"));
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ab-cd\n").unwrap();
-        // If the founding card is written again, it still founds; no other card does.
+        // Reflashing the bootstrap card keeps its role.
         let (again, second) = founds(Some(&first));
         again.begins().unwrap();
         again.done().unwrap();
         for other in [b"other", &first[..]] {
             assert!(matches!(give(Some(other)).unwrap().0, Part::Joins(_)));
         }
-        // If it is refused before writing, it founds as before.
+        // So does a flash that is rejected before writing.
         drop(founds(Some(&second)));
-        assert!(joins().contains("/dev/sdx founds it"), "{}", joins());
-        // If it is overwritten with something else, the next card founds.
+        assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
+        // If it is overwritten with something else, the next card bootstraps the cluster.
         let lost = Lost::new(&second, dir.path(), "/dev/sdx").unwrap();
         lost.begins().unwrap();
         assert!(give(None).err().unwrap().to_string().contains("was not finished"));
         lost.done().unwrap();
         let (founding, third) = founds(None);
         founding.done().unwrap();
-        assert!(joins().contains("/dev/sdx founds it"), "{}", joins());
+        assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // A card that is not the recorded one does not change the record.
-        assert!(Lost::new(&second, dir.path(), "/dev/sdx").is_none(), "another one founds it");
+        assert!(Lost::new(&second, dir.path(), "/dev/sdx").is_none(), "another card bootstraps it");
         let other = Lost::new(b"name: home\ntoken: y\n", dir.path(), "/dev/sdx").unwrap();
-        assert!(other.to_string().contains("remove home.founded beside its keys"), "{other}");
+        assert!(other.to_string().contains("remove home.founded from its key directory"), "{other}");
         other.begins().and_then(|()| other.done()).unwrap();
-        assert!(joins().contains("/dev/sdx founds it"), "{}", joins());
-        // If writing it is interrupted, it does not found any more, and is not taken for the
-        // founding card.
+        assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
+        // After an interrupted reflash, the card no longer counts as the bootstrap card.
         founds(Some(&third)).0.begins().unwrap();
-        assert!(give(None).err().unwrap().to_string().contains("write the same card again"));
+        assert!(give(None).err().unwrap().to_string().contains("flash the same card again"));
     }
 }

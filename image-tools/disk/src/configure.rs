@@ -13,7 +13,7 @@ use std::path::Path;
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     pub settings: Settings,
-    /// The founding file to write there.
+    /// The bootstrap file to write there.
     pub founding: Option<Vec<u8>>,
 }
 
@@ -23,51 +23,51 @@ impl Changes {
     }
 }
 
-/// The position of a partition on a disk.
+/// Returns the position of a partition on a disk.
 fn partition(
     disk: &mut (impl Read + Seek),
     name: &str,
     number: u32,
 ) -> Result<Partition, DiskError> {
     let mut sector = [0; 512];
-    let bytes = disk.seek(SeekFrom::End(0)).doing(|| format!("reading {name}"))?;
+    let bytes = disk.seek(SeekFrom::End(0)).doing(|| format!("failed to read {name}"))?;
     if bytes < sector.len() as u64 {
         return Err(too_short(name));
     }
     disk.seek(SeekFrom::Start(0))
         .and_then(|_| disk.read_exact(&mut sector))
-        .doing(|| format!("reading the partition table of {name}"))?;
+        .doing(|| format!("failed to read the partition table of {name}"))?;
     whole(&sector, bytes, name)?;
     mbr::partition(&sector, number).map_err(|error| DiskError::Mbr(name.into(), error))
 }
 
-/// The error for a disk that is too short for a partition table.
+/// Returns the error for a disk that is too short for a partition table.
 pub fn too_short(name: &str) -> DiskError {
     DiskError::Refused(format!(
-        "{name} is empty or nearly so, and no image of a node; `bramble-image build` makes them"
+        "{name} is too short to be a node image. Create one with `bramble-image build`"
     ))
 }
 
-/// Refuse a disk or image that ends before its last partition does.
+/// Rejects a disk or image that ends before its last partition does.
 ///
 /// # Errors
-/// The disk is too short, or has no partition table.
+/// The disk is truncated or has no partition table.
 pub fn whole(sector: &[u8; 512], bytes: u64, name: &str) -> Result<(), DiskError> {
     let end = mbr::end(sector).map_err(|error| DiskError::Mbr(name.into(), error))?;
     if end > bytes {
         let text = format!(
-            "{name} is not whole: it has {bytes} bytes, and its partitions reach to {end}; fetch or \
-             build it again"
+            "{name} is truncated: it has {bytes} bytes, but its partitions end at {end}. \
+             Download or build it again"
         );
         return Err(DiskError::Refused(text));
     }
     Ok(())
 }
 
-/// Change the first partition of an image or card called `name`.
+/// Changes the first partition of an image or card called `name`.
 ///
 /// # Errors
-/// This is not an image of a node, or settings are refused: then nothing was changed.
+/// This is not a node image, or settings are refused: then nothing was changed.
 pub fn change<D: Read + Write + Seek>(
     mut disk: D,
     name: &str,
@@ -77,7 +77,7 @@ pub fn change<D: Read + Write + Seek>(
     change_at(disk, first, name, changes)
 }
 
-/// The same for a disk on which the partition table is not written yet.
+/// Like [`change`], for a disk whose partition table is not written yet.
 ///
 /// # Errors
 /// As [`change`].
@@ -87,7 +87,7 @@ pub fn change_at<D: Read + Write + Seek>(
     name: &str,
     changes: &Changes,
 ) -> Result<(), DiskError> {
-    let doing = || format!("opening the first partition of {name}");
+    let doing = || format!("failed to open the first partition of {name}");
     let mut editor = Editor::open(disk, first.bytes().start).doing(doing)?;
     let old = match editor.read(layout::CONFIG_FILE) {
         Ok(bytes) => match bramble_image_format::text::read(&bytes) {
@@ -98,11 +98,11 @@ pub fn change_at<D: Read + Write + Seek>(
             }
         },
         Err(super::fat::FatError::Absent(_)) => config::TEMPLATE.to_string(),
-        Err(error) => return Err(error).doing(|| format!("reading {}", layout::CONFIG_FILE)),
+        Err(error) => return Err(error).doing(|| format!("failed to read {}", layout::CONFIG_FILE)),
     };
     let new = changes.settings.apply(&old)?;
     let mut write = |file: &str, bytes: &[u8]| {
-        editor.write(file, bytes).doing(|| format!("writing {file} in {name}"))
+        editor.write(file, bytes).doing(|| format!("failed to write {file} in {name}"))
     };
     if new != old {
         write(layout::CONFIG_FILE, new.as_bytes())?;
@@ -110,14 +110,14 @@ pub fn change_at<D: Read + Write + Seek>(
     if let Some(founding) = &changes.founding {
         write(layout::FOUNDING_FILE, founding)?;
     }
-    editor.finish().doing(|| format!("writing to {name}"))?;
+    editor.finish().doing(|| format!("failed to write to {name}"))?;
     Ok(())
 }
 
-/// Read a file from a partition.
+/// Reads a file from a partition.
 ///
 /// # Errors
-/// This is not an image of a node, or the file does not exist.
+/// This is not a node image, or the file does not exist.
 pub fn read<D: Read + Write + Seek>(
     mut disk: D,
     name: &str,
@@ -126,17 +126,17 @@ pub fn read<D: Read + Write + Seek>(
 ) -> Result<Vec<u8>, DiskError> {
     let partition = partition(&mut disk, name, number)?;
     let mut editor =
-        Editor::open(disk, partition.bytes().start).doing(|| format!("opening {name}"))?;
-    editor.read(file).doing(|| format!("reading {file} in {name}"))
+        Editor::open(disk, partition.bytes().start).doing(|| format!("failed to open {name}"))?;
+    editor.read(file).doing(|| format!("failed to read {file} in {name}"))
 }
 
-/// The release in slot A of an image.
+/// Returns the release in slot A of an image.
 ///
 /// # Errors
-/// This is not an image of a node.
+/// This is not a node image.
 pub fn release(path: &Path) -> Result<Release, DiskError> {
     let name = path.display().to_string();
-    let disk = OpenOptions::new().read(true).write(true).open(path).doing(at("opening", path))?;
+    let disk = OpenOptions::new().read(true).write(true).open(path).doing(at("open", path))?;
     let text = read(disk, &name, layout::SLOT_A_PARTITION, layout::RELEASE_FILE)?;
     Release::parse(&String::from_utf8_lossy(&text))
         .map_err(|error| DiskError::Refused(format!("{error} in {name}")))

@@ -5,7 +5,7 @@
 const MODE_FILE: u32 = 0o100_000;
 const MODE_DIRECTORY: u32 = 0o040_000;
 const MODE_DEVICE: u32 = 0o020_000;
-/// Name, header and data begin at multiples of this. Bytes.
+/// Name, header and data begin at multiples of this, in bytes.
 const ALIGN: usize = 4;
 
 /// An archive that is being written.

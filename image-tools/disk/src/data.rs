@@ -8,40 +8,40 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Space for growing is reserved for a disk of this size; for a larger one the kernel uses another
-/// method. Blocks of 4 KiB, for 2 TiB.
+/// Space for online resizing is reserved up to this size (2 TiB, in 4 KiB blocks). The kernel uses
+/// another method for larger disks.
 const GROWN_BLOCKS: u64 = (2 << 40) / 4096;
-/// Size of the journal, which does not grow with the disk. MiB.
+/// Size of the journal, which does not grow with the disk, in MiB.
 const JOURNAL_MIB: u64 = 8;
 /// The same for every image: nodes find the partition by its number.
 const UUID: &str = "6272616d-626c-4520-8000-64617461fade";
 /// Date of all files. Seconds since 1970; zero means "now" to mke2fs.
 const DATE: &str = "1767225600";
 
-/// Create the partition's file system, with the archives in its preload directory.
+/// Creates the partition's file system, with the archives in its preload directory.
 ///
 /// # Errors
-/// An archive cannot be read, or `mke2fs` failed and gives the reason.
+/// An archive cannot be read, or `mke2fs` failed.
 pub fn make(work: &Path, image: &Path, bytes: u64, preload: &[PathBuf]) -> Result<(), DiskError> {
     let tree = work.join("data");
     let directory = tree.join(layout::PRELOAD_DIR);
-    fs::create_dir_all(&directory).doing(at("making", &directory))?;
+    fs::create_dir_all(&directory).doing(at("create", &directory))?;
     let mut names = Vec::new();
     for archive in preload {
         let name = name(archive);
-        fs::copy(archive, directory.join(&name)).doing(at("reading", archive))?;
+        fs::copy(archive, directory.join(&name)).doing(at("read", archive))?;
         names.push(format!("/{}/{name}", layout::PRELOAD_DIR));
     }
     make_file_system(&tree, image, bytes)?;
     owned_by_root(image, &names)
 }
 
-/// The archive's file name on the node.
+/// Returns the archive's file name on the node.
 fn name(archive: &Path) -> String {
     archive.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Check that the archives are complete images with different names: a node that cannot load one
+/// Checks that the archives are complete images with different names: a node that cannot load one
 /// has no way to report it.
 ///
 /// # Errors
@@ -51,7 +51,7 @@ pub fn check(preload: &[PathBuf]) -> Result<(), DiskError> {
     for archive in preload {
         check_one(archive)?;
         if !names.insert(name(archive)) {
-            let text = format!("two archives to preload are called {}", name(archive));
+            let text = format!("two archives to preload have the same name: {}", name(archive));
             return Err(DiskError::Refused(text));
         }
     }
@@ -59,7 +59,7 @@ pub fn check(preload: &[PathBuf]) -> Result<(), DiskError> {
 }
 
 fn check_one(archive: &Path) -> Result<(), DiskError> {
-    let file = fs::File::open(archive).doing(at("opening", archive))?;
+    let file = fs::File::open(archive).doing(at("open", archive))?;
     check_archive(file).map_err(|error| {
         let mut text = error.to_string();
         let mut cause = std::error::Error::source(&error);
@@ -69,28 +69,28 @@ fn check_one(archive: &Path) -> Result<(), DiskError> {
         }
         let path = archive.display();
         DiskError::Refused(format!(
-            "{path} cannot be preloaded: {text}; give a `docker save` or OCI archive"
+            "cannot preload {path}: {text}. Use a `docker save` or OCI archive"
         ))
     })
 }
 
-/// The size that the partition needs for these archives. Bytes.
+/// Returns the size that the partition needs for these archives, in bytes.
 ///
 /// # Errors
 /// An archive cannot be read.
 pub fn size(preload: &[PathBuf]) -> Result<u64, DiskError> {
     let mut bytes = layout::DATA_BYTES;
     for archive in preload {
-        // A twentieth more for the file system's own data.
-        let size = archive.metadata().doing(at("reading", archive))?.len();
+        // Add 5% for file system metadata.
+        let size = archive.metadata().doing(at("read", archive))?.len();
         bytes += size + size / 20;
     }
     Ok(bytes.next_multiple_of(layout::ALIGN_BYTES))
 }
 
 fn make_file_system(tree: &Path, image: &Path, bytes: u64) -> Result<(), DiskError> {
-    let file = fs::File::create(image).doing(at("writing", image))?;
-    file.set_len(bytes).doing(at("writing", image))?;
+    let file = fs::File::create(image).doing(at("write", image))?;
+    file.set_len(bytes).doing(at("write", image))?;
     let mut command = tool("mke2fs");
     command.env("E2FSPROGS_FAKE_TIME", DATE).env("MKE2FS_CONFIG", "/dev/null");
     command.args(["-q", "-F", "-t", "ext4", "-b", "4096", "-I", "256", "-i", "16384", "-m", "1"]);
@@ -107,7 +107,7 @@ fn make_file_system(tree: &Path, image: &Path, bytes: u64) -> Result<(), DiskErr
 const FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,\
                         flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
 
-/// Otherwise files would have the owner, and the dates, of the user who builds the image.
+/// Resets owners and timestamps, which would otherwise come from the user who builds the image.
 fn owned_by_root(image: &Path, names: &[String]) -> Result<(), DiskError> {
     let all = names.iter().map(String::as_str).chain(["/", "/preload", "/lost+found"]);
     let mut commands = Vec::new();
@@ -122,11 +122,11 @@ fn owned_by_root(image: &Path, names: &[String]) -> Result<(), DiskError> {
         }
     }
     let script = image.with_extension("debugfs");
-    fs::write(&script, commands.join("\n") + "\n").doing(at("writing", &script))?;
+    fs::write(&script, commands.join("\n") + "\n").doing(at("write", &script))?;
     let mut command = tool("debugfs");
     command.env("E2FSPROGS_FAKE_TIME", DATE).arg("-w").arg("-f").arg(&script).arg(image);
     run(&mut command)?;
-    fs::remove_file(&script).doing(at("removing", &script))
+    fs::remove_file(&script).doing(at("remove", &script))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 /// The file is damaged, or of another kind.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("not a 64-bit little-endian ELF file, or a damaged one")]
+#[error("not a valid 64-bit little-endian ELF file")]
 pub struct NotElf;
 
 const SECTION_DYNAMIC: u64 = 6;
@@ -42,7 +42,7 @@ impl<'a> Elf<'a> {
         self.number(18, 2)
     }
 
-    /// The libraries that a program or library needs, and its loader.
+    /// Returns the libraries that a program or library needs, and its loader.
     pub fn needed(&self) -> Result<Vec<String>, NotElf> {
         let mut needed = Vec::new();
         for index in 0..self.number(56, 2)? {
@@ -62,7 +62,7 @@ impl<'a> Elf<'a> {
         Ok(needed)
     }
 
-    /// The information in a kernel module: `depends=a,b`, `alias=..`, one after another.
+    /// Returns a kernel module's `.modinfo` entries, such as `depends=a,b` and `alias=..`.
     pub fn module_words(&self) -> Result<Vec<&'a str>, NotElf> {
         let sections = self.sections()?;
         let names = self.section(self.number(62, 2)?)?.offset;

@@ -1,4 +1,4 @@
-//! Errors while an image is made or written.
+//! Errors from building or flashing an image.
 
 use super::fat::FatError;
 use super::mbr::MbrError;
@@ -12,7 +12,7 @@ pub enum DiskError {
     Io { doing: String, cause: io::Error },
     #[error("{doing}: {cause}")]
     Fat { doing: String, cause: FatError },
-    #[error("{0} has no partition table of a bramble image: {1}")]
+    #[error("{0} is not a bramble image: {1}")]
     Mbr(String, MbrError),
     #[error("not installed: {programs} (on Debian: apt-get install {packages})")]
     NoTool { programs: String, packages: String },
@@ -23,7 +23,7 @@ pub enum DiskError {
     Refused(String),
 }
 
-/// Adds to an error what was being done when it occurred.
+/// Adds the failed operation to an error.
 pub trait Doing<T> {
     fn doing(self, what: impl FnOnce() -> String) -> Result<T, DiskError>;
 }
@@ -40,7 +40,7 @@ impl<T> Doing<T> for Result<T, FatError> {
     }
 }
 
-/// The text `reading PATH` or similar, for [`Doing`].
+/// Returns a closure that formats `failed to VERB PATH`, for [`Doing`].
 pub fn at<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce() -> String + 'a {
-    move || format!("{verb} {}", path.display())
+    move || format!("failed to {verb} {}", path.display())
 }

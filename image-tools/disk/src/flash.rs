@@ -1,4 +1,4 @@
-//! Writes an image to a card, only if the disk is not in use, and reads it again to verify it.
+//! Writes an image to an SD card that is not in use, and reads it back to verify it.
 
 mod used;
 
@@ -19,8 +19,7 @@ use used::{BLOCK_DEVICES, refuse_file, refuse_used};
 
 /// Bytes written at a time: a card's erase block.
 const BLOCK: usize = 4 << 20;
-/// Content of the first sector of a card that must not start yet, because the image on it is
-/// incomplete.
+/// Fills the first sector until the image is complete, so that the card cannot boot.
 const UNFINISHED: u8 = 0;
 
 mod ioctl {
@@ -29,7 +28,7 @@ mod ioctl {
     nix::ioctl_read!(size, 0x12, 114, u64);
 }
 
-/// What was written.
+/// The result of flashing an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flashed {
     pub bytes: u64,
@@ -54,14 +53,14 @@ impl Image {
     /// # Errors
     /// It cannot be read, or has a format for virtual machines.
     pub fn open(path: &Path) -> Result<Image, DiskError> {
-        let mut file = File::open(path).doing(at("opening", path))?;
+        let mut file = File::open(path).doing(at("open", path))?;
         let mut head = [0; 6];
-        let read = file.read(&mut head).doing(at("reading", path))?;
+        let read = file.read(&mut head).doing(at("read", path))?;
         let packing = match &head[..read] {
             [0xfd, b'7', b'z', b'X', b'Z', 0] => Packing::Xz,
             [0x1f, 0x8b, ..] => Packing::Gzip,
             [b'Q', b'F', b'I', 0xfb, ..] | [b'K', b'D', b'M', b'V', ..] => {
-                let text = "is an image for virtual machines; build one with --format raw";
+                let text = "is a virtual machine image. Build one with --format raw";
                 return Err(DiskError::Refused(format!("{} {text}", path.display())));
             }
             _ => Packing::None,
@@ -69,13 +68,13 @@ impl Image {
         Ok(Image { path: path.into(), packing })
     }
 
-    /// Its size, if it can be known before reading. Bytes.
+    /// Its size, if it can be known before reading, in bytes.
     pub fn bytes(&self) -> Option<u64> {
         let bytes = self.path.metadata().ok()?.len();
         (self.packing == Packing::None).then_some(bytes)
     }
 
-    /// The sector with the partition table.
+    /// Returns the sector with the partition table.
     ///
     /// # Errors
     /// It cannot be read, or is shorter than a sector.
@@ -90,25 +89,25 @@ impl Image {
         head.ok_or_else(|| too_short(&self.path.display().to_string()))
     }
 
-    /// The position of the settings.
+    /// Returns the position of the settings.
     fn settings_in(&self, first: &[u8; 512]) -> Result<mbr::Partition, DiskError> {
         mbr::partition(first, layout::CONFIG_PARTITION)
             .map_err(|error| DiskError::Mbr(self.path.display().to_string(), error))
     }
 
-    /// What was being done, for the message when reading fails.
+    /// Returns the error context for a failed read.
     pub fn reading(&self) -> String {
         let shown = self.path.display();
         match self.packing {
-            Packing::None => format!("reading {shown}"),
-            _ => format!("unpacking {shown}, which is damaged or was not fetched whole"),
+            Packing::None => format!("failed to read {shown}"),
+            _ => format!("failed to decompress {shown}, which is corrupt or truncated"),
         }
     }
 
     /// # Errors
     /// It cannot be opened.
     pub fn reader(&self) -> Result<Box<dyn Read>, DiskError> {
-        let file = File::open(&self.path).doing(at("opening", &self.path))?;
+        let file = File::open(&self.path).doing(at("open", &self.path))?;
         Ok(match self.packing {
             Packing::None => Box::new(file),
             Packing::Xz => Box::new(lzma_rust2::XzReader::new(io::BufReader::new(file), true)),
@@ -128,20 +127,20 @@ pub struct Target {
     _lock: Option<Flock<File>>,
 }
 
-/// Lock a file, so that no other process writes to it.
+/// Locks a file, so that no other process writes to it.
 fn lock(file: &File, path: &Path) -> Result<Flock<File>, DiskError> {
-    let same = file.try_clone().doing(at("opening", path))?;
+    let same = file.try_clone().doing(at("open", path))?;
     Flock::lock(same, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
         nix::errno::Errno::EWOULDBLOCK => DiskError::Refused(format!(
-            "{} is in use by another bramble-image; wait for it",
+            "{} is in use by another bramble-image process. Wait for it to finish",
             path.display()
         )),
-        error => DiskError::Io { doing: at("locking", path)(), cause: error.into() },
+        error => DiskError::Io { doing: at("lock", path)(), cause: error.into() },
     })
 }
 
 impl Target {
-    /// Open a disk, or a file instead (an emulator's card), which is created if necessary.
+    /// Opens a disk, or a file instead (an emulator's card), which is created if necessary.
     ///
     /// # Errors
     /// It is a partition, or in use.
@@ -150,10 +149,10 @@ impl Target {
         let device = kind.as_ref().is_ok_and(FileTypeExt::is_block_device);
         let other = kind.is_ok_and(|kind| !kind.is_file() && !kind.is_block_device());
         if other {
-            return Err(DiskError::Refused(format!("{} is no disk", path.display())));
+            return Err(DiskError::Refused(format!("{} is not a disk", path.display())));
         }
         if path.starts_with("/dev") && !device {
-            let text = format!("there is no disk {}; is the card in the reader?", path.display());
+            let text = format!("disk {} not found. Check that the SD card is in the reader", path.display());
             return Err(DiskError::Refused(text));
         }
         let made = !path.exists();
@@ -169,48 +168,48 @@ impl Target {
         }
         let file = options.open(path).map_err(|cause| match cause.kind() {
             io::ErrorKind::ResourceBusy if device => DiskError::Refused(format!(
-                "{} is in use by a program, or mounted where this one cannot see it (a container, \
-                 a service); end that first",
+                "{} is in use by another process or mounted in another namespace (a \
+                 container or service). Stop that first",
                 path.display()
             )),
-            _ => DiskError::Io { doing: at("opening", path)(), cause },
+            _ => DiskError::Io { doing: at("open", path)(), cause },
         })?;
         let lock = if device { None } else { Some(lock(&file, path)?) };
         Ok(Target { file, path: path.into(), device, made, _lock: lock })
     }
 
-    /// Open an image, or a card that is not in use.
+    /// Opens an image, or a card that is not in use.
     ///
     /// # Errors
     /// As [`Target::open`], and when it does not exist.
     pub fn existing(path: &Path) -> Result<Target, DiskError> {
-        fs::metadata(path).doing(at("opening", path))?;
+        fs::metadata(path).doing(at("open", path))?;
         Target::open(path)
     }
 
-    /// The founding file on this disk.
+    /// Returns the bootstrap file on this disk.
     pub fn founding(&self) -> Option<Vec<u8>> {
         let shown = self.path.display().to_string();
         read(&self.file, &shown, layout::CONFIG_PARTITION, layout::FOUNDING_FILE).ok()
     }
 
-    /// The settings on this disk, as a node would read them.
+    /// Returns the settings on this disk, as a node would read them.
     pub fn settings(&self) -> Option<NodeConfig> {
         let shown = self.path.display().to_string();
         let text = read(&self.file, &shown, layout::CONFIG_PARTITION, layout::CONFIG_FILE).ok()?;
         Some(NodeConfig::read(&text).0)
     }
 
-    /// Change the settings on this disk.
+    /// Changes the settings on this disk.
     ///
     /// # Errors
-    /// This is not an image of a node, or the settings are refused.
+    /// This is not a node image, or the settings are refused.
     pub fn change(&self, changes: &Changes) -> Result<(), DiskError> {
         change(&self.file, &self.path.display().to_string(), changes)?;
-        self.file.sync_all().doing(at("writing", &self.path))
+        self.file.sync_all().doing(at("write", &self.path))
     }
 
-    /// Size of a disk; none for a file, which can grow. Bytes.
+    /// Size of a disk; none for a file, which can grow, in bytes.
     fn room(&self) -> Result<Option<u64>, DiskError> {
         if !self.device {
             return Ok(None);
@@ -219,18 +218,18 @@ impl Target {
         #[expect(unsafe_code)]
         // SAFETY: BLKGETSIZE64 writes one u64 to the given place, which outlives the call.
         let told = unsafe { ioctl::size(self.file.as_raw_fd(), &mut bytes) };
-        told.map_err(io::Error::from).doing(at("asking for the size of", &self.path))?;
+        told.map_err(io::Error::from).doing(at("get the size of", &self.path))?;
         Ok(Some(bytes))
     }
 
-    /// Drop cached data, so that the next reads come from the disk.
+    /// Drops cached data, so that the next reads come from the disk.
     fn forget(&self) -> Result<(), DiskError> {
-        self.file.sync_all().doing(at("writing", &self.path))?;
+        self.file.sync_all().doing(at("write", &self.path))?;
         if self.device {
             #[expect(unsafe_code)]
             // SAFETY: BLKFLSBUF uses no memory of this process.
             let told = unsafe { ioctl::forget_buffers(self.file.as_raw_fd()) };
-            told.map_err(io::Error::from).doing(at("flushing", &self.path))?;
+            told.map_err(io::Error::from).doing(at("flush", &self.path))?;
         }
         Ok(())
     }
@@ -244,8 +243,8 @@ impl Drop for Target {
     }
 }
 
-/// A card with an image and its settings, which cannot start yet.
-#[must_use = "it does not start until it is finished"]
+/// A card with an image and its settings that is not bootable yet.
+#[must_use = "the card does not boot until `finish` is called"]
 pub struct Written<'t> {
     target: &'t mut Target,
     first: [u8; 512],
@@ -255,14 +254,14 @@ pub struct Written<'t> {
 /// An image that has passed all checks before writing.
 pub struct Ready<'i> {
     image: &'i Image,
-    /// Size of the card. Bytes.
+    /// Size of the card, in bytes.
     room: Option<u64>,
 }
 
-/// Find errors before a card is written, because its content would be lost.
+/// Validates everything possible before writing, which destroys the card's content.
 ///
 /// # Errors
-/// This is not a complete image of a node, the disk is too small, or settings are refused.
+/// The image is not a complete node image, the disk is too small, or the settings are invalid.
 pub fn check<'i>(
     image: &'i Image,
     target: &Target,
@@ -271,7 +270,7 @@ pub fn check<'i>(
     refuse_itself(image, target)?;
     let first = image.first()?;
     if Board::of_disk(mbr::signature(&first)).is_none() {
-        let text = "is no image of a node; `bramble-image build` makes them";
+        let text = "is not a node image. Create one with `bramble-image build`";
         return Err(DiskError::Refused(format!("{} {text}", image.path.display())));
     }
     rehearse(image, &first, changes)?;
@@ -281,18 +280,18 @@ pub fn check<'i>(
         if let Some(room) = room.filter(|room| bytes > *room) {
             let shown = target.path.display();
             let text =
-                format!("{shown} has {room} bytes, and the image {bytes}; use a larger card");
+                format!("{shown} has {room} bytes, but the image needs {bytes}. Use a larger card");
             return Err(DiskError::Refused(text));
         }
     }
     Ok(Ready { image, room })
 }
 
-/// Write all of an image except the first sector, verify it, and change its settings. If this is
-/// interrupted, the card does not start, and so never without its settings.
+/// Writes the image except its first sector, verifies it and applies the settings. An interrupted
+/// write leaves the card unbootable, so it never boots without its settings.
 ///
 /// # Errors
-/// A compressed image is incomplete or too large, or the disk returns other data than were written.
+/// A compressed image is truncated or too large, or verification failed.
 pub fn write<'t>(
     ready: &Ready<'_>,
     target: &'t mut Target,
@@ -309,12 +308,12 @@ pub fn write<'t>(
     verify(target, &first, &flashed, &bar(flashed.bytes, "verifying"))?;
     if !changes.is_empty() {
         change_at(&target.file, image.settings_in(&first)?, &shown, changes)?;
-        target.file.sync_all().doing(at("writing", &target.path))?;
+        target.file.sync_all().doing(at("write", &target.path))?;
     }
     Ok(Written { target, first, flashed })
 }
 
-/// Try the changes in memory first: they may not fit the image's own settings.
+/// Applies the changes in memory first, because they may conflict with the image's own settings.
 fn rehearse(image: &Image, first: &[u8; 512], changes: &Changes) -> Result<(), DiskError> {
     if changes.is_empty() {
         return Ok(());
@@ -325,22 +324,22 @@ fn rehearse(image: &Image, first: &[u8; 512], changes: &Changes) -> Result<(), D
     change_at(io::Cursor::new(head), part, &image.path.display().to_string(), changes)
 }
 
-/// Refuse to write an image to itself: it would be destroyed.
+/// Refuses to write an image to itself: it would be destroyed.
 fn refuse_itself(image: &Image, target: &Target) -> Result<(), DiskError> {
-    let source = image.path.metadata().doing(at("reading", &image.path))?;
-    let card = target.file.metadata().doing(at("reading", &target.path))?;
+    let source = image.path.metadata().doing(at("read", &image.path))?;
+    let card = target.file.metadata().doing(at("read", &target.path))?;
     if (source.dev(), source.ino()) == (card.dev(), card.ino()) {
-        let text = format!("{} is the image itself; give the card's disk", target.path.display());
+        let text = format!("{} is the image itself. Pass the SD card device", target.path.display());
         return Err(DiskError::Refused(text));
     }
     Ok(())
 }
 
 impl Written<'_> {
-    /// Write the first sector, with which the card can start.
+    /// Writes the first sector, which makes the card bootable.
     ///
     /// # Errors
-    /// The sector cannot be written, or has another content afterwards.
+    /// The sector cannot be written or reads back differently.
     pub fn finish(self) -> Result<Flashed, DiskError> {
         let Written { target, first, flashed } = self;
         let mut found = [0; 512];
@@ -348,13 +347,13 @@ impl Written<'_> {
             .file
             .seek(SeekFrom::Start(0))
             .and_then(|_| target.file.write_all(&first))
-            .doing(at("writing", &target.path))?;
+            .doing(at("write", &target.path))?;
         target.forget()?;
         target
             .file
             .seek(SeekFrom::Start(0))
             .and_then(|_| target.file.read_exact(&mut found))
-            .doing(at("reading back", &target.path))?;
+            .doing(at("read back", &target.path))?;
         if found != first {
             return Err(worn(target));
         }
@@ -368,7 +367,7 @@ impl Written<'_> {
     }
 }
 
-/// Copy an image except its first sector, which is replaced by zeros and returned.
+/// Copies an image except its first sector, which is replaced by zeros and returned.
 fn copy(
     image: &Image,
     target: &mut Target,
@@ -380,7 +379,7 @@ fn copy(
     let mut bytes = 0u64;
     let mut first = None;
     let mut block = vec![0; BLOCK];
-    target.file.seek(SeekFrom::Start(0)).doing(at("writing", &target.path))?;
+    target.file.seek(SeekFrom::Start(0)).doing(at("write", &target.path))?;
     loop {
         let read = fill(&mut *reader, &mut block).doing(|| image.reading())?;
         if read == 0 {
@@ -399,7 +398,7 @@ fn copy(
             let text = format!("{} is too small for the image", target.path.display());
             return Err(DiskError::Refused(text));
         }
-        target.file.write_all(part).doing(at("writing", &target.path))?;
+        target.file.write_all(part).doing(at("write", &target.path))?;
         bar.advance(read as u64);
     }
     let Some(first) = first else {
@@ -409,7 +408,7 @@ fn copy(
     Ok((first, Flashed { bytes, sha256: hex::encode(digest.finalize()) }))
 }
 
-/// Read until the block is full or the reader has ended.
+/// Reads until the block is full or the reader has ended.
 fn fill(reader: &mut dyn Read, block: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < block.len() {
@@ -423,7 +422,7 @@ fn fill(reader: &mut dyn Read, block: &mut [u8]) -> io::Result<usize> {
     Ok(filled)
 }
 
-/// Verify what was copied; the first sector is written later.
+/// Verifies what was copied; the first sector is written later.
 fn verify(
     target: &mut Target,
     first: &[u8; 512],
@@ -434,10 +433,10 @@ fn verify(
     digest.update(first);
     let mut block = vec![0; BLOCK];
     let start = first.len() as u64;
-    target.file.seek(SeekFrom::Start(start)).doing(at("reading", &target.path))?;
+    target.file.seek(SeekFrom::Start(start)).doing(at("read", &target.path))?;
     let mut reader = (&target.file).take(written.bytes - start);
     loop {
-        let read = fill(&mut reader, &mut block).doing(at("reading back", &target.path))?;
+        let read = fill(&mut reader, &mut block).doing(at("read back", &target.path))?;
         if read == 0 {
             break;
         }
@@ -450,7 +449,7 @@ fn verify(
 fn worn(target: &Target) -> DiskError {
     let shown = target.path.display();
     let text =
-        format!("{shown} does not hold what was written to it: worn out, or not of its size");
+        format!("verification of {shown} failed: the card is worn out or smaller than it reports");
     DiskError::Refused(text)
 }
 

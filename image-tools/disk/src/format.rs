@@ -1,4 +1,4 @@
-//! File formats of an image: as on a card, and for virtual machines.
+//! Image file formats: raw, and those for virtual machines.
 
 use super::error::{DiskError, Doing, at};
 use super::tool::{run, tool};
@@ -15,7 +15,7 @@ pub const QEMU_IMG: &str = "qemu-img";
 /// Form of an image file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// As on a card
+    /// Raw disk image for SD cards
     Raw,
     /// For QEMU and libvirt
     Qcow2,
@@ -24,11 +24,11 @@ pub enum Format {
 }
 
 impl Format {
-    /// Convert a raw image, which is removed, to this format. The result appears only when it is
+    /// Converts a raw image, which is removed, to this format. The result appears only when it is
     /// complete.
     ///
     /// # Errors
-    /// Reading or writing failed, or `qemu-img` failed and gives the reason.
+    /// Reading or writing failed, or `qemu-img` failed.
     pub fn convert(self, raw: &Path, output: &Path, work: &Work) -> Result<(), DiskError> {
         let made = work.path("converted");
         let options: &[&str] = match self {
@@ -44,28 +44,28 @@ impl Format {
     }
 }
 
-/// Refuse a path that is not a file: only `flash` writes cards, after checking that they are not in
-/// use.
+/// Refuses a path that is not a file: only `flash` writes cards, after checking that they are not
+/// in use.
 ///
 /// # Errors
 /// There is something other than a file at that path.
 pub fn check_output(output: &Path) -> Result<(), DiskError> {
     if output.metadata().is_ok_and(|found| !found.is_file()) {
         let text = format!(
-            "{} is no file; write to a file, and from there to a card with bramble-image flash",
+            "{} is not a regular file. Write to a file, then use `bramble-image flash`",
             output.display()
         );
         return Err(DiskError::Refused(text));
     }
     let directory = output.parent().filter(|directory| !directory.as_os_str().is_empty());
     if let Some(directory) = directory.filter(|directory| !directory.is_dir()) {
-        let text = format!("there is no directory {}; make it first", directory.display());
+        let text = format!("directory {} does not exist. Create it first", directory.display());
         return Err(DiskError::Refused(text));
     }
     Ok(())
 }
 
-/// Move a file to its final path, also on another file system.
+/// Moves a file to its final path, also on another file system.
 ///
 /// # Errors
 /// Writing failed; then nothing is left.
@@ -78,31 +78,31 @@ pub fn place(made: &Path, output: &Path) -> Result<(), DiskError> {
     if copied.is_err() {
         let _ = fs::remove_file(&partial);
     }
-    copied.doing(at("writing", output))
+    copied.doing(at("write", output))
 }
 
-/// qemu-img gives a vmdk a random number; this replaces it by one derived from the content.
+/// Replaces the random CID that qemu-img gives a vmdk with one derived from the content.
 fn name_by_content(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
     const DIGITS: usize = 8;
     const HEAD_BYTES: u64 = 1 << 16;
     let mut digest = Sha256::new();
-    let mut source = File::open(raw).doing(at("reading", raw))?;
-    io::copy(&mut source, &mut digest).doing(at("reading", raw))?;
+    let mut source = File::open(raw).doing(at("read", raw))?;
+    io::copy(&mut source, &mut digest).doing(at("read", raw))?;
     let number = &hex::encode(digest.finalize())[..DIGITS];
     let mut file =
-        OpenOptions::new().read(true).write(true).open(vmdk).doing(at("opening", vmdk))?;
+        OpenOptions::new().read(true).write(true).open(vmdk).doing(at("open", vmdk))?;
     let mut head = Vec::new();
-    (&file).take(HEAD_BYTES).read_to_end(&mut head).doing(at("reading", vmdk))?;
+    (&file).take(HEAD_BYTES).read_to_end(&mut head).doing(at("read", vmdk))?;
     let (place, text) = renamed(&head, number)
         .ok_or_else(|| DiskError::Refused("qemu-img wrote a vmdk without CID".into()))?;
     file.seek(SeekFrom::Start(place as u64))
         .and_then(|_| file.write_all(&text))
-        .doing(at("writing", vmdk))
+        .doing(at("write", vmdk))
 }
 
-/// The rest of a vmdk's description after a new number, and its position. qemu-img writes no
-/// leading zeros, so numbers differ in length; the space after the text is filled with zeros.
-/// `None` if there is no number, or not enough space.
+/// Returns the offset of the CID in a vmdk descriptor, and the rest of the descriptor with the new
+/// CID. qemu-img omits leading zeros, so CIDs differ in length; the descriptor is padded with
+/// zeros. Returns `None` if there is no CID or not enough space.
 fn renamed(head: &[u8], number: &str) -> Option<(usize, Vec<u8>)> {
     const KEY: &[u8] = b"\nCID=";
     let place = head.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();

@@ -36,14 +36,14 @@ pub struct Bios {
     pub core: Vec<u8>,
 }
 
-/// Create the code that a BIOS starts.
+/// Creates the code that a BIOS starts.
 ///
 /// # Errors
-/// The package lacks a part, or `grub-mkimage` failed and gives the reason.
+/// The package lacks a part, or `grub-mkimage` failed.
 pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
     let directory = directory(packages, "i386-pc")?;
     let first = directory.join("boot.img");
-    let mut code = fs::read(&first).doing(at("reading", &first))?;
+    let mut code = fs::read(&first).doing(at("read", &first))?;
     code.truncate(CODE_BYTES);
     if code.len() < CODE_BYTES {
         return Err(DiskError::Refused(format!("{} is too short", first.display())));
@@ -57,7 +57,7 @@ pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
     Ok(Bios { code, core })
 }
 
-/// Create the program that UEFI starts, and the path where UEFI looks for it.
+/// Creates the program that UEFI starts, and the path where UEFI looks for it.
 ///
 /// # Errors
 /// As [`bios`].
@@ -78,7 +78,7 @@ pub fn uefi(
 fn directory(packages: &[PathBuf], format: &str) -> Result<PathBuf, DiskError> {
     let mut places = packages.iter().map(|tree| tree.join("usr/lib/grub").join(format));
     let found = places.find(|place| place.is_dir());
-    found.ok_or_else(|| DiskError::Refused(format!("the packages have no GRUB for {format}")))
+    found.ok_or_else(|| DiskError::Refused(format!("the packages do not contain GRUB for {format}")))
 }
 
 fn image(
@@ -92,12 +92,11 @@ fn image(
     let mut command = tool("grub-mkimage");
     command.arg("-d").arg(directory).args(["-O", format, "-p", prefix]).arg("-o").arg(&made);
     run(command.args(MODULES).args(more))?;
-    fs::read(&made).doing(at("reading", &made))
+    fs::read(&made).doing(at("read", &made))
 }
 
-/// `grub.cfg`: a slot to be tried is started only once, whatever happens, and not at all if that
-/// cannot be recorded. If a slot's kernel cannot be read, the other slot is started, with an
-/// argument that says so.
+/// Returns `grub.cfg`. A trial slot boots at most once, and not at all if the attempt cannot be
+/// recorded. If a slot's kernel is unreadable, the other slot boots with the fallback argument.
 pub fn configuration(board: Board) -> String {
     let arguments = board.arguments();
     let [slot, fallback, a, b] = [
@@ -108,7 +107,7 @@ pub fn configuration(board: Board) -> String {
     ];
     let (kernel, initramfs) = (layout::KERNEL_FILE, layout::INITRAMFS_FILE);
     format!(
-        r#"# Boots slot a or b; which, is kept in grubenv and changed by the node.
+        r#"# Boots slot a or b. The node stores its choice in grubenv.
 set timeout=0
 regexp --set=1:disk '^([^,]+),' "$root"
 load_env
@@ -129,9 +128,9 @@ function boot_slot {{
 boot_slot $run
 set other=b
 if [ $run = b ]; then set other=a; fi
-echo "bramble: slot $run cannot be started, trying slot $other"
+echo "bramble: failed to boot slot $run, trying slot $other"
 boot_slot $other {fallback}=1
-echo "bramble: neither slot can be started; flash the card anew"
+echo "bramble: failed to boot either slot. Reflash the card"
 sleep 30
 reboot
 "#

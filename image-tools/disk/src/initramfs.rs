@@ -1,4 +1,4 @@
-//! Creates the first file system of a node, in memory: with its init, and modules for disks.
+//! Builds a node's initramfs, which contains `bramble-init` and the storage modules.
 
 use super::board::Board;
 use super::cpio::Archive;
@@ -10,7 +10,7 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-/// Create the initramfs. It is not compressed, because all its files are in the root too, so that
+/// Creates the initramfs. It is not compressed, because all its files are in the root too, so that
 /// they cost nothing when the whole image is compressed.
 ///
 /// # Errors
@@ -27,7 +27,7 @@ pub fn make(
     }
     archive.device("dev/console", 0o600, (5, 1));
     archive.device("dev/null", 0o666, (1, 3));
-    let init = fs::read(init).doing(at("reading", init))?;
+    let init = fs::read(init).doing(at("read", init))?;
     archive.file(layout::INIT_FILE, 0o755, &init);
     let mut list = String::new();
     let count = modules.closure(board.first_modules()).len();
@@ -44,9 +44,9 @@ pub fn make(
     Ok(archive.finish())
 }
 
-/// Compress without a date and a name.
+/// Compresss without a date and a name.
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut packer = GzBuilder::new().mtime(0).write(Vec::new(), Compression::best());
     let written = packer.write_all(bytes).and_then(|()| packer.finish());
-    written.expect("memory takes all that is written")
+    written.expect("writing to a Vec cannot fail")
 }

@@ -1,10 +1,9 @@
-//! Images of nodes: built from a distribution's packages without root, configured, written to
-//! cards.
+//! Builds node images from distribution packages without root, configures them and flashes them.
 //!
-//! [`build`] creates an image, [`configure`] changes the settings in one, [`flash`] writes it to a
-//! card, [`card`] does both as the user orders, [`vagrant`] and [`manifest`] prepare it for other
-//! programs. `init` has the part that runs on a node, [`bramble_image_format`] what both have in
-//! common.
+//! [`build`] creates an image, [`configure`] changes its settings, [`flash`] writes it to an SD
+//! card, and [`card`] combines the two for the CLI. [`vagrant`] and [`manifest`] package images for
+//! other tools. The `init` crate runs on the node, and [`bramble_image_format`] holds the shared
+//! formats.
 
 mod apt;
 pub mod board;

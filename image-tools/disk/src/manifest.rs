@@ -29,7 +29,7 @@ pub struct About<'a> {
     pub pi_5: bool,
 }
 
-/// Create the list of images, compressed or not.
+/// Creates the list of images, compressed or not.
 ///
 /// # Errors
 /// An image cannot be read.
@@ -70,16 +70,16 @@ fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
     let board = Board::of_disk(mbr::signature(&first));
     let Some(board) = board.filter(|board| board.is_pi()) else {
         let found =
-            board.map_or("no image of ours".into(), |board| format!("made for {}", board.name()));
+            board.map_or("not a bramble image".into(), |board| format!("built for {}", board.name()));
         return Err(DiskError::Refused(format!(
-            "{} is {found}; Raspberry Pi Imager takes what `build --board pi` made",
+            "{} is {found}. Raspberry Pi Imager needs an image from `build --board pi`",
             path.display()
         )));
     };
     let plain = digest(&mut image.reader()?).doing(|| image.reading())?;
     whole(&first, plain.0, &path.display().to_string())?;
-    let mut file = File::open(path).doing(at("opening", path))?;
-    let packed = digest(&mut file).doing(at("reading", path))?;
+    let mut file = File::open(path).doing(at("open", path))?;
+    let packed = digest(&mut file).doing(at("read", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let version = about.version;
     Ok(json!({
@@ -143,12 +143,12 @@ mod tests {
         let cut = dir.path().join("cut.img");
         std::fs::write(&cut, &plain[..end as usize - 1]).unwrap();
         let error = make(&[cut], &about).unwrap_err().to_string();
-        assert!(error.contains("is not whole"), "{error}");
+        assert!(error.contains("is truncated"), "{error}");
         plain[..512].copy_from_slice(&mbr::write(&[], Board::X86.disk_signature(), &table));
         let other = dir.path().join("x86.img");
         std::fs::write(&other, &plain).unwrap();
         let error = make(&[other], &about).unwrap_err().to_string();
-        assert!(error.contains("is made for x86; Raspberry Pi Imager takes"), "{error}");
+        assert!(error.contains("is built for x86. Raspberry Pi Imager needs"), "{error}");
         assert_eq!(encoded("p é#1.img.xz"), "p%20%C3%A9%231.img.xz");
     }
 }

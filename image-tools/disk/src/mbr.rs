@@ -5,24 +5,24 @@ use thiserror::Error;
 
 /// Bytes of the record, and of the unit in `Partition`.
 pub const SECTOR_BYTES: u64 = 512;
-/// End of a boot loader's code, and start of the disk's signature. Bytes.
+/// End of a boot loader's code, and start of the disk's signature, in bytes.
 pub const CODE_BYTES: usize = 440;
 const TABLE_AT: usize = 446;
 const ENTRY_BYTES: usize = 16;
 const MARK: [u8; 2] = [0x55, 0xaa];
 const ACTIVE: u8 = 0x80;
-/// Value for positions that cannot be given in cylinders: all systems use the LBA instead.
+/// Placeholder CHS address, which tells readers to use the LBA.
 const NO_CYLINDER: [u8; 3] = [0xfe, 0xff, 0xff];
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum MbrError {
-    #[error("there is no partition table in its first sector")]
+    #[error("no partition table in the first sector")]
     None,
-    #[error("it is partitioned by GPT, which is none of ours")]
+    #[error("the disk uses GPT instead of MBR")]
     Gpt,
-    #[error("it has no partition {0}")]
+    #[error("partition {0} is missing")]
     Partition(u32),
-    #[error("a partition ends beyond 2 TiB, which an MBR cannot say")]
+    #[error("a partition ends beyond the MBR limit of 2 TiB")]
     Large,
 }
 
@@ -49,7 +49,7 @@ impl Partition {
     }
 }
 
-/// Create a first sector. The first partition is the active one, which some BIOSes need.
+/// Creates a first sector. The first partition is the active one, which some BIOSes need.
 pub fn write(code: &[u8], signature: u32, partitions: &[Partition; 4]) -> [u8; 512] {
     let mut sector = [0; 512];
     let length = code.len().min(CODE_BYTES);
@@ -68,14 +68,14 @@ pub fn write(code: &[u8], signature: u32, partitions: &[Partition; 4]) -> [u8; 5
     sector
 }
 
-/// The disk's signature.
+/// Returns the disk's signature.
 pub fn signature(sector: &[u8; 512]) -> u32 {
     let mut bytes = [0; 4];
     bytes.copy_from_slice(&sector[CODE_BYTES..CODE_BYTES + 4]);
     u32::from_le_bytes(bytes)
 }
 
-/// The end of the last partition. Bytes.
+/// Returns the end of the last partition, in bytes.
 ///
 /// # Errors
 /// There is no partition table, or it is empty.
@@ -85,7 +85,7 @@ pub fn end(sector: &[u8; 512]) -> Result<u64, MbrError> {
     ends.max().map_or_else(|| partition(sector, 1).map(|partition| partition.bytes().end), Ok)
 }
 
-/// Read one partition, counted from 1.
+/// Reads one partition, counted from 1.
 ///
 /// # Errors
 /// There is no partition table, or no such partition in it.

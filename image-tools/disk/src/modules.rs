@@ -1,8 +1,6 @@
-//! Kernel modules: which ones a board gets, with their dependencies, and the lists by which they
-//! are loaded.
+//! Selects a board's kernel modules with their dependencies, and generates depmod's index files.
 //!
-//! The lists are like depmod's text files, but only for the chosen modules: an alias must not lead
-//! to a module that is missing.
+//! The index files cover only the selected modules, so that no alias resolves to a missing module.
 
 use super::elf::Elf;
 use super::error::{DiskError, Doing, at};
@@ -30,7 +28,7 @@ pub struct Modules {
     built_in: BTreeSet<String>,
 }
 
-/// In a module's name, `-` and `_` are the same.
+/// Normalizes a module name, in which `-` and `_` are equivalent.
 fn plain(name: &str) -> String {
     name.replace('-', "_")
 }
@@ -42,14 +40,14 @@ fn name_of(path: &str) -> Option<String> {
 }
 
 impl Modules {
-    /// Read all modules of a kernel. `directory` is `lib/modules/VERSION`, and `built_in` is its
+    /// Reads all modules of a kernel. `directory` is `lib/modules/VERSION`, and `built_in` is its
     /// `modules.builtin`.
     ///
     /// # Errors
     /// The directory cannot be read, or a file in it is not a valid module.
     pub fn read(directory: &Path, built_in: &Path) -> Result<Modules, DiskError> {
         let mut modules = Modules::default();
-        let built_in = fs::read_to_string(built_in).doing(at("reading", built_in))?;
+        let built_in = fs::read_to_string(built_in).doing(at("read", built_in))?;
         modules.built_in = built_in.lines().filter_map(name_of).collect();
         modules.collect(directory, "kernel")?;
         Ok(modules)
@@ -57,10 +55,10 @@ impl Modules {
 
     fn collect(&mut self, top: &Path, within: &str) -> Result<(), DiskError> {
         let directory = top.join(within);
-        for entry in fs::read_dir(&directory).doing(at("reading", &directory))? {
-            let entry = entry.doing(at("reading", &directory))?;
+        for entry in fs::read_dir(&directory).doing(at("read", &directory))? {
+            let entry = entry.doing(at("read", &directory))?;
             let path = format!("{within}/{}", entry.file_name().to_string_lossy());
-            if entry.file_type().doing(at("reading", &directory))?.is_dir() {
+            if entry.file_type().doing(at("read", &directory))?.is_dir() {
                 self.collect(top, &path)?;
             } else if let Some(name) = name_of(&path) {
                 let bytes = module_bytes(&top.join(&path))?;
@@ -79,7 +77,7 @@ impl Modules {
         self.by_name.insert(name, module);
     }
 
-    /// Check that the kernel has all of these, as modules or built in.
+    /// Checks that the kernel has all of these, as modules or built in.
     ///
     /// # Errors
     /// The kernel lacks some, which are named: a machine would start without its card or its
@@ -90,12 +88,13 @@ impl Modules {
         if absent.is_empty() {
             return Ok(());
         }
-        let text = format!("the kernel has no module called {}", absent.join(", "));
+        let text = format!("the kernel lacks required modules: {}", absent.join(", "));
         Err(DiskError::Refused(text))
     }
 
-    /// The named modules with their dependencies, in order of loading. Names that the kernel does
-    /// not have are left out: some are built in, and [`Modules::check`] checks the necessary ones.
+    /// Returns the named modules with their dependencies, in order of loading. Names that the
+    /// kernel does not have are left out: some are built in, and [`Modules::check`] checks the
+    /// necessary ones.
     pub fn closure<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<&Module> {
         let mut order = Vec::new();
         let mut seen = BTreeSet::new();
@@ -124,12 +123,12 @@ impl Modules {
         }
     }
 
-    /// The names of all modules that begin with `prefix`.
+    /// Returns the names of all modules that begin with `prefix`.
     pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.by_name.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
     }
 
-    /// Whether the kernel has this module, as a file or built in.
+    /// Returns whether the kernel has this module, as a file or built in.
     pub fn has(&self, name: &str) -> bool {
         let name = plain(name);
         self.by_name.contains_key(&name) || self.built_in.contains(&name)
@@ -152,7 +151,7 @@ impl Module {
         module
     }
 
-    /// Parse soft dependencies: `pre: a b post: c`.
+    /// Parses soft dependencies: `pre: a b post: c`.
     fn soft(&mut self, text: &str) {
         let mut after = false;
         for word in text.split_ascii_whitespace() {
@@ -176,9 +175,9 @@ fn plain_path(path: &str) -> String {
     path.strip_suffix(".xz").unwrap_or(path).to_string()
 }
 
-/// Read a module, unpacked and without its signature. Checking a signature takes the kernel long,
-/// and it loads the module whatever the result. Machines that require signatures (Secure Boot)
-/// cannot start an image anyway, because its boot loader has none.
+/// Reads a module, decompressed and with its signature stripped. Verifying a signature is slow, and
+/// the kernel loads the module regardless of the result. Secure Boot hosts cannot boot an image
+/// anyway, because its boot loader is unsigned.
 ///
 /// # Errors
 /// The file cannot be read.
@@ -188,8 +187,9 @@ pub fn module_bytes(path: &Path) -> Result<Vec<u8>, DiskError> {
     Ok(bytes)
 }
 
-/// Length of a module without its signature, which follows it: names, the signature itself, their
-/// lengths (`struct module_signature` in the kernel's scripts/sign-file.c), and this text.
+/// Returns a module's length without the appended signature: the signer and key ID, the signature,
+/// their lengths (`struct module_signature` in the kernel's scripts/sign-file.c) and a magic
+/// string.
 fn unsigned(bytes: &[u8]) -> usize {
     const WORDS: &[u8] = b"~Module signature appended~\n";
     const LENGTHS_BYTES: usize = 12;
@@ -208,13 +208,13 @@ fn unpacked(path: &Path) -> Result<Vec<u8>, DiskError> {
     let packed = path
         .with_file_name(format!("{}.xz", path.file_name().unwrap_or_default().to_string_lossy()));
     let path = if !path.exists() && packed.exists() { packed.as_path() } else { path };
-    let bytes = fs::read(path).doing(at("reading", path))?;
+    let bytes = fs::read(path).doing(at("read", path))?;
     if path.extension().is_none_or(|extension| extension != "xz") {
         return Ok(bytes);
     }
     let mut unpacked = Vec::new();
     let mut reader = lzma_rust2::XzReader::new(bytes.as_slice(), true);
-    std::io::Read::read_to_end(&mut reader, &mut unpacked).doing(at("unpacking", path))?;
+    std::io::Read::read_to_end(&mut reader, &mut unpacked).doing(at("decompress", path))?;
     Ok(unpacked)
 }
 
@@ -328,7 +328,7 @@ mod tests {
         assert!(modules.has("loop") && modules.has("usb-storage") && !modules.has("nothing"));
         assert!(modules.check(&["loop", "usb-storage", "crc32c", "uas"]).is_ok());
         let error = modules.check(&["ext4", "genet", "loop", "tg3"]).unwrap_err().to_string();
-        assert!(error.ends_with("no module called genet, tg3"), "{error}");
+        assert!(error.ends_with("lacks required modules: genet, tg3"), "{error}");
     }
 
     #[test]

@@ -45,15 +45,15 @@ pub fn gather(
         packages.extend(fetched.iter().map(|one| (one.name.clone(), one.version.clone())));
         fetched.into_iter().map(|package| package.tree).collect()
     };
-    progress.step("looking for packages");
+    progress.step("reading package lists");
     let mut apt = open(None)?;
-    progress.step("fetching programs");
+    progress.step("downloading packages");
     let programs: Vec<_> = board.programs().map(|program| program.package).collect();
     let programs = trees(apt.unpack(&programs, true)?);
     let busybox = find(&trees(apt.unpack(&["busybox-static"], false)?), "bin/busybox")?;
     let ca_certificates = find(&trees(apt.unpack(&["ca-certificates"], false)?), "")?;
     let mut firmware = trees(apt.unpack(board.firmware(), false)?);
-    progress.step("fetching the kernel");
+    progress.step("downloading the kernel");
     if let Some(suite) = board.kernel_suite() {
         // Each `Apt` locks the cache.
         drop(apt);
@@ -77,7 +77,7 @@ pub fn gather(
             locate_kernel(board, &trees, version, &firmware)?
         }
     };
-    progress.step("choosing modules");
+    progress.step("selecting kernel modules");
     let modules = Modules::read(&modules_directory, &built_in)?;
     modules.check(&board.needed_modules(pi_files.is_some()))?;
     packages.sort();
@@ -100,10 +100,10 @@ fn find(trees: &[PathBuf], path: &str) -> Result<PathBuf, DiskError> {
     let mut candidates =
         trees.iter().flat_map(|tree| [tree.join(path), tree.join("usr").join(path)]);
     let found = candidates.find(|candidate| candidate.exists());
-    found.ok_or_else(|| DiskError::Refused(format!("the packages have no {path}")))
+    found.ok_or_else(|| DiskError::Refused(format!("the packages do not contain {path}")))
 }
 
-/// The kernel, its modules directory and, for a Pi, its boot files.
+/// Returns the kernel, its modules directory and, for a Pi, its boot files.
 fn locate_kernel(
     board: Board,
     trees: &[PathBuf],

@@ -1,5 +1,4 @@
-//! The files that a Raspberry Pi's firmware reads: from the distribution's packages, or from a
-//! directory as the Pi's makers publish it.
+//! Raspberry Pi boot files, from the distribution's packages or from a directory of vendor files.
 
 use super::board::Board;
 use super::error::{DiskError, Doing, at};
@@ -23,7 +22,7 @@ const MODELS: [(&str, [&str; 3]); 6] = [
 ];
 /// The Pi 5 with the C1 and with the D0 stepping of its SoC. Its firmware is in its own flash.
 const PI_5_TREES: [&str; 2] = ["bcm2712-rpi-5-b.dtb", "bcm2712-d-rpi-5-b.dtb"];
-/// The kernel for all 64-bit models, in a directory of the makers.
+/// The vendor kernel for all 64-bit models.
 const KERNEL: &str = "kernel8.img";
 
 /// Kernel, modules and firmware of a Pi.
@@ -37,13 +36,12 @@ pub struct PiFiles {
     /// The directory with the device trees.
     trees: PathBuf,
     overlays: Option<PathBuf>,
-    /// Whether this is the makers' kernel, which needs other firmware settings than the
-    /// distribution's.
+    /// Whether this is the vendor kernel, which needs different firmware settings.
     makers: bool,
 }
 
 impl PiFiles {
-    /// Use the distribution's firmware packages, device trees, kernel and modules.
+    /// Uses the distribution's firmware packages, device trees, kernel and modules.
     ///
     /// # Errors
     /// A package lacks a part.
@@ -66,13 +64,13 @@ impl PiFiles {
         let exists =
             |name: &str| firmware.iter().chain([&trees]).any(|place| place.join(name).exists());
         if let Some((model, name)) = needed.into_iter().find(|(_, name)| !exists(name)) {
-            let text = format!("the packages have no {name}, which a Raspberry Pi {model} needs");
+            let text = format!("the packages do not contain {name}, which a Raspberry Pi {model} needs");
             return Err(DiskError::Refused(text));
         }
         Ok(PiFiles { board, kernel, modules, firmware, trees, overlays: None, makers: false })
     }
 
-    /// Use a directory: `boot/` (or the directory itself) with stages, device trees, `overlays/`
+    /// Uses a directory: `boot/` (or the directory itself) with stages, device trees, `overlays/`
     /// and `kernel8.img`, and `modules/VERSION` or `lib/modules/VERSION`.
     ///
     /// # Errors
@@ -82,15 +80,15 @@ impl PiFiles {
         let boots = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
         let boot = boots.into_iter().find(|boot| boot.join(KERNEL).exists());
         let boot = boot.ok_or_else(|| {
-            DiskError::Refused(format!("{shown} has no {KERNEL}, neither in it nor in its boot/"))
+            DiskError::Refused(format!("{shown} has no {KERNEL} at its top level or in boot/"))
         })?;
         let mut versions = Vec::new();
         for place in ["modules", "lib/modules"].map(|name| directory.join(name)) {
             let entries = fs::read_dir(&place).into_iter().flatten().flatten();
             versions.extend(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
         }
-        // The makers build one kernel per processor; kernel8.img is the one with v8 in its version,
-        // and not the one with pages of 16 KiB.
+        // The vendor builds one kernel per CPU. kernel8.img has v8 in its version and does not use
+        // 16 KiB pages.
         let of_kernel8 = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             name.contains("v8") && !name.contains("16k")
@@ -101,8 +99,8 @@ impl PiFiles {
         let [modules] = versions.as_slice() else {
             let found = versions.len();
             let text = format!(
-                "{shown} has modules of {found} kernels that may belong to {KERNEL}; leave exactly \
-                 one directory in modules/"
+                "{shown} has modules of {found} kernels that may match {KERNEL}. Keep \
+                 exactly one directory in modules/"
             );
             return Err(DiskError::Refused(text));
         };
@@ -117,7 +115,7 @@ impl PiFiles {
         })
     }
 
-    /// Add the files that the firmware reads to a slot. A Pi 5 has its stages in its own flash
+    /// Adds the files that the firmware reads to a slot. A Pi 5 has its stages in its own flash
     /// memory.
     ///
     /// # Errors
@@ -147,20 +145,19 @@ impl PiFiles {
         slot.add("config.txt", Content::Bytes(self.configuration().into_bytes()));
         let mut arguments = format!("{}\n", self.board.arguments());
         if self.makers {
-            // The makers' firmware replaces this by the model's own port: that of a Pi 5 is
-            // different.
+            // The vendor firmware maps `serial0` to the model's UART, which differs on a Pi 5.
             arguments = arguments.replace("ttyS1", "serial0");
         }
         slot.add("cmdline.txt", Content::Bytes(arguments.into_bytes()));
         Ok(())
     }
 
-    /// Add the files that must be on the first partition.
+    /// Adds the files that must be on the first partition.
     pub fn add_to_first(&self, first: &mut Volume) {
         if let Some(path) = self.stage(FIRST_STAGE) {
             first.add(FIRST_STAGE, Content::File(path));
         }
-        // Without this file, a Pi 3 does not read the choice of a slot beside it.
+        // Without this file, a Pi 3 ignores `autoboot.txt`.
         first.add("config.txt", Content::Bytes(Vec::new()));
     }
 
@@ -168,7 +165,7 @@ impl PiFiles {
         Some(self.firmware.as_ref()?.join(name)).filter(|path| path.exists())
     }
 
-    /// The content of `config.txt`.
+    /// Returns the content of `config.txt`.
     fn configuration(&self) -> String {
         let kernel = bramble_image_format::layout::KERNEL_FILE;
         let initramfs = bramble_image_format::layout::INITRAMFS_FILE;
@@ -181,7 +178,7 @@ impl PiFiles {
             ),
             false => (
                 "upstream_kernel=1\n",
-                "# No SPI and I2C: that takes an image built with --pi-files.\n",
+                "# SPI and I2C require an image built with --pi-files.\n",
             ),
         };
         format!(
@@ -194,8 +191,8 @@ impl PiFiles {
 
 fn files(directory: &Path) -> Result<Vec<(String, PathBuf)>, DiskError> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(directory).doing(at("reading", directory))? {
-        let entry = entry.doing(at("reading", directory))?;
+    for entry in fs::read_dir(directory).doing(at("read", directory))? {
+        let entry = entry.doing(at("read", directory))?;
         if entry.path().is_file() {
             found.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
         }

@@ -30,18 +30,18 @@ impl Progress {
         }
     }
 
-    /// Show that the next step begins.
+    /// Shows that the next step begins.
     pub fn step(&self, name: &'static str) {
         self.bar.set_message(name);
         self.bar.inc(1);
     }
 
-    /// Show what is being done now.
+    /// Sets the status message.
     pub fn tell(&self, text: String) {
         self.bar.set_message(text);
     }
 
-    /// Print a line above the bar, which remains.
+    /// Prints a line above the bar, which remains.
     pub fn say(&self, line: &str) {
         self.bar.suspend(|| println!("{line}"));
     }

@@ -20,9 +20,9 @@ const MOUNT_POINTS: [&str; 9] =
 /// Directories that are below `usr`, with links at the top, where packages and users expect them
 /// too.
 const MERGED: [&str; 4] = ["bin", "sbin", "lib", "lib64"];
-/// The squashfs is not compressed. Images and updates are compressed as a whole: xz makes 11 MB of
-/// this one, and 14 MB of one that zstd had compressed. A node also starts sooner: an emulated PC
-/// read bramble's program in 0.6 s from this one, 1.9 s from zstd, 9 s from xz.
+/// The squashfs is uncompressed because images and updates are compressed as a whole: xz reduces it
+/// to 11 MB, but a zstd squashfs only to 14 MB. Nodes also boot faster: an emulated PC read the
+/// bramble binary in 0.6 s uncompressed, 1.9 s with zstd and 9 s with xz.
 const PLAIN: [&str; 3] = ["-noI", "-noD", "-noF"];
 
 /// The files of a root, by their path without a leading `/`.
@@ -58,12 +58,12 @@ impl Tree {
         self.nodes.contains_key(path)
     }
 
-    /// Write all files below a directory that does not exist yet.
+    /// Writes all files below a directory that does not exist yet.
     fn write(&self, top: &Path) -> Result<(), DiskError> {
-        let make = |path: &Path| fs::create_dir_all(path).doing(at("making", path));
+        let make = |path: &Path| fs::create_dir_all(path).doing(at("create", path));
         make(top)?;
         let permit = |path: &Path, mode: u32| {
-            fs::set_permissions(path, fs::Permissions::from_mode(mode)).doing(at("writing", path))
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).doing(at("write", path))
         };
         for (path, node) in &self.nodes {
             // Set the mode explicitly, independent of the user's umask.
@@ -78,26 +78,26 @@ impl Tree {
                     permit(&path, *mode)?;
                 }
                 Node::File(content, mode) => {
-                    let mut file = File::create(&path).doing(at("writing", &path))?;
-                    let mut reader = content.reader().doing(at("reading what becomes", &path))?;
-                    io::copy(&mut reader, &mut file).doing(at("writing", &path))?;
+                    let mut file = File::create(&path).doing(at("write", &path))?;
+                    let mut reader = content.reader().doing(at("read the source of", &path))?;
+                    io::copy(&mut reader, &mut file).doing(at("write", &path))?;
                     permit(&path, *mode)?;
                 }
-                Node::Link(target) => symlink(target, &path).doing(at("writing", &path))?,
+                Node::Link(target) => symlink(target, &path).doing(at("write", &path))?,
             }
         }
         Ok(())
     }
 
-    /// Create a squashfs of the files: owned by root, without dates.
+    /// Creates a squashfs of the files: owned by root, without dates.
     ///
     /// # Errors
-    /// `mksquashfs` failed, and gives the reason.
+    /// `mksquashfs` failed.
     pub fn squash(&self, work: &Path, image: &Path) -> Result<(), DiskError> {
         let top = work.join("root");
         self.write(&top)?;
         let permit = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(&top, permit).doing(at("writing", &top))?;
+        fs::set_permissions(&top, permit).doing(at("write", &top))?;
         let mut command = tool("mksquashfs");
         command.arg(&top).arg(image);
         command.args(["-noappend", "-no-progress", "-quiet", "-all-root", "-no-xattrs"]);
@@ -127,10 +127,10 @@ pub struct Parts<'a> {
     pub modules_directory: &'a Path,
 }
 
-/// Create a root; gives also notes for the user.
+/// Builds the root file tree and returns it with warnings for the user.
 ///
 /// # Errors
-/// A part cannot be read, or lacks something.
+/// An input is unreadable or incomplete.
 pub fn tree(parts: &Parts<'_>) -> Result<(Tree, Vec<String>), DiskError> {
     let mut tree = Tree::default();
     let mut notes = Vec::new();
@@ -183,11 +183,11 @@ fn settings(tree: &mut Tree, parts: &Parts<'_>) {
 /// Adds Mozilla's CA roots as one bundle. `/etc` holds only a link, because it is copied to memory.
 fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
     let directory = package.join("usr/share/ca-certificates/mozilla");
-    let entries = fs::read_dir(&directory).doing(at("reading", &directory))?;
+    let entries = fs::read_dir(&directory).doing(at("read", &directory))?;
     let paths: BTreeSet<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     let mut bundle = String::new();
     for path in &paths {
-        bundle += fs::read_to_string(path).doing(at("reading", path))?.trim_end();
+        bundle += fs::read_to_string(path).doing(at("read", path))?.trim_end();
         bundle.push('\n');
     }
     tree.text(layout::CA_ROOTS, bundle);
@@ -195,18 +195,18 @@ fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Add the programs of a board, and every library that they need.
+/// Adds the programs of a board, and every library that they need.
 fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let mut wanted: Vec<(String, PathBuf)> = Vec::new();
     for program in parts.board.programs() {
         let found = find(parts.packages, program.path).ok_or_else(|| {
-            DiskError::Refused(format!("package {} has no {}", program.package, program.path))
+            DiskError::Refused(format!("package {} does not contain {}", program.package, program.path))
         })?;
         wanted.push((program.path.into(), found));
     }
     let mut seen = BTreeSet::new();
     while let Some((path, source)) = wanted.pop() {
-        let bytes = fs::read(&source).doing(at("reading", &source))?;
+        let bytes = fs::read(&source).doing(at("read", &source))?;
         let needed = Elf::new(&bytes).and_then(|elf| elf.needed());
         let needed = needed.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
         tree.file(&path, 0o755, Content::Bytes(bytes));
@@ -214,7 +214,7 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
             // A loader's name includes its path, a library's does not.
             let library = name.rsplit('/').next().unwrap_or(&name);
             let found = library_of(parts.packages, library).ok_or_else(|| {
-                DiskError::Refused(format!("{path} needs {name}, which no package brought"))
+                DiskError::Refused(format!("{path} needs {name}, which no package provides"))
             })?;
             let place = match name.strip_prefix('/') {
                 Some(loader) if loader.starts_with("usr/") => loader.to_string(),
@@ -249,12 +249,12 @@ fn library_of(packages: &[PathBuf], name: &str) -> Option<PathBuf> {
     None
 }
 
-/// Add busybox with links for all its names.
+/// Adds busybox with links for all its names.
 fn busybox(tree: &mut Tree, path: &Path) -> Result<(), DiskError> {
-    let bytes = fs::read(path).doing(at("reading", path))?;
+    let bytes = fs::read(path).doing(at("read", path))?;
     let names = applets(&bytes);
     if !names.iter().any(|name| name == "sh") {
-        return Err(DiskError::Refused(format!("{} names no applets", path.display())));
+        return Err(DiskError::Refused(format!("no busybox applets found in {}", path.display())));
     }
     tree.file("usr/bin/busybox", 0o755, Content::Bytes(bytes));
     for name in names {
@@ -270,8 +270,8 @@ fn busybox(tree: &mut Tree, path: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// The names in a busybox program for any machine: one after the other, in order, starting with
-/// `[`.
+/// Extracts the applet names from a busybox binary of any architecture. They are stored
+/// consecutively in sorted order, starting with `[`.
 fn applets(bytes: &[u8]) -> Vec<String> {
     const FIRST: &[u8] = b"\0[\0[[\0";
     let Some(at) = bytes.windows(FIRST.len()).position(|window| window == FIRST) else {

@@ -1,4 +1,4 @@
-//! Changes settings of a node in the text of a `bramble.toml`, and keeps all comments.
+//! Edits node settings in a `bramble.toml`, preserving comments.
 
 use super::error::{DiskError, Doing, at};
 use super::unset::{not_toml, unset};
@@ -38,14 +38,14 @@ const CA_FILE_BYTES_MAX: usize = 48 << 10;
 /// # Errors
 /// The file is unreadable or holds no certificate.
 pub fn read_ca_certificates(path: &Path) -> Result<String, DiskError> {
-    let bytes = std::fs::read(path).doing(at("reading", path))?;
+    let bytes = std::fs::read(path).doing(at("read", path))?;
     let refused = |advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
     // Comments around a certificate may be in a legacy encoding.
     let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
     let pem = ca_certificates(&text).map_err(refused)?;
     if pem.len() > CA_FILE_BYTES_MAX {
         return Err(refused(
-            "give only your own CAs, at most 48 KiB; the image has the public roots",
+            "pass only your own CAs, at most 48 KiB; the image already has the public roots",
         ));
     }
     Ok(pem)
@@ -70,14 +70,14 @@ impl Settings {
         texts.iter().all(|text| text.is_none()) && lists.iter().all(|empty| *empty) && pairs
     }
 
-    /// Change the text of a `bramble.toml`.
+    /// Changes the text of a `bramble.toml`.
     ///
     /// # Errors
     /// The text is not valid TOML, or a node would not accept the result.
     pub fn apply(&self, text: &str) -> Result<String, DiskError> {
         if self.token.as_deref().is_some_and(|token| token.trim().is_empty()) {
-            let text = "the token is empty; give what `bramble token` prints on a node of the \
-                        cluster, or leave it out";
+            let text = "the token is empty. Pass the output of `bramble token` from a cluster \
+                 node, or omit it";
             return Err(DiskError::Refused(text.into()));
         }
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -132,15 +132,15 @@ impl Settings {
         let text = file.to_string();
         let (_, complaints) = NodeConfig::parse(&text);
         if let Some(complaint) = complaints.first() {
-            return Err(DiskError::Refused(format!("a node would refuse this: {complaint}")));
+            return Err(DiskError::Refused(format!("invalid settings: {complaint}")));
         }
         Ok(if windows { text.replace('\n', "\r\n") } else { text })
     }
 }
 
-/// Remove the comment signs before a key's example and the head of its section, so that the new
-/// value is where the user looks for it. Does nothing if there is no example, or if that would
-/// change the meaning of other keys. `section` is empty for the start of the file.
+/// Uncomments a key's example and its section header, so that the new value appears where the user
+/// expects it. Does nothing if there is no example or if other keys would change meaning. `section`
+/// is empty for top-level keys.
 fn reveal(file: &mut DocumentMut, section: &str, key: &str) {
     let text = file.to_string();
     let mut lines: Vec<String> = text.lines().map(String::from).collect();
@@ -204,8 +204,8 @@ fn put(table: &mut dyn TableLike, key: &str, mut new: Value) {
 fn table<'f>(file: &'f mut DocumentMut, name: &str) -> Result<&'f mut dyn TableLike, DiskError> {
     if !file.contains_key(name) {
         let mut table = Table::new();
-        // At the end of the file: if the user removes the comment signs of lines above, they must
-        // not become part of this section.
+        // Append after the trailing comments, so that lines the user uncomments later do not become
+        // part of this section.
         let above = file.trailing().as_str().unwrap_or_default().to_string();
         let gap = if above.is_empty() || above.ends_with("\n\n") { "" } else { "\n" };
         table.decor_mut().set_prefix(format!("{above}{gap}"));
@@ -213,7 +213,7 @@ fn table<'f>(file: &'f mut DocumentMut, name: &str) -> Result<&'f mut dyn TableL
         file.insert(name, Item::Table(table));
     }
     let entry = file.entry(name).or_insert_with(|| Item::Table(Table::new()));
-    let text = || format!("{name} in {} is no section; write [{name}]", layout::CONFIG_FILE);
+    let text = || format!("{name} in {} must be a section: use [{name}]", layout::CONFIG_FILE);
     entry.as_table_like_mut().ok_or_else(|| DiskError::Refused(text()))
 }
 
@@ -244,7 +244,7 @@ fn section(
 
 fn attributes(file: &mut DocumentMut, pairs: &[(String, String)]) -> Result<(), DiskError> {
     let entry = file.entry("attributes").or_insert_with(|| value(InlineTable::new()));
-    let text = "attributes is no table; write attributes = { name = \"value\" }";
+    let text = "attributes must be a table: use attributes = { name = \"value\" }";
     let table = entry.as_table_like_mut().ok_or_else(|| DiskError::Refused(text.into()))?;
     for (name, text) in pairs {
         put(table, name, text.as_str().into());
@@ -358,8 +358,8 @@ mod tests {
             assert!(error.contains(part), "{error}");
         };
         let with = |hostname| Settings { hostname: some(hostname), ..Settings::default() };
-        refused(with("pi_1"), "", "hostname is \"pi_1\"; write letters");
-        refused(with("a"), "= nothing", "is no TOML");
+        refused(with("pi_1"), "", "hostname is \"pi_1\"; use at most 63 letters");
+        refused(with("a"), "= nothing", "is not valid TOML");
         let empty = Settings { token: some(" "), ..Settings::default() };
         refused(empty, "", "the token is empty");
         let key =
@@ -373,14 +373,14 @@ mod tests {
             ..Settings::default()
         };
         refused(at("192.168.1.5/24", "10.0.0.1"), "", "in the network of 192.168.1.5/24");
-        refused(at("192.168.1.5/24", "192.168.1.5"), "", "another machine's");
-        refused(at("192.168.1.0/24", "192.168.1.1"), "", "that of the whole network");
-        refused(at("192.168.1.255/24", "192.168.1.1"), "", "that of the whole network");
+        refused(at("192.168.1.5/24", "192.168.1.5"), "", "another host's");
+        refused(at("192.168.1.0/24", "192.168.1.1"), "", "network or broadcast address");
+        refused(at("192.168.1.255/24", "192.168.1.1"), "", "network or broadcast address");
         refused(at("127.0.0.1/8", "127.0.0.2"), "", "network.address is");
         assert!(at("10.0.0.1/31", "10.0.0.0").apply("").is_ok());
         refused(with("a"), "hostnam = 'x'", "did you mean hostname?");
         let wifi = Settings { wifi_ssid: some("home"), ..Settings::default() };
-        refused(wifi.clone(), "wifi = 3", "write [wifi]");
+        refused(wifi.clone(), "wifi = 3", "use [wifi]");
         let text = wifi.apply("wifi = { country = \"DE\" }").unwrap();
         let (found, _) = NodeConfig::parse(&text);
         let wifi = found.wifi.unwrap();

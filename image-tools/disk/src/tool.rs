@@ -1,4 +1,4 @@
-//! Runs other programs of this machine, and keeps their error output for messages.
+//! Runs external tools on the host and captures their output for error messages.
 
 use super::error::{DiskError, Doing};
 use std::collections::BTreeSet;
@@ -21,10 +21,10 @@ const PACKAGES: [(&str, &str); 12] = [
     ("ssh", "openssh-client"),
     ("ssh-keygen", "openssh-client"),
 ];
-/// Most bytes of a program's output that are shown; the last ones.
+/// Error messages show at most this many trailing bytes of a tool's output.
 const SAID_MAX: usize = 2000;
 
-/// A program to run, without the settings by which its output could depend on the user.
+/// Creates a command whose output does not depend on the user's environment.
 pub fn tool(program: &str) -> Command {
     let mut command = Command::new(program);
     let path = std::env::var("PATH").unwrap_or_default();
@@ -33,13 +33,13 @@ pub fn tool(program: &str) -> Command {
     command
 }
 
-/// Check that programs are installed, before long work begins.
+/// Checks that programs are installed, before long work begins.
 ///
 /// # Errors
 /// Some are missing: all of these are named.
 pub fn check(programs: &[&str]) -> Result<(), DiskError> {
     let missing = |program: &&str| {
-        // Only whether it starts matters, not its answer.
+        // Only whether the tool starts matters, not its exit status.
         let started = tool(program).arg("--version").output();
         started.is_err_and(|error| error.kind() == ErrorKind::NotFound)
     };
@@ -57,7 +57,7 @@ fn not_installed(programs: &[&str]) -> DiskError {
     DiskError::NoTool { programs: programs.join(", "), packages }
 }
 
-/// Run a program until it ends and return its standard output.
+/// Runs a program until it ends and returns its standard output.
 ///
 /// # Errors
 /// The program is not installed, or it failed.
@@ -65,7 +65,7 @@ pub fn run(command: &mut Command) -> Result<Vec<u8>, DiskError> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = match command.output() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(not_installed(&[&name])),
-        output => output.doing(|| format!("starting {name}"))?,
+        output => output.doing(|| format!("failed to start {name}"))?,
     };
     if output.status.success() {
         return Ok(output.stdout);

@@ -5,7 +5,7 @@ use bramble_image_format::{config, layout};
 use std::ops::Range;
 use toml_edit::{Document, DocumentMut, Item, Key, Table};
 
-/// Remove settings from the text, which is TOML. They have the names of the file: `hostname`, or
+/// Removes settings from the text, which is TOML. They have the names of the file: `hostname`, or
 /// `network` for a whole section and `network.dns` for a part of one.
 ///
 /// # Errors
@@ -26,7 +26,7 @@ pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
                 None => config::KEYS.map(String::from).to_vec(),
             };
             let (file, known) = (layout::CONFIG_FILE, known.join(", "));
-            let told = format!("there is no setting {name:?} in {file}; there are {known}");
+            let told = format!("unknown setting {name:?} in {file}. Valid settings: {known}");
             return Err(DiskError::Refused(told));
         }
         text = without(&text, top, key)?;
@@ -61,10 +61,10 @@ fn without(text: &str, top: &str, key: Option<&str>) -> Result<String, DiskError
 }
 
 pub fn not_toml(error: toml_edit::TomlError) -> DiskError {
-    DiskError::Refused(format!("{} in it is no TOML: {error}", layout::CONFIG_FILE))
+    DiskError::Refused(format!("{} is not valid TOML: {error}", layout::CONFIG_FILE))
 }
 
-/// The positions of a section's entries with wanted names.
+/// Returns the positions of a section's entries with wanted names.
 fn entries(text: &str, section: &Table, wanted: impl Fn(&str) -> bool) -> Vec<Range<usize>> {
     let all = section.iter().filter(|(name, _)| wanted(name));
     all.filter_map(|(name, _)| section.get_key_value(name))
@@ -72,13 +72,13 @@ fn entries(text: &str, section: &Table, wanted: impl Fn(&str) -> bool) -> Vec<Ra
         .collect()
 }
 
-/// The range from a key to the end of its value.
+/// Returns the range from a key to the end of its value.
 fn lines(text: &str, key: &Key, item: &Item) -> Range<usize> {
     let start = key.span().map_or(text.len(), |span| span.start);
     start..item.span().map_or(start, |span| span.end)
 }
 
-/// Remove all lines that contain a part of these ranges.
+/// Removes all lines that contain a part of these ranges.
 fn cut(text: &str, places: Vec<Range<usize>>) -> String {
     let mut kept = String::with_capacity(text.len());
     let mut start = 0;
@@ -118,9 +118,9 @@ mod tests {
         assert_eq!(without(&["network"]), rest);
         assert_eq!(without(&["wifi", "wifi.ssid", "bramble.open-api", "token"]), text);
         let said = unset(text, &["hostnam".into()]).unwrap_err().to_string();
-        assert!(said.contains("\"hostnam\"") && said.contains("there are hostname, "), "{said}");
+        assert!(said.contains("\"hostnam\"") && said.contains("Valid settings: hostname, "), "{said}");
         let said = unset(text, &["wifi.pasword".into()]).unwrap_err().to_string();
-        assert!(said.ends_with("there are wifi.ssid, wifi.password, wifi.country"), "{said}");
+        assert!(said.ends_with("Valid settings: wifi.ssid, wifi.password, wifi.country"), "{said}");
         assert!(unset(text, &["hostname.x".into()]).is_err());
     }
 }

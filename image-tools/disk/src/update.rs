@@ -1,4 +1,4 @@
-//! Writes the file with which running nodes are updated to an image's system.
+//! Writes the update file that upgrades running nodes to an image's system.
 
 use super::board::Board;
 use super::error::{DiskError, Doing, at};
@@ -11,10 +11,10 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// Compression level of an update: higher ones take twice as long to save a fortieth.
+/// Higher compression levels take twice as long and save only 2.5%.
 const UPDATE_EFFORT: Compression = Compression::new(4);
 
-/// Write the used part of a disk's slot, which begins at `start`, compressed and after a header.
+/// Writes the used part of a disk's slot, which begins at `start`, compressed and after a header.
 ///
 /// # Errors
 /// The disk cannot be read, or the file cannot be written.
@@ -24,18 +24,18 @@ pub fn write(
     (disk, start, written): (&Path, u64, Written),
     path: &Path,
 ) -> Result<(), DiskError> {
-    let mut source = File::open(disk).doing(at("reading", disk))?;
+    let mut source = File::open(disk).doing(at("read", disk))?;
     let mut used = |sink: &mut dyn Write| {
         source.seek(SeekFrom::Start(start))?;
         io::copy(&mut (&source).take(written.used), sink)
     };
     let mut digest = Sha256::new();
-    used(&mut digest).doing(at("reading", disk))?;
-    let mut file = File::create(path).doing(at("writing", path))?;
-    file.seek(SeekFrom::Start(update::HEADER_BYTES as u64)).doing(at("writing", path))?;
+    used(&mut digest).doing(at("read", disk))?;
+    let mut file = File::create(path).doing(at("write", path))?;
+    file.seek(SeekFrom::Start(update::HEADER_BYTES as u64)).doing(at("write", path))?;
     let mut packer = DeflateEncoder::new(&mut file, UPDATE_EFFORT);
-    used(&mut packer).and_then(|_| packer.finish()).doing(at("writing", path))?;
-    let end = file.stream_position().doing(at("writing", path))?;
+    used(&mut packer).and_then(|_| packer.finish()).doing(at("write", path))?;
+    let end = file.stream_position().doing(at("write", path))?;
     let header = update::Header {
         version: version.into(),
         board: board.name().into(),
@@ -45,5 +45,5 @@ pub fn write(
         sha256: hex::encode(digest.finalize()),
     };
     let header = header.render().map_err(|error| DiskError::Refused(error.to_string()))?;
-    file.rewind().and_then(|()| file.write_all(&header)).doing(at("writing", path))
+    file.rewind().and_then(|()| file.write_all(&header)).doing(at("write", path))
 }

@@ -13,17 +13,17 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 const GIB: u64 = 1 << 30;
-/// Size of a machine's disk, of which only the written part takes space. Bytes.
+/// Size of a machine's disk, of which only the written part takes space, in bytes.
 pub const DISK_BYTES: u64 = 8 * GIB;
 
-/// What runs a box.
+/// A Vagrant provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Provider {
     Libvirt,
     Virtualbox,
 }
 
-/// Create a box from an image.
+/// Creates a box from an image.
 ///
 /// # Errors
 /// This is not an x86 image, or reading, writing or `qemu-img` failed.
@@ -33,27 +33,27 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
         .is_ok_and(|output| fs::canonicalize(image).is_ok_and(|i| i == output))
     {
         let text =
-            format!("{} is the image itself; write the box to another file", output.display());
+            format!("{} is the image itself. Write the box to another file", output.display());
         return Err(DiskError::Refused(text));
     }
     let release = release(image)?;
     if release.board != "x86" {
         let (path, board) = (image.display(), release.board);
-        return Err(DiskError::Refused(format!("{path} is for {board}; boxes are made of x86")));
+        return Err(DiskError::Refused(format!("{path} is built for {board}, but a box needs an x86 image")));
     }
-    let image_bytes = image.metadata().doing(at("reading", image))?.len();
+    let image_bytes = image.metadata().doing(at("read", image))?.len();
     if !bytes.is_multiple_of(GIB) || bytes < image_bytes {
         let least = image_bytes.div_ceil(GIB);
-        let text = format!("the disk of a box has whole gibibytes; write --size {least}G or more");
+        let text = format!("the disk size must be a whole number of GiB. Use --size {least}G or more");
         return Err(DiskError::Refused(text));
     }
     let gib = bytes / GIB;
     let within = output.parent().filter(|parent| !parent.as_os_str().is_empty());
     let work = Work::new(within.unwrap_or(Path::new(".")))?;
     let raw = work.path("raw");
-    fs::copy(image, &raw).doing(|| format!("copying {} to {}", image.display(), raw.display()))?;
-    let file = OpenOptions::new().write(true).open(&raw).doing(at("opening", &raw))?;
-    file.set_len(bytes).doing(at("writing", &raw))?;
+    fs::copy(image, &raw).doing(|| format!("failed to copy {} to {}", image.display(), raw.display()))?;
+    let file = OpenOptions::new().write(true).open(&raw).doing(at("open", &raw))?;
+    file.set_len(bytes).doing(at("write", &raw))?;
     let disk = work.path("box-disk");
     let (format, files) = match provider {
         Provider::Libvirt => (Format::Qcow2, libvirt(gib)),
@@ -61,8 +61,8 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
     };
     format.convert(&raw, &disk, &work)?;
     let made = work.path("box");
-    pack(&files, &disk, &made).doing(at("writing", output))?;
-    fs::rename(&made, output).doing(at("writing", output))
+    pack(&files, &disk, &made).doing(at("write", output))?;
+    fs::rename(&made, output).doing(at("write", output))
 }
 
 /// The files of a box: text, or (empty) the disk.
@@ -98,7 +98,7 @@ fn vagrantfile(provider: &str, more: &str) -> String {
     )
 }
 
-/// A machine for VirtualBox to import: a disk, a network card, and a serial port that is not used.
+/// Returns the OVF descriptor that VirtualBox imports.
 fn machine(bytes: u64) -> String {
     let item = |body: &str| format!("      <Item>{body}</Item>\n");
     let hardware = [
@@ -139,7 +139,7 @@ fn machine(bytes: u64) -> String {
     )
 }
 
-/// Write the archive without dates and names of users.
+/// Writes the archive without dates and names of users.
 fn pack(files: &Files, disk: &Path, output: &Path) -> std::io::Result<()> {
     let packer = GzBuilder::new().mtime(0).write(File::create(output)?, Compression::fast());
     let mut archive = tar::Builder::new(packer);

@@ -1,6 +1,6 @@
-//! Firmware for the Pi's wireless network: that of its chips, and the rules of each country.
+//! Wi-Fi firmware and the regulatory database for the Raspberry Pi.
 //!
-//! Packages choose between variants of a file by scripts, which do not run here.
+//! Packages select between variants of a file in their install scripts, which do not run here.
 
 use super::board::Board;
 use super::error::DiskError;
@@ -25,11 +25,11 @@ const NEEDED_PI_5: [(&str, &str); 3] = [
     ("brcm/brcmfmac43455-sdio.raspberrypi,5-model-b.txt", "5"),
     ("regulatory.db", "5"),
 ];
-/// Only the Pi's makers package this file; without it, a Zero 2 W has no network at all. The driver
-/// first looks for the name with the model.
+/// Only the Raspberry Pi vendor package this file; without it, a Zero 2 W has no network at all.
+/// The driver first looks for the name with the model.
 const ZERO_2_W: [&str; 2] =
     ["brcm/brcmfmac43430b0-sdio.raspberrypi,model-zero-2-w.bin", "brcm/brcmfmac43430b0-sdio.bin"];
-/// Endings of names between which a package's script chooses: those it uses, and the others.
+/// File name suffixes of the variants that an install script selects, and of those it skips.
 const CHOSEN: [&str; 2] = ["-standard", "-debian"];
 const NOT_CHOSEN: [&str; 2] = ["-minimal", "-upstream"];
 const LINKS_MAX: usize = 8;
@@ -43,8 +43,8 @@ enum File {
 /// Files by their path below `/lib/firmware`.
 type Files = BTreeMap<String, File>;
 
-/// Add the wireless firmware of unpacked `packages`, and of directories like `/lib/firmware` in
-/// `more`, to a root. Gives notes for the user.
+/// Adds the wireless firmware of unpacked `packages`, and of directories like `/lib/firmware` in
+/// `more`, to a root. Returns notes for the user.
 ///
 /// # Errors
 /// A model's firmware is missing, or a link to it is broken.
@@ -64,7 +64,7 @@ pub fn add(
     let needed: &[_] = if board == Board::Pi5 { &NEEDED_PI_5 } else { &NEEDED };
     for (name, models) in needed {
         if find(&files, name).is_none() {
-            let text = format!("the packages have no firmware {name} (Raspberry Pi {models})");
+            let text = format!("the packages do not contain firmware {name} (Raspberry Pi {models})");
             return Err(DiskError::Refused(text));
         }
     }
@@ -77,15 +77,15 @@ pub fn add(
         }
     }
     let note = format!(
-        "a Raspberry Pi Zero 2 W has no Wi-Fi with this image: {} is in the packages of Raspberry Pi \
-         OS only. Build there, or give its /lib/firmware with --firmware",
+        "a Raspberry Pi Zero 2 W has no Wi-Fi with this image, because only Raspberry Pi OS \
+         packages {}. Build on Raspberry Pi OS or pass its /lib/firmware with --firmware",
         ZERO_2_W[1]
     );
     let there = ZERO_2_W.iter().any(|name| find(&files, name).is_some());
     Ok((board == Board::Pi && !there).then_some(note).into_iter().collect())
 }
 
-/// Read the wanted files in a directory of firmware.
+/// Reads the wanted files in a directory of firmware.
 fn read(place: &Path, files: &mut Files) {
     for directory in DIRECTORIES {
         for entry in fs::read_dir(place.join(directory)).into_iter().flatten().flatten() {
@@ -112,12 +112,12 @@ fn is_wanted(name: &str) -> bool {
     wanted && !NOT_CHOSEN.iter().any(|ending| name.contains(ending))
 }
 
-/// The name that a package's script would have given to a file.
+/// Returns the name that a package's script would have given to a file.
 fn chosen(name: &str) -> String {
     CHOSEN.iter().fold(name.to_string(), |name, ending| name.replace(ending, ""))
 }
 
-/// The path of a link's target from the top: in `brcm`, `../cypress/a` is `cypress/a`.
+/// Resolves a link target relative to the firmware root: in `brcm`, `../cypress/a` is `cypress/a`.
 fn below(directory: &str, name: &str) -> String {
     let mut parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty()).collect();
     for part in name.split('/') {
@@ -130,7 +130,7 @@ fn below(directory: &str, name: &str) -> String {
     parts.join("/")
 }
 
-/// The file behind a name, after following links.
+/// Returns the file behind a name, after following links.
 fn find<'a>(files: &'a Files, name: &str) -> Option<&'a Path> {
     let mut name = name.to_string();
     for _ in 0..LINKS_MAX {

@@ -10,21 +10,21 @@ pub struct Work {
 }
 
 impl Work {
-    /// Create a directory below `within` that only this process uses.
+    /// Creates a directory below `within` that only this process uses.
     ///
     /// # Errors
     /// It cannot be created.
     pub fn new(within: &Path) -> Result<Work, DiskError> {
-        fs::create_dir_all(within).doing(at("making", within))?;
+        fs::create_dir_all(within).doing(at("create", within))?;
         clear_left(within);
         for number in 0.. {
             let top = within.join(format!("work-{}-{number}", std::process::id()));
             match fs::create_dir(&top) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                made => return made.doing(at("making", &top)).map(|()| Work { top }),
+                made => return made.doing(at("create", &top)).map(|()| Work { top }),
             }
         }
-        unreachable!("numbers do not end")
+        unreachable!("the range is unbounded")
     }
 
     pub fn top(&self) -> &Path {
@@ -35,17 +35,17 @@ impl Work {
         self.top.join(name)
     }
 
-    /// Create a directory in it.
+    /// Creates a directory in it.
     ///
     /// # Errors
     /// It cannot be created.
     pub fn directory(&self, name: &str) -> Result<PathBuf, DiskError> {
         let path = self.path(name);
-        fs::create_dir_all(&path).doing(at("making", &path)).map(|()| path)
+        fs::create_dir_all(&path).doing(at("create", &path)).map(|()| path)
     }
 }
 
-/// Remove directories left by processes that were killed.
+/// Removes directories left by processes that were killed.
 fn clear_left(within: &Path) {
     for entry in fs::read_dir(within).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();

@@ -1,4 +1,4 @@
-//! Which slot is started: GRUB's environment block, the Pi's `autoboot.txt`, kernel arguments.
+//! Boot slot selection: GRUB's environment block, the Pi's `autoboot.txt` and kernel arguments.
 
 use super::layout;
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,9 @@ const GRUB_TRY: &str = "try";
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum BootError {
-    #[error("'{0}' is no slot; slots are a and b")]
+    #[error("invalid slot '{0}': expected a or b")]
     Slot(String),
-    #[error("no GRUB environment block: it has {0} bytes and must have 1024, with GRUB's header")]
+    #[error("invalid GRUB environment block: found {0} bytes, expected 1024 with a GRUB header")]
     Grub(usize),
     #[error("the GRUB environment block is full")]
     Full,
@@ -76,12 +76,12 @@ impl FromStr for Slot {
     }
 }
 
-/// What the boot loader will do.
+/// The boot loader's slot selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// The slot that is started, except
+    /// The default slot.
     pub slot: Slot,
-    /// once this one.
+    /// A slot to boot once instead of the default.
     pub once: Option<Slot>,
 }
 
@@ -90,13 +90,13 @@ impl Choice {
         Choice { slot, once: None }
     }
 
-    /// The slot that is started next, and the choice after that, as grub.cfg decides.
+    /// Returns the slot that is started next, and the choice after that, as grub.cfg decides.
     pub fn next(self) -> (Slot, Choice) {
         (self.once.unwrap_or(self.slot), Choice::lasting(self.slot))
     }
 }
 
-/// Read GRUB's environment block. Damaged values are ignored: a node then starts slot A, as
+/// Reads GRUB's environment block. Damaged values are ignored: a node then starts slot A, as
 /// grub.cfg does without a value.
 ///
 /// # Errors
@@ -107,8 +107,8 @@ pub fn read_grub(block: &[u8]) -> Result<Choice, BootError> {
     Ok(Choice { slot: slot(GRUB_SLOT).unwrap_or(Slot::A), once: slot(GRUB_TRY) })
 }
 
-/// Write a choice into a block, and keep its other values; without a block, or with a damaged one,
-/// create a new one.
+/// Writes a choice into a block, and keeps its other values; without a block, or with a damaged
+/// one, creates a new one.
 ///
 /// # Errors
 /// The other values in the block leave no space.
@@ -141,15 +141,15 @@ fn grub_values(block: &[u8]) -> Result<BTreeMap<String, String>, BootError> {
         .collect())
 }
 
-/// Comment in `autoboot.txt` with the lasting slot.
+/// Comment in `autoboot.txt` with the default slot.
 const AUTOBOOT_BACK: &str = "# lasting: ";
 
 /// Size of `autoboot.txt`, also in format 1. Because it never changes, a new choice overwrites one
 /// sector, completely or not at all.
 const AUTOBOOT_BYTES: usize = 77;
 
-/// The Pi's `autoboot.txt`, for a kernel that cannot ask the firmware to try a slot: the slot to be
-/// tried is written as the one to start, and the system in it then writes the lasting one back.
+/// Returns the Pi's `autoboot.txt` for a kernel without `tryboot` support. The trial slot is
+/// written as the boot slot, and its system restores the default slot after booting.
 pub fn write_autoboot(choice: Choice) -> String {
     autoboot("", choice.next().0, "", choice.slot)
 }
@@ -168,7 +168,7 @@ fn autoboot(all: &str, next: Slot, more: &str, back: Slot) -> String {
     text + &"\n".repeat(gap)
 }
 
-/// The slot that `autoboot.txt` starts.
+/// Returns the slot that `autoboot.txt` starts.
 ///
 /// # Errors
 /// The text names no slot.
@@ -190,7 +190,7 @@ pub fn read_autoboot(text: &str) -> Result<Choice, BootError> {
     Ok(Choice { slot, once: (slot != next).then_some(next) })
 }
 
-/// The running slot, from the kernel's arguments.
+/// Returns the running slot, from the kernel's arguments.
 pub fn running_slot(arguments: &str) -> Option<Slot> {
     argument(arguments, layout::SLOT_ARGUMENT)?.parse().ok()
 }

@@ -1,7 +1,7 @@
 //! A node's `bramble.toml`, which the user edits on a PC after flashing.
 //!
-//! No mistake in it prevents a node from starting: invalid settings are ignored, and each is
-//! reported with its line and the right form. A node has no keyboard at which it could ask.
+//! Nodes are headless, so parsing never fails: invalid settings are ignored, and each is reported
+//! with its line number and the expected format.
 
 mod check;
 mod read;
@@ -38,7 +38,7 @@ const NETWORK: [&str; 4] = ["interface", "address", "gateway", "dns"];
 const SSH: [&str; 1] = ["keys"];
 const TLS: [&str; 1] = ["ca"];
 
-/// The keys in a section that [`KEYS`] names; `None`: the user chooses them.
+/// Returns the keys in a section that [`KEYS`] names; `None`: the user chooses them.
 pub fn parts(key: &str) -> Option<&'static [&'static str]> {
     match key {
         "wifi" => Some(&WIFI),
@@ -54,7 +54,7 @@ pub fn parts(key: &str) -> Option<&'static [&'static str]> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeConfig {
     pub hostname: Option<String>,
-    /// Only shown, without any effect.
+    /// For display only.
     pub cluster: Option<String>,
     pub token: Token,
     pub role: Role,
@@ -74,8 +74,8 @@ pub enum Token {
     #[default]
     None,
     Given(String),
-    /// A token was given, but is invalid. A node that founded a cluster of its own because of a
-    /// typing mistake could not join the right one afterwards, so it waits.
+    /// The token is invalid. The node waits, because if a typo made it bootstrap its own cluster it
+    /// could not join the intended one later.
     Refused,
 }
 
@@ -89,7 +89,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// bramble's verb for this role.
+    /// Returns the bramble subcommand for this role.
     pub fn verb(self) -> &'static str {
         match self {
             Role::Auto => "up",
@@ -110,7 +110,7 @@ pub struct Wifi {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
-    /// The network card with this address; all others use DHCP. None: the first card.
+    /// The interface that gets the static address; all others use DHCP. Defaults to the first.
     pub interface: Option<String>,
     /// Address and prefix length; none: from DHCP.
     pub address: Option<(Ipv4Addr, u8)>,
@@ -127,7 +127,7 @@ pub enum Setting {
 }
 
 impl fmt::Display for Setting {
-    /// Write the value as TOML.
+    /// Writes the value as TOML.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Setting::Text(text) => write!(f, "{}", quoted(text)),
@@ -137,7 +137,7 @@ impl fmt::Display for Setting {
     }
 }
 
-/// Write a text in TOML's form.
+/// Writes a text in TOML's form.
 pub fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -166,13 +166,13 @@ impl fmt::Display for Complaint {
 }
 
 impl NodeConfig {
-    /// Read the bytes of the file, in any text encoding of an editor. As [`NodeConfig::parse`].
+    /// Reads the bytes of the file, in any text encoding of an editor. As [`NodeConfig::parse`].
     pub fn read(bytes: &[u8]) -> (NodeConfig, Vec<Complaint>) {
         let text = text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
         NodeConfig::parse(&text)
     }
 
-    /// Read the file. Never fails: the second part lists what was ignored.
+    /// Reads the file. Never fails: the second part lists what was ignored.
     pub fn parse(text: &str) -> (NodeConfig, Vec<Complaint>) {
         let given = text;
         let (text, complaints) = read::repair(text);
@@ -189,7 +189,7 @@ impl NodeConfig {
         (config, reader.finish())
     }
 
-    /// The port of bramble's API.
+    /// Returns the port of bramble's API.
     pub fn api_port(&self) -> u16 {
         let address = match self.bramble.get("http") {
             Some(Setting::Text(address)) => address.as_str(),
@@ -198,14 +198,14 @@ impl NodeConfig {
         address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT)
     }
 
-    /// Whether other machines may use the API without authentication.
+    /// Returns whether other machines may use the API without authentication.
     pub fn has_open_api(&self) -> bool {
         self.bramble.get("open-api").is_some_and(|value| {
             matches!(value, Setting::Flag(true)) || *value == Setting::Text("true".into())
         })
     }
 
-    /// The content of bramble's own settings file. Empty if there are no settings for it.
+    /// Returns the content of bramble's own settings file. Empty if there are no settings for it.
     pub fn for_bramble(&self) -> String {
         let mut text = String::new();
         let mut add = |key: &str, value: &str| text.push_str(&format!("{key} = {value}\n"));
@@ -275,14 +275,14 @@ impl NodeConfig {
         }
     }
 
-    /// Report settings that do not fit together.
+    /// Reports settings that do not fit together.
     fn agree(&mut self, reader: &mut Reader<'_>) {
         if let (None, Some(gateway)) = (self.network.address, self.network.gateway) {
             reader.complain_at_key(
                 "gateway",
                 format!(
-                    "network.gateway is {gateway}, but there is no network.address; write both, or \
-                     neither for DHCP"
+                    "network.gateway is {gateway}, but network.address is not set; set \
+                     both, or neither for DHCP"
                 ),
             );
             self.network.gateway = None;
@@ -294,8 +294,8 @@ impl NodeConfig {
             reader.complain_at_key(
                 "gateway",
                 format!(
-                    "network.gateway is {gateway}; write another machine's address in the network \
-                     of {address}/{prefix}"
+                    "network.gateway is {gateway}; use another host's address in the \
+                     network of {address}/{prefix}"
                 ),
             );
             self.network.gateway = None;
@@ -304,8 +304,8 @@ impl NodeConfig {
             reader.complain_at_key(
                 "interface",
                 format!(
-                    "network.interface is \"{interface}\", but there is no network.address for it; \
-                     write both, or neither for DHCP"
+                    "network.interface is \"{interface}\", but network.address is not set; \
+                     set both, or neither for DHCP"
                 ),
             );
             self.network.interface = None;
@@ -325,8 +325,8 @@ impl Network {
     }
 }
 
-/// If one value is wrong, the whole section is ignored: without its password, the network would be
-/// treated as an open one.
+/// Parses `[wifi]`. An invalid SSID or password discards the whole section, because a network
+/// without its password would be treated as open.
 fn take_wifi(reader: &mut Reader<'_>, value: &Value<'_>) -> Option<Wifi> {
     let mut wifi = Wifi { ssid: String::new(), password: None, country: None };
     let mut good = true;
@@ -348,7 +348,7 @@ fn take_wifi(reader: &mut Reader<'_>, value: &Value<'_>) -> Option<Wifi> {
         }
     }
     if good && wifi.ssid.is_empty() {
-        let text = "wifi has no ssid; write the network's name, for example ssid = \"home\"";
+        let text = "wifi has no ssid; set the network name, for example ssid = \"home\"";
         reader.complain(value, text.into());
     }
     (good && !wifi.ssid.is_empty()).then_some(wifi)

@@ -1,9 +1,9 @@
-//! The messages on PID 1's socket: one line of JSON, and one line as the answer.
+//! The protocol on PID 1's control socket: one JSON line per request and one per response.
 
 use super::Slot;
 use serde::{Deserialize, Serialize};
 
-/// Longest line in either direction. Bytes.
+/// Longest line in either direction, in bytes.
 pub const LINE_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,8 +15,8 @@ pub enum Request {
     Stage {
         path: String,
     },
-    /// Start the spare slot once. `alone`: no client will confirm it, so the node does that itself
-    /// when its cluster sees it, and accepts tasks again unless its owner had `drained` it.
+    /// Boot the spare slot once. With `alone`, no client confirms the update: the node confirms it
+    /// after rejoining its cluster, and undrains itself unless the user had `drained` it.
     Try {
         #[serde(default)]
         alone: bool,
@@ -50,7 +50,7 @@ pub struct Slots {
     /// Version in the other slot; none if it has no complete system.
     #[serde(default)]
     pub spare_version: Option<String>,
-    /// Seconds until the node returns to the lasting slot, if the running one is being tried.
+    /// Seconds until the node returns to the default slot, if the running one is being tried.
     #[serde(default)]
     pub trial_seconds_left: Option<u64>,
     /// Whether an update is being written to the other slot.

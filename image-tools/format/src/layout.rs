@@ -17,11 +17,11 @@ pub const DATA_PARTITION: u32 = 4;
 pub const TYPE_FAT32: u8 = 0x0c;
 pub const TYPE_LINUX: u8 = 0x83;
 
-/// Default size of the configuration partition. Bytes.
+/// Default size of the configuration partition, in bytes.
 pub const CONFIG_BYTES: u64 = 64 << 20;
-/// Default size of each slot. Bytes.
+/// Default size of each slot, in bytes.
 pub const SLOT_BYTES: u64 = 128 << 20;
-/// Size of the data partition in an image, before the first boot grows it. Bytes.
+/// Size of the data partition in an image, before the first boot grows it, in bytes.
 pub const DATA_BYTES: u64 = 32 << 20;
 
 /// Volume labels. A slot's file system may have the label of either slot, because an update does

@@ -1,8 +1,8 @@
-//! What the program that builds an image and the node that starts from it have in common: the
-//! disk's layout, names of files, the node's `bramble.toml`, the choice and the content of slots.
+//! Formats shared by the image builder and the node: the disk layout, file names, the node's
+//! `bramble.toml`, the boot choice and slot contents.
 //!
-//! Pure: turns text and bytes into values. Files are opened and hardware is used only by the
-//! program that builds images (`disk`) and by PID 1 of a node (`init`).
+//! This crate only converts text and bytes. All I/O happens in the image builder (`disk`) and in
+//! the node's PID 1 (`init`).
 
 pub mod boot;
 pub mod config;

@@ -1,8 +1,8 @@
-//! Names for nodes whose user gives none.
+//! Default hostnames.
 
-/// The default name of a node: `bramble-` and four digits. They are the last four of its network
-/// card's own address, which is printed on a label and stays the same after flashing again. If no
-/// card has an own address (virtual machines share them), they come from the machine's random id.
+/// Returns `bramble-` and the last four digits of the MAC address, which is printed on a label and
+/// survives reflashing. Without a globally unique MAC address (VMs share theirs), the digits come
+/// from the random machine ID.
 pub fn default_hostname(card: Option<[u8; 6]>, machine_id: &str) -> String {
     let own = card.filter(|address| is_makers(*address));
     let digits = match own {
@@ -12,13 +12,13 @@ pub fn default_hostname(card: Option<[u8; 6]>, machine_id: &str) -> String {
     format!("bramble-{digits:0>4}")
 }
 
-/// Whether a maker assigned this address to a single card.
+/// Returns whether this is a universally administered unicast MAC address.
 fn is_makers(address: [u8; 6]) -> bool {
     const LOCAL_OR_GROUP: u8 = 0b11;
     address != [0; 6] && address[0] & LOCAL_OR_GROUP == 0
 }
 
-/// Read an address in the form of sysfs: `b8:27:eb:00:00:01`.
+/// Reads an address in the form of sysfs: `b8:27:eb:00:00:01`.
 pub fn card_address(text: &str) -> Option<[u8; 6]> {
     let mut address = [0; 6];
     let mut parts = text.trim().split(':');

@@ -26,7 +26,7 @@ impl Release {
         toml::from_str(text).map_err(|error| ReleaseError(error.message().into()))
     }
 
-    /// Write the text that [`Release::parse`] reads.
+    /// Writes the text that [`Release::parse`] reads.
     pub fn render(&self) -> String {
         let quoted = |text: &str| format!("\"{}\"", text.escape_default());
         let mut text = format!("version = {}\n", quoted(&self.version));

@@ -1,13 +1,14 @@
-//! An update file: a header, then the first part of a slot's FAT file system, compressed by
-//! deflate. It has only one digest: another checksum would take a small node seconds.
+//! The update file format: a header, then the used part of a slot's FAT file system, compressed
+//! with deflate. There is only one digest, because a second checksum would cost a small node
+//! seconds.
 //!
-//! Only the first part, up to the last used cluster: the rest is free, and free clusters may have
-//! any content. So the file for a slot of 128 MiB has a third of the size of its content.
+//! The data ends at the last used cluster, since free clusters may have any content. The file for a
+//! 128 MiB slot is about a third of the size of its content.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The header's size: the compressed data starts here. Bytes.
+/// The header's size: the compressed data starts here, in bytes.
 pub const HEADER_BYTES: usize = 4096;
 const MAGIC: &str = "# bramble node update 2\n";
 
@@ -15,9 +16,9 @@ const MAGIC: &str = "# bramble node update 2\n";
 pub enum UpdateError {
     #[error("not a bramble update file (`bramble-image build` writes one beside the image)")]
     Magic,
-    #[error("the update file's header is damaged: {0}")]
+    #[error("corrupt update file header: {0}")]
     Header(String),
-    #[error("the update file's header does not fit")]
+    #[error("update file header is too large")]
     Large,
 }
 
@@ -28,16 +29,16 @@ pub struct Header {
     pub board: String,
     /// Bytes after the header.
     pub length: u64,
-    /// Size of the uncompressed data. Bytes.
+    /// Size of the uncompressed data, in bytes.
     pub unpacked: u64,
-    /// Size of the whole file system, which must be that of the slot. Bytes.
+    /// Size of the whole file system, which must be that of the slot, in bytes.
     pub filesystem: u64,
     /// SHA-256 of the uncompressed data, in hexadecimal.
     pub sha256: String,
 }
 
 impl Header {
-    /// Read the first [`HEADER_BYTES`] of a file.
+    /// Reads the first [`HEADER_BYTES`] of a file.
     ///
     /// # Errors
     /// This is not an update file, or has a format that this program does not know.
@@ -46,17 +47,17 @@ impl Header {
         let text = text.strip_prefix(MAGIC.as_bytes()).ok_or(UpdateError::Magic)?;
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         let bad = |text: &str| UpdateError::Header(text.into());
-        let text = std::str::from_utf8(&text[..end]).map_err(|_| bad("it is no text"))?;
+        let text = std::str::from_utf8(&text[..end]).map_err(|_| bad("not valid UTF-8"))?;
         let header: Header = toml::from_str(text).map_err(|error| bad(error.message()))?;
         let digest =
             header.sha256.len() == 64 && header.sha256.bytes().all(|byte| byte.is_ascii_hexdigit());
         if !digest || header.unpacked == 0 || header.unpacked > header.filesystem {
-            return Err(bad("its numbers contradict each other"));
+            return Err(bad("invalid size or digest"));
         }
         Ok(header)
     }
 
-    /// Write the header that [`Header::parse`] reads.
+    /// Writes the header that [`Header::parse`] reads.
     ///
     /// # Errors
     /// The texts are too long.

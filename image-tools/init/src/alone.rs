@@ -1,5 +1,5 @@
-//! The update of the node on which the update program itself runs: the program ends with the
-//! restart, so it cannot confirm the new slot and let the node get tasks again.
+//! State for updating the node that runs the update client. The client exits with the reboot, so
+//! the node must confirm the new slot and undrain itself.
 
 use super::console::say;
 use super::identity::{own_dir, write_durably};
@@ -10,19 +10,19 @@ use std::fs;
 use std::io;
 
 const FILE: &str = "alone";
-/// This file exists if the node's owner has drained it. It is separate, because another version may
-/// have written the first file.
+/// Exists if the user had drained the node. This is a separate file because another version may
+/// have written `FILE`.
 const DRAINED_FILE: &str = "alone-drained";
 
-/// Record across the restart that this node has to confirm this slot itself, and whether its owner
-/// has `drained` it.
+/// Records across the reboot that this node must confirm `slot` itself, and whether the user had
+/// `drained` it.
 pub fn note(slot: Slot, drained: bool) {
     let write = |name, text: &str| write_durably(&own_dir().join(name), text.as_bytes());
     let noted = fs::create_dir_all(own_dir())
         .and_then(|()| if drained { write(DRAINED_FILE, "") } else { remove(DRAINED_FILE) })
         .and_then(|()| write(FILE, &slot.to_string()));
     if let Err(error) = noted {
-        say(&format!("nobody will confirm slot {slot}: {error}"));
+        say(&format!("failed to record slot {slot} for self-confirmation: {error}"));
     }
 }
 
@@ -33,12 +33,12 @@ fn remove(name: &str) -> io::Result<()> {
     }
 }
 
-/// The slot to be confirmed, even if another one runs now.
+/// Returns the slot to be confirmed, even if another one runs now.
 pub fn noted() -> Option<Slot> {
     fs::read_to_string(own_dir().join(FILE)).ok()?.trim().parse().ok()
 }
 
-/// Whether the node is to stay drained.
+/// Returns whether the node is to stay drained.
 pub fn stays_drained() -> bool {
     own_dir().join(DRAINED_FILE).exists()
 }
@@ -49,10 +49,10 @@ pub fn forget() {
     }
 }
 
-/// Name of the program that lets the node get tasks again.
+/// Name of the service that undrains the node.
 pub const OPEN: &str = "undrain";
 
-/// The program that lets the node get tasks again, by the id of its agent.
+/// Returns the service that undrains the agent with this ID.
 pub fn open(agent: &str) -> Spec {
     let command = [BRAMBLE, "undrain", agent].map(String::from).to_vec();
     Spec { once: true, logged: true, ..Spec::background(OPEN, command) }

@@ -1,5 +1,4 @@
-//! How bramble is started: its settings file, its arguments, and the images that were flashed with
-//! the node.
+//! Starts bramble: its settings file, its arguments and preloaded container images.
 
 use super::console::say;
 use super::fat;
@@ -16,18 +15,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
-/// Prefix in the names of the programs that load images.
+/// Name prefix of the services that load images.
 pub const LOAD: &str = "load ";
 /// Directory below the data directory that exists once the node belongs to a cluster.
 const IDENTITY: &str = "identity";
-/// bramble's name among PID 1's programs.
+/// bramble's service name.
 pub const NAME: &str = "bramble";
-/// A copy of the founding file for bramble, which removes it after use. So only PID 1 writes to the
-/// card.
+/// A copy of the bootstrap file for bramble, which removes it after use. So only PID 1 writes to
+/// the card.
 pub const FOUNDING_COPY: &str = "/run/founding.bramble";
 
-/// Read bramble's program into memory while drivers are loaded, so that it starts faster. Not with
-/// a single processor: reading also parts that are never needed would only delay the drivers.
+/// Reads the bramble binary into the page cache while drivers load, so that it starts faster.
+/// Skipped on a single CPU, where reading unneeded pages would only delay the drivers.
 pub fn read_ahead() {
     if thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
         return;
@@ -41,14 +40,14 @@ pub fn read_ahead() {
     let _ = thread::Builder::new().stack_size(64 << 10).spawn(read);
 }
 
-/// Let bramble check its settings, and leave out those that it refuses; gives its messages.
+/// Validates the settings with bramble, drops the rejected ones and returns the error messages.
 pub fn check(config: &mut NodeConfig) -> Vec<String> {
     let mut said = Vec::new();
     if refusal(&config.for_bramble()).is_none() {
         return said;
     }
     let bare = NodeConfig::default();
-    // Each setting alone, so that one error does not hide another.
+    // Validate each setting separately, so that one error does not hide another.
     let token = NodeConfig { token: config.token.clone(), ..bare.clone() };
     if let Some(reason) = refusal(&token.for_bramble()) {
         said.push(reason);
@@ -56,7 +55,7 @@ pub fn check(config: &mut NodeConfig) -> Vec<String> {
     }
     let attributes = NodeConfig { attributes: config.attributes.clone(), ..bare.clone() };
     if let Some(reason) = refusal(&attributes.for_bramble()) {
-        said.push(format!("{reason}; the attributes are left out"));
+        said.push(format!("{reason}; attributes ignored"));
         config.attributes.clear();
     }
     config.bramble.retain(|key, setting| {
@@ -64,14 +63,14 @@ pub fn check(config: &mut NodeConfig) -> Vec<String> {
         let alone = NodeConfig { bramble: alone, ..bare.clone() };
         let reason = refusal(&alone.for_bramble());
         if let Some(reason) = &reason {
-            said.push(format!("[bramble] {key} is left out: {reason}"));
+            said.push(format!("[bramble] {key} ignored: {reason}"));
         }
         reason.is_none()
     });
     said
 }
 
-/// bramble's message about a settings file, if it refuses it.
+/// Returns bramble's error message if it rejects a settings file.
 fn refusal(text: &str) -> Option<String> {
     if text.is_empty() {
         return None;
@@ -92,21 +91,21 @@ fn refusal(text: &str) -> Option<String> {
     }
 }
 
-/// Write bramble's settings file and return its command.
+/// Writes bramble's settings file and returns its command.
 pub fn prepare(settings: &Settings, shown: bool) -> Spec {
     let config = &settings.config;
     put(BRAMBLE_CONFIG, config.for_bramble(), 0o600);
     let mut command: Vec<String> =
         [BRAMBLE, config.role.verb(), "--data-dir", DATA_DIR].map(String::from).to_vec();
-    // A node that only runs apps cannot found a cluster.
+    // An agent cannot bootstrap a cluster.
     if config.role != Role::Agent && hand_over_founding(settings) {
         command.extend(["--founding".to_string(), FOUNDING_COPY.to_string()]);
     }
     Spec { name: NAME.into(), command, logged: true, shown, once: false }
 }
 
-/// Give bramble the founding file: from the card until it was used; from a CD, which cannot be
-/// changed, only while this node belongs to no cluster.
+/// Provides the bootstrap file to bramble. A file on the card is provided until it has been used; a
+/// file on a read-only CD only while the node has no cluster.
 fn hand_over_founding(settings: &Settings) -> bool {
     let card = || fs::read(fat::path(FOUNDING_FILE)).ok();
     let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();
@@ -116,18 +115,18 @@ fn hand_over_founding(settings: &Settings) -> bool {
     Path::new(FOUNDING_COPY).exists()
 }
 
-/// Remove the founding file from the card after bramble has used it and removed its copy.
+/// Removes the bootstrap file from the card after bramble has used it and removed its copy.
 pub fn settle_founding() {
     if fat::path(FOUNDING_FILE).exists() && !Path::new(FOUNDING_COPY).exists() {
         match fat::remove(FOUNDING_FILE) {
-            Ok(()) => say("the founding file was used and is removed from the card"),
-            Err(error) => say(&format!("{FOUNDING_FILE} was used; remove it by hand: {error}")),
+            Ok(()) => say("removed the used bootstrap file from the card"),
+            Err(error) => say(&format!("failed to remove the used {FOUNDING_FILE}: {error}. Remove it manually")),
         }
     }
 }
 
-/// The next image archive that was flashed with the node, if any is left. It is loaded only into
-/// this node's agent, from which others fetch the image.
+/// Returns the next preloaded image archive, if any. It is loaded only into this node's agent, from
+/// which other nodes fetch the image.
 pub fn preload(agent: Option<&str>) -> Option<(PathBuf, Spec)> {
     let entries = fs::read_dir(Path::new(DATA_DIR).join(PRELOAD_DIR)).ok()?;
     let path = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).min()?;

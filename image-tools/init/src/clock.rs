@@ -16,19 +16,19 @@ const POOL: &str = "pool.ntp.org";
 const NTP_PORT: u16 = 123;
 const DNS_PORT: u16 = 53;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// Pauses between two requests. The first ones are short, because DHCP usually completes within
-/// seconds and HTTPS pulls wait for the time.
+/// Retry delay bounds. The first retries are quick, because DHCP usually completes within seconds
+/// and HTTPS pulls wait for the clock.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const ASK_EVERY: Duration = Duration::from_secs(3600);
-/// A smaller error of the clock is not corrected. Seconds.
+/// Smaller clock offsets are not corrected, in seconds.
 const STEP_MIN: f64 = 0.5;
-/// From the start of NTP's time to that of Unix. Seconds.
+/// Seconds from the NTP epoch to the Unix epoch.
 const NTP_TO_UNIX: u64 = 2_208_988_800;
-/// File whose date is the last known time, for machines without a clock.
+/// File whose mtime is the last known time, for boards without a real-time clock.
 const FILE: &str = "clock";
 
-/// Set the clock to the last time that this node knew, if it is earlier: many boards have no clock.
+/// Advances the clock to the last saved time, because many boards have no real-time clock.
 pub fn go_on() {
     let kept = fs::metadata(own_dir().join(FILE)).and_then(|found| found.modified());
     let Ok(kept) = kept else { return };
@@ -37,7 +37,7 @@ pub fn go_on() {
     }
 }
 
-/// Request the time at intervals, on a thread of its own.
+/// Synchronizes the clock periodically on a background thread.
 pub fn follow() {
     let mut kept: Option<Instant> = None;
     let mut retry = RETRY_MIN;
@@ -52,7 +52,8 @@ pub fn follow() {
                 retry
             }
         };
-        // Also without an answer: after a restart, an inexact time is better than none.
+        // Save the time even without a response: after a reboot, an approximate time is better than
+        // none.
         if kept.is_none_or(|last| last.elapsed() >= ASK_EVERY) || pause == ASK_EVERY {
             let _ = write_durably(&own_dir().join(FILE), b"");
             kept = Some(Instant::now());
@@ -60,7 +61,7 @@ pub fn follow() {
         std::thread::sleep(pause);
     };
     if let Err(error) = std::thread::Builder::new().stack_size(64 << 10).spawn(run) {
-        say(&format!("the clock is not followed: {error}"));
+        say(&format!("failed to start clock synchronization: {error}"));
     }
 }
 
@@ -75,8 +76,8 @@ fn correct(offset: f64) {
         now.checked_sub(Duration::from_secs_f64(-offset))
     };
     match right.ok_or(io::ErrorKind::InvalidData.into()).and_then(set) {
-        Ok(()) => say(&format!("the clock was off by {offset:.1} s and is set")),
-        Err(error) => say(&format!("setting the clock: {error}")),
+        Ok(()) => say(&format!("the clock was off by {offset:.1} s and has been corrected")),
+        Err(error) => say(&format!("failed to set the clock: {error}")),
     }
 }
 
@@ -85,7 +86,7 @@ fn set(time: SystemTime) -> io::Result<()> {
     sys::set_clock(since.as_secs() as i64, i64::from(since.subsec_micros()))
 }
 
-/// By how many seconds the clock is behind, according to the first server that answers.
+/// Returns how many seconds the clock is behind, according to the first server that responds.
 fn ask_all() -> Option<f64> {
     let leases = Lease::all();
     let given = leases.iter().flat_map(|(_, lease)| lease.ntp.clone());
@@ -106,11 +107,11 @@ fn socket(server: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Ask one server (RFC 4330).
+/// Queries one SNTP server (RFC 4330).
 fn ask(server: IpAddr) -> io::Result<f64> {
     let socket = socket((server, NTP_PORT).into())?;
     let mut question = [0; 48];
-    // Version 4, client. The transmit time is a number that nobody else can guess.
+    // Version 4, client mode. The transmit timestamp serves as a nonce.
     question[0] = 0x23;
     let sent = SystemTime::now();
     let nonce = sent.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
@@ -126,14 +127,14 @@ fn ask(server: IpAddr) -> io::Result<f64> {
         .ok_or(io::ErrorKind::InvalidData.into())
 }
 
-/// The time in an answer, in seconds since 1970.
+/// Returns the time in a response, in seconds since 1970.
 fn time(answer: &[u8], nonce: &[u8]) -> Option<f64> {
     const SERVER: u8 = 4;
     const UNSYNCHRONIZED: u8 = 3;
     if answer.len() < 48 || &answer[24..32] != nonce || answer[0] & 7 != SERVER {
         return None;
     }
-    // Stratum 0 is a refusal; with 16, the server itself does not know the time.
+    // Stratum 0 is a kiss-o'-death packet; 16 means that the server is unsynchronized.
     if answer[0] >> 6 == UNSYNCHRONIZED || !(1..16).contains(&answer[1]) {
         return None;
     }
@@ -148,8 +149,8 @@ fn time(answer: &[u8], nonce: &[u8]) -> Option<f64> {
     Some((seconds - NTP_TO_UNIX) as f64 + fraction as f64 / (1u64 << 32) as f64)
 }
 
-/// The addresses of a name, from the first name server that answers. The C library's resolver loads
-/// other libraries at run time, which a static program cannot do.
+/// Resolves a name with the first DNS server that responds. The C library's resolver loads
+/// libraries at run time, which a static binary cannot do.
 fn resolve(name: &str) -> Option<Vec<IpAddr>> {
     let text = fs::read_to_string(RESOLV_CONF).ok()?;
     let servers = text.lines().filter_map(|line| line.strip_prefix("nameserver "));
@@ -176,7 +177,7 @@ fn query(server: IpAddr, name: &str) -> io::Result<Vec<IpAddr>> {
     Ok(addresses(&answer[..count], &question).unwrap_or_default())
 }
 
-/// The IPv4 addresses in an answer (RFC 1035).
+/// Returns the IPv4 addresses in a DNS response (RFC 1035).
 fn addresses(answer: &[u8], question: &[u8]) -> Option<Vec<IpAddr>> {
     const ADDRESS: u16 = 1;
     if answer.get(..2)? != &question[..2] {
@@ -196,7 +197,7 @@ fn addresses(answer: &[u8], question: &[u8]) -> Option<Vec<IpAddr>> {
     Some(found)
 }
 
-/// The end of a name: after a zero, or after a pointer to the rest.
+/// Returns the end of a name: after a zero, or after a pointer to the rest.
 fn after_name(message: &[u8], mut at: usize) -> Option<usize> {
     loop {
         match *message.get(at)? {

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 /// that is the serial port, but users look at the screen.
 static OTHERS: OnceLock<Vec<File>> = OnceLock::new();
 
-/// Print one line on all consoles. Never fails, also without a console.
+/// Prints one line on all consoles. Never fails, also without a console.
 pub fn say(text: &str) {
     say_raw(&format!("bramble: {text}"));
 }
@@ -23,7 +23,7 @@ pub fn say_raw(text: &str) {
     }
 }
 
-/// Make the console this process's standard input, output and error.
+/// Makes the console this process's standard input, output and error.
 pub fn open() {
     let open = |path: &str| OpenOptions::new().read(true).write(true).open(path);
     if let Ok(console) = open("/dev/console") {

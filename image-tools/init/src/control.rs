@@ -1,4 +1,4 @@
-//! PID 1's socket, which only root may use. Each connection has one request line and one answer.
+//! PID 1's root-only control socket. Each connection carries one request line and one response.
 
 use super::console::say;
 use bramble_image_format::control::{LINE_BYTES_MAX, Reply, Request};
@@ -12,20 +12,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::time::Duration;
 
-/// Most connections at once; further ones are closed without an answer.
+/// Maximum concurrent connections; further ones are closed without a response.
 const CONNECTIONS_MAX: usize = 8;
-/// Longest wait for the request line, which comes from this machine.
+/// Timeout for reading the request line from a local client.
 const READ_MAX: Duration = Duration::from_secs(5);
-/// Most requests that wait for the main loop.
+/// Maximum number of requests that wait for the main loop.
 const WAITING_MAX: usize = CONNECTIONS_MAX;
 
-/// A request, and the channel for its answer.
+/// A request and the channel for its response.
 pub struct Asked {
     pub request: Request,
     pub reply: Sender<Reply>,
 }
 
-/// Start to listen. `wake` is written to when there is a request for the main loop.
+/// Starts to listen. `wake` is written to when there is a request for the main loop.
 ///
 /// # Errors
 /// The socket cannot be created.
@@ -70,8 +70,8 @@ fn serve(stream: &UnixStream, sender: &SyncSender<Asked>, wake: &io::PipeWriter)
             if !sent || wake.write_all(&[1]).is_err() {
                 return;
             }
-            // The sender is dropped if the machine goes down before the answer.
-            answer.recv().unwrap_or(Reply::Refused("the node goes down".into()))
+            // The sender is dropped if the node shuts down before responding.
+            answer.recv().unwrap_or(Reply::Refused("the node is shutting down".into()))
         }
         Err(error) => Reply::Refused(error.to_string()),
     };
@@ -79,7 +79,7 @@ fn serve(stream: &UnixStream, sender: &SyncSender<Asked>, wake: &io::PipeWriter)
     line.push(b'\n');
     let mut stream = stream;
     if let Err(error) = stream.write_all(&line) {
-        say(&format!("answering on {SOCKET}: {error}"));
+        say(&format!("failed to respond on {SOCKET}: {error}"));
     }
 }
 

@@ -17,7 +17,7 @@ use thiserror::Error;
 const E2FSCK: &str = "/sbin/e2fsck";
 /// Exit code of e2fsck(8): errors were left uncorrected.
 const UNCORRECTED: i32 = 4;
-/// The data partition ends at a multiple of this. Sectors.
+/// The data partition ends at a multiple of this, in sectors.
 const END_ALIGN: u64 = 2048;
 /// Largest number of sectors in an MBR.
 const MBR_SECTORS_MAX: u64 = u32::MAX as u64;
@@ -25,13 +25,13 @@ const MBR_SECTORS_MAX: u64 = u32::MAX as u64;
 #[derive(Debug, Error)]
 pub enum DataError {
     #[error(
-        "the data partition {device} is damaged ({reason}); nothing on it was changed further. \
-         Flash the card anew, or repair it on another machine with e2fsck"
+        "the data partition {device} is corrupt ({reason}) and was not modified further. \
+         Reflash the card, or repair it with e2fsck on another computer"
     )]
     Damaged { device: String, reason: String },
 }
 
-/// Mount the data partition, after repairing it if necessary.
+/// Mounts the data partition, after repairing it if necessary.
 ///
 /// # Errors
 /// It can neither be mounted nor repaired. It is never formatted, because it may contain the only
@@ -39,11 +39,11 @@ pub enum DataError {
 pub fn attach(disk: &Disk) -> Result<(), DataError> {
     let device = disk.partition(DATA_PARTITION);
     if has_errors(&device) {
-        say("the data partition noted errors; checking it");
+        say("data partition has errors, running e2fsck");
         check(&device);
     }
     if let Err(first) = try_mount(&device) {
-        say(&format!("the data partition cannot be mounted ({first}); checking it"));
+        say(&format!("failed to mount the data partition ({first}), running e2fsck"));
         check(&device);
         try_mount(&device).map_err(|error| DataError::Damaged {
             device: device.display().to_string(),
@@ -51,7 +51,7 @@ pub fn attach(disk: &Disk) -> Result<(), DataError> {
         })?;
     }
     if let Err(error) = grow(disk) {
-        say(&format!("the data partition could not be grown: {error}"));
+        say(&format!("failed to grow the data partition: {error}"));
     }
     Ok(())
 }
@@ -61,7 +61,7 @@ fn try_mount(device: &Path) -> nix::Result<()> {
     mount(Some(device), DATA_DIR, Some("ext4"), flags, Some("errors=remount-ro"))
 }
 
-/// Repair the file system, first only safe corrections, then all.
+/// Repairs the file system, first only safe corrections, then all.
 fn check(device: &Path) {
     for how in ["-p", "-y"] {
         match Command::new(E2FSCK).arg(how).arg(device).status() {
@@ -115,7 +115,7 @@ fn has_errors(device: &Path) -> bool {
     Superblock::read(device).is_ok_and(|found| found.errors)
 }
 
-/// The number of sectors that the data partition should have, if it has fewer.
+/// Returns the number of sectors that the data partition should have, if it has fewer.
 fn target(mbr: &Mbr, disk_sectors: u64) -> Option<u64> {
     let entry = mbr.entry(DATA_PARTITION);
     let end = disk_sectors.min(MBR_SECTORS_MAX) / END_ALIGN * END_ALIGN;

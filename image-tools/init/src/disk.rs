@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 const MBR_BYTES: usize = 512;
 /// The first of four entries of 16 bytes.
 const MBR_ENTRIES: usize = 446;
-/// Positions and lengths of the labels of FAT32 and ext4, from the start of the file system. Bytes.
+/// Positions and lengths of the labels of FAT32 and ext4, from the start of the file system, in
+/// bytes.
 const FAT_LABEL: (u64, usize) = (71, 11);
 const EXT4_LABEL: (u64, usize) = (1024 + 0x78, 16);
 
-/// An entry of a partition table. Sectors.
+/// An entry of a partition table, in sectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub kind: u8,
@@ -31,7 +32,7 @@ impl Mbr {
         (sector[MBR_BYTES - 2..] == [0x55, 0xaa]).then_some(Mbr(sector))
     }
 
-    /// The entry of a partition, counted from 1.
+    /// Returns the entry of a partition, counted from 1.
     pub fn entry(&self, number: u32) -> Entry {
         let entry = &self.0[MBR_ENTRIES + 16 * (number as usize - 1)..][..16];
         let word = |at: usize| {
@@ -40,13 +41,13 @@ impl Mbr {
         Entry { kind: entry[4], start: word(8), count: word(12) }
     }
 
-    /// Whether the partitions are the four of a node.
+    /// Returns whether the partitions are the four of a node.
     fn is_ours(&self) -> bool {
         let kinds = [1, 2, 3, 4].map(|number| self.entry(number).kind);
         kinds == [TYPE_FAT32, TYPE_FAT32, TYPE_FAT32, TYPE_LINUX]
     }
 
-    /// Change the length of a partition. Sectors.
+    /// Changes the length of a partition, in sectors.
     pub fn set_count(&mut self, number: u32, count: u32) {
         let at = MBR_ENTRIES + 16 * (number as usize - 1) + 12;
         self.0[at..at + 4].copy_from_slice(&count.to_le_bytes());
@@ -80,7 +81,7 @@ impl Disk {
         Path::new("/dev").join(format!("{}{between}{number}", self.0))
     }
 
-    /// The disk's size. Sectors.
+    /// Returns the disk's size, in sectors.
     pub fn sectors(&self) -> io::Result<u64> {
         let path = format!("/sys/class/block/{}/size", self.0);
         fs::read_to_string(path)?.trim().parse().map_err(io::Error::other)
@@ -92,15 +93,16 @@ impl Disk {
         Mbr::parse(sector).ok_or_else(|| io::Error::other("no partition table"))
     }
 
-    /// Write the partition table: one sector, which a disk writes completely or not at all.
+    /// Writes the partition table: one sector, which a disk writes completely or not at all.
     pub fn write_mbr(&self, mbr: &Mbr) -> io::Result<()> {
         let mut disk = OpenOptions::new().write(true).open(self.path())?;
         disk.write_all(mbr.bytes())?;
         disk.sync_all()
     }
 
-    /// Whether `bramble-image` has made this disk: by its partitions, and by one of the labels that
-    /// it sets. The user may have changed the first label, and the other one may be damaged.
+    /// Returns whether `bramble-image` created this disk, based on its partitions and one of its
+    /// labels. Either label suffices, because the user may have changed the first and the other may
+    /// be corrupt.
     fn is_ours(&self) -> bool {
         let Ok(mbr) = self.read_mbr() else { return false };
         let label = |number, place| self.label(mbr.entry(number).start, place);
@@ -119,7 +121,7 @@ impl Disk {
     }
 }
 
-/// The disks of this machine; first those from which a board usually starts.
+/// Returns the host's disks, with the usual boot devices first.
 pub fn disks() -> Vec<String> {
     const FIRST: [&str; 5] = ["mmcblk", "nvme", "vd", "sd", "xvd"];
     let Ok(entries) = fs::read_dir("/sys/block") else { return Vec::new() };
@@ -135,7 +137,7 @@ pub fn disks() -> Vec<String> {
     found.into_iter().map(|(_, name)| name).collect()
 }
 
-/// The node's disk, if it has been found already.
+/// Returns the node's disk, if it has been found already.
 pub fn find() -> Option<Disk> {
     let ours = |disk: &Disk| disk.is_ours() && disk.partition(DATA_PARTITION).exists();
     disks().into_iter().map(Disk).find(ours)

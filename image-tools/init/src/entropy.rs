@@ -1,10 +1,10 @@
-//! Provides random numbers soon after the start. On processors without an instruction for them
-//! (older PCs, QEMU's simplest), the kernel has none for minutes, and every key and session waits
-//! for them: a static program polls `/dev/random`, which does not make the kernel collect any.
+//! Provides entropy early in boot. On CPUs without a random number instruction (older PCs, QEMU's
+//! default), the kernel has none for minutes, and every key and session blocks: a static binary
+//! polls `/dev/random`, which does not make the kernel collect entropy.
 //!
-//! Each boot stores a seed for the next one, for processors whose counter is too coarse to be
-//! measured. The seed is removed before use, so that it is never used twice, and mixed with data of
-//! this machine, so that a copied card gives other numbers.
+//! Each boot saves a seed for the next one, for CPUs whose cycle counter is too coarse for jitter
+//! entropy. The seed is deleted before use so that it is never reused, and mixed with hardware
+//! identifiers so that a cloned card produces different numbers.
 
 use super::console::say;
 use super::identity::{hardware, own_dir, write_durably};
@@ -19,11 +19,11 @@ use std::thread;
 use std::time::Duration;
 
 const FILE: &str = "seed";
-/// The kernel needs less than a second to measure a processor.
+/// The kernel needs less than a second to collect jitter entropy.
 const TELL_AFTER: Duration = Duration::from_secs(5);
 
-/// Give the stored seed to the kernel, make the kernel collect more, and store a seed for the next
-/// start. Nothing waits for this.
+/// Gives the stored seed to the kernel, makes the kernel collect more, and stores a seed for the
+/// next start. Nothing waits for this.
 pub fn gather() {
     let run = || {
         // Signals must go to PID 1's main loop.
@@ -31,13 +31,13 @@ pub fn gather() {
         if let Some(seed) = take(&own_dir().join(FILE)) {
             let mixed = Sha256::new().chain_update(seed).chain_update(hardware()).finalize();
             if let Err(error) = sys::credit(&mixed.into()) {
-                say(&format!("the kept random numbers are of no use: {error}"));
+                say(&format!("failed to use the saved random seed: {error}"));
             }
         }
         let (ready, waits) = channel();
         let told = thread::Builder::new().stack_size(64 << 10).spawn(move || {
             if waits.recv_timeout(TELL_AFTER) == Err(RecvTimeoutError::Timeout) {
-                say("waiting for random numbers: this processor has none of its own");
+                say("waiting for entropy: this CPU has no random number generator");
             }
         });
         keep(true);
@@ -47,11 +47,11 @@ pub fn gather() {
         }
     };
     if let Err(error) = thread::Builder::new().stack_size(64 << 10).spawn(run) {
-        say(&format!("no random numbers are gathered: {error}"));
+        say(&format!("failed to start entropy collection: {error}"));
     }
 }
 
-/// Store a seed for the next start: with `wait`, as soon as there are random numbers; otherwise
+/// Stores a seed for the next start: with `wait`, as soon as there are random numbers; otherwise
 /// only if there are some now.
 pub fn keep(wait: bool) {
     let path = own_dir().join(FILE);
@@ -64,7 +64,7 @@ pub fn keep(wait: bool) {
     }
 }
 
-/// Read a seed and remove it. If it cannot be removed, it is not used, because it might be used
+/// Reads a seed and removes it. If it cannot be removed, it is not used, because it might be used
 /// again.
 fn take(path: &Path) -> Option<Seed> {
     let seed = fs::read(path).ok()?;

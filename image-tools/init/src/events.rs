@@ -1,4 +1,4 @@
-//! Messages of the kernel about devices that are added or removed.
+//! Kernel uevents for added and removed devices.
 
 use super::sys;
 use nix::sys::socket::{MsgFlags, recv, setsockopt, sockopt::RcvBufForce};
@@ -8,7 +8,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 /// The group with the kernel's own messages; udev repeats them in another one.
 const KERNEL_GROUP: u32 = 1;
 const MESSAGE_BYTES_MAX: usize = 8192;
-/// Most bytes of waiting messages while the drivers for all devices are loaded at the start.
+/// Maximum number of bytes of waiting messages while the drivers for all devices are loaded at the
+/// start.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// A device was added or removed.
@@ -33,7 +34,7 @@ impl Events {
         Ok(Events(socket))
     }
 
-    /// The next message, or none if no message is waiting.
+    /// Returns the next message, or none if no message is waiting.
     pub fn next(&self) -> Option<Event> {
         let mut message = [0; MESSAGE_BYTES_MAX];
         loop {

@@ -40,12 +40,12 @@ fn remount(flags: MsFlags) -> io::Result<()> {
     Ok(mount(None::<&str>, BOOT_DIR, None::<&str>, flags, None::<&str>)?)
 }
 
-/// The path of a file on the configuration partition.
+/// Returns the path of a file on the configuration partition.
 pub fn path(name: &str) -> PathBuf {
     Path::new(BOOT_DIR).join(name)
 }
 
-/// Write `bytes` to a file on the configuration partition: completely, or not at all.
+/// Writes `bytes` to a file on the configuration partition: completely, or not at all.
 ///
 /// # Errors
 /// The partition is not mounted, full, or cannot be written; the file is unchanged.
@@ -60,7 +60,7 @@ pub fn write(name: &str, bytes: &[u8]) -> io::Result<()> {
     written
 }
 
-/// Remove a file from the configuration partition.
+/// Removes a file from the configuration partition.
 ///
 /// # Errors
 /// The partition cannot be written.

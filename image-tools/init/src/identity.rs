@@ -1,7 +1,7 @@
-//! A node's identity: its machine id and its name.
+//! A node's machine ID and default hostname.
 //!
-//! Cards are copied. With a copied id, DHCP servers and users would take two machines for one. So
-//! the id is stored with a digest of the hardware, and replaced if that is different.
+//! SD cards get cloned, and DHCP servers and users would mistake two hosts with the same ID for
+//! one. The ID is therefore stored with a hardware digest, and replaced when the digest changes.
 
 use super::console::say;
 use bramble_image_format::layout::{DATA_DIR, NODE_DIR};
@@ -33,7 +33,7 @@ pub struct MachineId {
 }
 
 impl MachineId {
-    /// Read the id, or create one. Without a data partition it lasts only until the next boot.
+    /// Reads the id, or creates one. Without a data partition it lasts only until the next boot.
     pub fn settle() -> MachineId {
         let path = own_dir().join(FILE);
         let hardware = hardware();
@@ -50,21 +50,21 @@ impl MachineId {
             write_durably(&path, format!("{id} {hardware}\n").as_bytes())
         };
         if let Err(error) = keep() {
-            say(&format!("the machine id could not be kept: {error}"));
+            say(&format!("failed to save the machine ID: {error}"));
         }
         MachineId { id, moved: kept.is_some() }
     }
 }
 
-/// The id, and the digest of the hardware on which it was created.
+/// Returns the id, and the digest of the hardware on which it was created.
 fn parse(text: &str) -> Option<(&str, &str)> {
     let (id, hardware) = text.trim_end().split_once(' ')?;
     let good = |text: &str| text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
     (good(id) && good(hardware)).then_some((id, hardware))
 }
 
-/// A digest of this machine's serial numbers, or without any, of its network cards. Not always of
-/// the cards: a driver may load slowly, and the digest would then differ between starts.
+/// Returns a digest of the host's serial numbers or, if it has none, of its MAC addresses. MAC
+/// addresses are only a fallback because a slow driver would change the digest between boots.
 pub fn hardware() -> String {
     let mut hash = Sha256::new();
     let serials = SERIALS.map(|path| fs::read(path).unwrap_or_default());
@@ -73,7 +73,7 @@ pub fn hardware() -> String {
         hash.update(serial);
         hash.update([0]);
     }
-    // Cards on USB may be removed.
+    // USB adapters may be unplugged.
     let built_in = cards().into_iter().filter(|(path, _)| !path.contains("/usb"));
     for (_, address) in built_in.filter(|_| serials.is_empty()) {
         hash.update(address);
@@ -81,7 +81,7 @@ pub fn hardware() -> String {
     hex(&hash.finalize()[..16])
 }
 
-/// Makers that set no serial number write zeros, or words.
+/// Returns whether a serial number is real. Vendors that set none write zeros or placeholder text.
 fn is_given(serial: &[u8]) -> bool {
     let digits = serial.iter().filter(|byte| byte.is_ascii_digit());
     digits.clone().any(|digit| *digit != b'0') && digits.count() >= 4
@@ -100,7 +100,7 @@ fn cards() -> Vec<(String, [u8; 6])> {
     found
 }
 
-/// The default name of a node: stored, because network cards may change.
+/// Returns the default name of a node: stored, because network interfaces may change.
 pub fn hostname(machine: &MachineId) -> String {
     let path = own_dir().join(NAME_FILE);
     let kept = fs::read_to_string(&path).ok().filter(|name| !machine.moved && !name.is_empty());
@@ -133,7 +133,7 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Write a file on the data partition so that after a power cut either the old or the new one
+/// Writes a file on the data partition so that after a power cut either the old or the new one
 /// exists.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     use std::io::Write;

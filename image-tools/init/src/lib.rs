@@ -1,9 +1,9 @@
-//! PID 1 of a node: starts everything from the kernel to bramble, and stops it in order.
+//! PID 1 of a node: boots the system up to bramble and shuts it down cleanly.
 //!
-//! In the initramfs ([`stage1`]) it finds the disk and the root of the running slot. There
-//! ([`node`]) it mounts file systems, sets the name, connects to the network, starts bramble and
-//! keeps it running. It is small and has no async runtime, because it is the only process that must
-//! not fail. It decides nothing about the cluster.
+//! In the initramfs ([`stage1`]) it finds the disk and the running slot's root. In that root
+//! ([`node`]) it mounts file systems, sets the hostname, configures the network, and starts and
+//! supervises bramble. It is small and has no async runtime, because it is the only process that
+//! must not fail. It makes no cluster decisions.
 
 mod alone;
 mod bramble;
@@ -36,25 +36,25 @@ use std::time::Duration;
 
 /// The directories with programs.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
-/// How long a message can be read before the kernel restarts the machine.
+/// Time to read an error on the console before the kernel reboots.
 const READ_TIME: Duration = Duration::from_secs(5);
 
-/// Run the part that the arguments select. Gives an exit code, except as PID 1: if that ends, the
-/// kernel panics and restarts the machine.
+/// Runs the mode that the arguments select and returns an exit code. If PID 1 exits, the kernel
+/// panics and reboots.
 pub fn main() -> i32 {
     let arguments: Vec<String> = std::env::args().collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words[..] {
         [net::dhcp::EVENT, event, ..] => net::dhcp::event(event),
         _ if std::process::id() != 1 => {
-            say("this is a node's PID 1; it does nothing as any other process");
+            say("bramble-init must run as PID 1");
             1
         }
         [_, "node", disk, slot] => node::run(disk, slot),
         _ => {
             let error = stage1::run();
             say(&error);
-            say("restarting");
+            say("rebooting");
             std::thread::sleep(READ_TIME);
             1
         }

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 /// by the kernel when they appear.
 const DEPTH_MAX: usize = 4;
 
-/// Load the modules of a list of paths in its order; those after the marked line only until the
-/// disk is `there`, because every driver takes time. Errors are ignored: a module may find no
-/// device, or not fit this kernel.
+/// Loads the listed modules in order. Those after the marker line are loaded only until `there`
+/// reports the disk, because every driver takes time. Errors are not fatal: a module may find no
+/// device or not match this kernel.
 pub fn load_list(list: &Path, there: impl Fn() -> bool) {
     let Ok(text) = fs::read_to_string(list) else { return };
     let mut needed = true;
@@ -37,10 +37,10 @@ fn load_file(path: &Path) -> io::Result<()> {
     sys::load_module(&File::open(path)?, c"")
 }
 
-/// Report an error, except "no such device", the usual answer of a driver without its hardware.
+/// Logs an error other than `ENODEV`, which a driver returns when its hardware is absent.
 fn tell(path: &str, error: &io::Error) {
     if error.raw_os_error() != Some(libc::ENODEV) {
-        say(&format!("module {path}: {error}"));
+        say(&format!("failed to load module {path}: {error}"));
     }
 }
 
@@ -60,7 +60,7 @@ pub struct Modules {
 }
 
 impl Modules {
-    /// Read the lists of the running kernel; without them, no modules are loaded.
+    /// Reads the lists of the running kernel; without them, no modules are loaded.
     pub fn open() -> Self {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let dir = Path::new("/lib/modules").join(release.trim());
@@ -91,8 +91,8 @@ impl Modules {
         modules
     }
 
-    /// Load a module and its dependencies, by name or alias. Unknown ones are built into the kernel
-    /// or missing.
+    /// Loads a module and its dependencies, by name or alias. Unknown ones are built into the
+    /// kernel or missing.
     pub fn load(&mut self, wanted: &str) {
         if !self.asked.insert(wanted.into()) {
             return;
@@ -108,7 +108,7 @@ impl Modules {
         }
     }
 
-    /// Load the modules of a list of names.
+    /// Loads the modules of a list of names.
     pub fn load_names(&mut self, list: &str) {
         let text = fs::read_to_string(list).unwrap_or_default();
         let names = text.lines().map(str::trim);
@@ -126,7 +126,7 @@ impl Modules {
         fits.map(|(_, name)| name.clone()).collect()
     }
 
-    /// Append the files of a module that were not added before, each after its dependencies.
+    /// Appends the files of a module that were not added before, each after its dependencies.
     fn order(&mut self, name: &str, files: &mut Vec<String>) {
         if !self.loaded.insert(name.to_string()) {
             return;
@@ -143,7 +143,7 @@ impl Modules {
         files.push(file);
     }
 
-    /// Load the drivers of all present devices, and of those that appear behind them: for example,
+    /// Loads the drivers of all present devices, and of those that appear behind them: for example,
     /// a disk controller finds a CD drive, which has its own driver.
     pub fn coldplug(&mut self) {
         for _ in 0..DEPTH_MAX {
@@ -159,8 +159,8 @@ impl Modules {
     }
 }
 
-/// The aliases of all devices' drivers. Most devices are on a bus, and only these few classes have
-/// aliases besides. Searching all of `/sys/devices` takes ten times as long.
+/// Returns the aliases of all devices' drivers. Most devices are on a bus, and only these few
+/// classes have aliases besides. Searching all of `/sys/devices` takes ten times as long.
 fn wanted() -> HashSet<String> {
     let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let buses = entries(Path::new("/sys/bus")).map(|bus| bus.path().join("devices"));
@@ -175,7 +175,7 @@ fn words(line: &str) -> Vec<&str> {
     line.split_ascii_whitespace().collect()
 }
 
-/// The name in `kernel/fs/ext4/ext4.ko` is `ext4`; `-` and `_` are the same.
+/// Returns the normalized module name of a file: `ext4` for `kernel/fs/ext4/ext4.ko`.
 fn name_of(file: &str) -> String {
     let name = file.rsplit('/').next().unwrap_or(file);
     plain(name.split(".ko").next().unwrap_or(name))
@@ -185,7 +185,7 @@ fn plain(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// Match a shell pattern (`*`, `?`, `[...]`), the form of aliases.
+/// Matches a shell pattern (`*`, `?`, `[...]`), the form of aliases.
 fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
@@ -206,7 +206,7 @@ fn matches(pattern: &str, text: &str) -> bool {
     pattern[p..].iter().all(|byte| *byte == b'*')
 }
 
-/// The position in the pattern after one matching byte.
+/// Returns the position in the pattern after one matching byte.
 fn one(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     match pattern.get(at)? {
         b'?' => Some(at + 1),

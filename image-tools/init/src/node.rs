@@ -1,4 +1,4 @@
-//! PID 1 in the root of the running slot: the order in which everything starts, and the main loop.
+//! PID 1 after switching root: startup and the main loop.
 
 mod requests;
 mod start;
@@ -32,44 +32,42 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-/// Longest pause between two rounds: each resets the watchdog and checks the time of a slot on
-/// trial.
+/// Maximum time between loop iterations. Each one feeds the watchdog and checks the trial deadline.
 const ROUND: Duration = Duration::from_secs(5);
-/// Pauses between requests to bramble: until it answers, until its cluster sees this node, and
-/// afterwards.
+/// Intervals for polling bramble: until it responds, until this node has joined, and afterwards.
 const ASK_SOON: Duration = Duration::from_millis(500);
 const ASK_UNSEEN: Duration = Duration::from_secs(2);
 const ASK_LATER: Duration = Duration::from_secs(30);
-/// After this many ends in a row, bramble is reported to have a problem.
+/// Consecutive exits after which bramble is reported as crash-looping.
 const TROUBLE: u32 = 2;
-/// How often loading an image is tried: uploads may break while a cluster is being formed.
+/// Attempts to load an image. Uploads may fail while a cluster is forming.
 const LOADS_MAX: u32 = 4;
 const LOAD_AGAIN: Duration = Duration::from_secs(10);
-const NO_LEADER: &str = "running, but the cluster has no leader that it could reach";
+const NO_LEADER: &str = "running, but cannot reach a cluster leader";
 
-/// Run the node. Returns only if the main loop cannot continue.
+/// Runs the node. Returns only if the main loop cannot continue.
 pub fn run(disk: &str, slot: &str) -> i32 {
     let slot = slot.parse().unwrap_or(Slot::A);
     let error = match Node::start(Disk::named(disk), slot) {
         Ok(mut node) => node.keep(),
         Err(error) => error,
     };
-    say(&format!("PID 1 cannot go on: {error}"));
+    say(&format!("PID 1 cannot continue: {error}"));
     1
 }
 
-/// The action for a signal, as busybox's `reboot`, `poweroff` and `halt` send it.
+/// Returns the action for a signal, as busybox's `reboot`, `poweroff` and `halt` send it.
 fn ordered(signal: Signal) -> Option<Down> {
     match signal {
         // SIGINT comes from Ctrl-Alt-Del.
         Signal::SIGTERM | Signal::SIGINT => Some(Down::Reboot),
         Signal::SIGUSR1 | Signal::SIGUSR2 => Some(Down::Poweroff),
-        // A child ended or an address changed: the loop checks what.
+        // A child exited or an address changed; the main loop checks both.
         _ => None,
     }
 }
 
-/// bramble's last answer.
+/// The result of the last status poll.
 struct Seen {
     cluster: Option<Cluster>,
     next_ask: Instant,
@@ -110,7 +108,7 @@ struct Node {
 }
 
 impl Node {
-    /// The main loop. Gives the reason why it cannot continue.
+    /// Runs the main loop. Returns only on a fatal error.
     fn keep(&mut self) -> io::Error {
         loop {
             let next_start = self.services.look();
@@ -119,7 +117,7 @@ impl Node {
             self.network.renew(&self.services);
             self.teller.tell(&self.status());
             if self.slots.given_up() && self.down.is_none() {
-                say("this slot was on trial and nobody confirmed it; going back to the other");
+                say("trial slot was not confirmed in time, rolling back");
                 self.down = Some(Down::Reboot);
             }
             if let Some(how) = self.down {
@@ -230,8 +228,8 @@ impl Node {
         }
     }
 
-    /// After an update that no other program watches: confirm it once the cluster sees this node,
-    /// and let the node get tasks again; the latter also if the update was given up.
+    /// Completes an unattended update once the node has rejoined its cluster: confirms the slot and
+    /// undrains the node. The node is also undrained after a rollback.
     fn go_alone(&mut self, agent: Option<&str>) {
         let Some(slot) = self.alone else { return };
         if slot == self.slots.running()
@@ -242,13 +240,13 @@ impl Node {
         let Some(agent) = agent.filter(|_| !alone::stays_drained()) else {
             return self.went_alone();
         };
-        // Each round starts the program again until it succeeds.
+        // Each iteration restarts the service until it succeeds.
         if self.services.pid(alone::OPEN).is_none() {
             self.services.add(alone::open(agent));
         }
     }
 
-    /// Load the next image that was flashed with the node.
+    /// Loads the next image that was flashed with the node.
     fn load_next(&mut self, agent: Option<&str>) {
         if self.loading.is_none()
             && let Some((path, spec)) = bramble::preload(agent)
@@ -264,7 +262,7 @@ impl Node {
         alone::forget();
     }
 
-    /// Handle the end of a program that is not restarted.
+    /// Handles the exit of a one-shot service.
     fn done(&mut self, name: &str, good: bool) {
         if name == alone::OPEN && good {
             self.went_alone();
@@ -282,10 +280,10 @@ impl Node {
         if good {
             say(&format!("{name}: done"));
         } else if self.failed_loads < LOADS_MAX {
-            return say(&format!("{name} failed; once more"));
+            return say(&format!("{name} failed, retrying"));
         } else {
             self.failed_loads = 0;
-            // Moved to another directory on the card; otherwise it would be tried for ever.
+            // The archive is moved aside below, so that it is not retried forever.
             self.complaints.push(format!("{name} failed; see /run/log/{name}.log"));
         }
         let put_away = if good {
@@ -305,17 +303,17 @@ impl Node {
         let trouble = self.services.trouble(bramble::NAME).filter(|(ends, _)| *ends >= TROUBLE);
         let starts = self.runs && self.seen.cluster.is_none() && trouble.is_none();
         let state = match (&self.seen.cluster, trouble) {
-            _ if !self.runs => "bramble does not run".to_string(),
+            _ if !self.runs => "bramble is not running".to_string(),
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),
             (None, Some((_, lines))) => {
-                complaints.push("bramble ends again and again; its last words:".into());
+                complaints.push("bramble keeps exiting. Last output:".into());
                 complaints.extend(lines.into_iter().map(|line| format!("  {line}")));
-                "bramble ends again and again".into()
+                "bramble keeps exiting".into()
             }
             (None, None) if matches!(self.config.token, Token::Given(_)) => {
                 complaints.extend(self.services.warning(bramble::NAME));
-                "starting, or looking for its cluster".into()
+                "starting, or searching for its cluster".into()
             }
             (None, None) => "starting".into(),
         };

@@ -1,4 +1,4 @@
-//! Shuts down in order: bramble, containers, all other processes, file systems, the machine.
+//! Orderly shutdown: bramble, containers, all other processes, file systems, then the host.
 
 use super::console::say;
 use super::entropy;
@@ -15,18 +15,18 @@ use std::time::{Duration, Instant};
 
 /// Time for bramble to write its data, and to hand over leadership.
 const BRAMBLE_MAX: Duration = Duration::from_secs(20);
-/// Executors give their containers ten seconds to end by themselves.
+/// Executors give their containers ten seconds to exit.
 const CONTAINERS_MAX: Duration = Duration::from_secs(15);
 const REST_MAX: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Tries to unmount, while the kernel still removes killed processes.
+/// Unmount attempts while the kernel is still cleaning up killed processes.
 const UNMOUNTS_MAX: usize = 40;
 
-/// End all processes and the machine. `bramble` is bramble's process, if it runs.
+/// Stops all processes, then reboots or powers off. `bramble` is bramble's PID, if it is running.
 pub fn down(how: Down, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
     say(match how {
-        Down::Poweroff => "switching off",
-        Down::Reboot | Down::TryBoot => "restarting",
+        Down::Poweroff => "powering off",
+        Down::Reboot | Down::TryBoot => "rebooting",
     });
     if let Some(bramble) = bramble {
         let _ = kill(bramble, Signal::SIGTERM);
@@ -51,9 +51,8 @@ pub fn down(how: Down, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
         watchdog.stop();
     }
     let error = sys::go_down(how);
-    say(&format!("the kernel does not go down: {error}"));
-    // If the machine cannot be switched off, restart it; if that fails too, the panic after this
-    // restarts it.
+    say(&format!("reboot system call failed: {error}"));
+    // If power-off fails, reboot. If that fails too, the panic after PID 1 exits reboots.
     let _ = sys::go_down(Down::Reboot);
     std::process::exit(1)
 }
@@ -71,14 +70,14 @@ fn leave_file_systems(watchdog: &Watchdog) {
         if !unmounted {
             let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
             if let Err(error) = mount(None::<&str>, at, None::<&str>, flags, None::<&str>) {
-                say(&format!("{at} is left as it is: {error}"));
+                say(&format!("failed to unmount {at} or remount it read-only: {error}"));
             }
         }
     }
     nix::unistd::sync();
 }
 
-/// Reap processes and reset the watchdog while a condition holds, for a limited time.
+/// Reaps processes and feeds the watchdog while a condition holds, up to a timeout.
 fn wait(most: Duration, watchdog: &Watchdog, mut so: impl FnMut() -> bool) {
     let start = Instant::now();
     loop {
@@ -98,7 +97,7 @@ fn alive(pid: Pid) -> bool {
     kill(pid, None).is_ok()
 }
 
-/// All processes except this one whose command line `fits`.
+/// Returns all processes except this one whose command line `fits`.
 fn processes(fits: fn(&[u8]) -> bool) -> Vec<Pid> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
@@ -107,7 +106,7 @@ fn processes(fits: fn(&[u8]) -> bool) -> Vec<Pid> {
     pids.filter(|pid| fits(&command(pid))).map(Pid::from_raw).collect()
 }
 
-/// The kernel's own processes have no command line.
+/// Returns `false` for kernel threads, which have no command line.
 fn has_program(command: &[u8]) -> bool {
     !command.is_empty()
 }

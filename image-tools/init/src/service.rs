@@ -1,4 +1,4 @@
-//! Runs programs beside PID 1, and restarts them when they end.
+//! Supervises PID 1's services and restarts them when they exit.
 
 use super::console::{say, say_raw};
 use nix::sys::signal::{SigSet, Signal, kill};
@@ -12,20 +12,20 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Pauses before a program is restarted: the first and the longest.
+/// Initial and maximum restart delay.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// After running for this time a program is healthy: the next pause is the shortest again.
+/// Uptime after which a service counts as healthy and its restart delay is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
-/// A log of this size is replaced by a new one, and kept as the previous log. Bytes.
+/// Log size at which the file is rotated, in bytes.
 const LOG_BYTES_MAX: u64 = 512 << 10;
 /// Last lines of output that are kept for messages.
 const LAST_LINES: usize = 5;
-/// Longer lines are split at this length. Bytes.
+/// Longer lines are split at this length, in bytes.
 const LINE_BYTES_MAX: usize = 2000;
 pub const LOG_DIR: &str = "/run/log";
 
-/// A program to run.
+/// A service definition.
 #[derive(Clone)]
 pub struct Spec {
     pub name: String,
@@ -34,7 +34,7 @@ pub struct Spec {
     pub logged: bool,
     /// Show the whole output on the console.
     pub shown: bool,
-    /// Do not restart the program when it ends.
+    /// Do not restart the service when it exits.
     pub once: bool,
 }
 
@@ -61,7 +61,7 @@ struct Service {
     started: Instant,
     pause: Duration,
     next: Instant,
-    /// How often it has ended since it was last healthy.
+    /// Exits since the service was last healthy.
     ends: u32,
     said: Said,
 }
@@ -78,7 +78,7 @@ impl Services {
         self.0.push(service);
     }
 
-    /// Stop a program and remove it.
+    /// Stops a program and removes it.
     pub fn remove(&mut self, name: &str) {
         if let Some(at) = self.0.iter().position(|service| service.spec.name == name)
             && let Some(pid) = self.0.remove(at).pid
@@ -91,14 +91,14 @@ impl Services {
         self.find(name)?.pid
     }
 
-    /// How often a program has ended recently, and its last lines of output.
+    /// Returns a service's recent exit count and its last lines of output.
     pub fn trouble(&self, name: &str) -> Option<(u32, Vec<String>)> {
         let service = self.find(name).filter(|service| service.ends > 0)?;
         let said = service.said.lock().unwrap_or_else(PoisonError::into_inner);
         Some((service.ends, said.lines.iter().cloned().collect()))
     }
 
-    /// The last warning of a program.
+    /// Returns the last warning of a program.
     pub fn warning(&self, name: &str) -> Option<String> {
         let said = &self.find(name)?.said;
         said.lock().unwrap_or_else(PoisonError::into_inner).warning.clone()
@@ -108,7 +108,7 @@ impl Services {
         self.0.iter().find(|service| service.spec.name == name)
     }
 
-    /// Start all programs that should run but do not; gives the time for the next check.
+    /// Starts the services that are due, and returns when the next one is due.
     pub fn look(&mut self) -> Option<Instant> {
         let now = Instant::now();
         for service in self.0.iter_mut().filter(|service| service.pid.is_none()) {
@@ -119,8 +119,8 @@ impl Services {
         self.0.iter().filter(|service| service.pid.is_none()).map(|service| service.next).min()
     }
 
-    /// Record that a process ended; gives the program's name if it is not restarted. Most processes
-    /// are orphans, which PID 1 does not know.
+    /// Records a process exit and returns the service name if it is a one-shot. Most reaped
+    /// processes are orphans that belong to no service.
     pub fn ended(&mut self, pid: Pid, how: &str) -> Option<String> {
         let at = self.0.iter().position(|service| service.pid == Some(pid))?;
         if self.0[at].spec.once {
@@ -135,7 +135,7 @@ impl Services {
         service.ends += 1;
         service.next = now + service.pause;
         say(&format!(
-            "{} ended ({how}), starting it again in {:.1} s",
+            "{} exited ({how}), restarting in {:.1} s",
             service.spec.name,
             service.pause.as_secs_f32()
         ));
@@ -152,7 +152,7 @@ impl Service {
         match spawn(&self.spec, &self.said) {
             Ok(pid) => self.pid = Some(pid),
             Err(error) => {
-                say(&format!("{} cannot be started: {error}", self.spec.name));
+                say(&format!("failed to start {}: {error}", self.spec.name));
                 self.ends += 1;
                 self.next = now + PAUSE_MAX;
             }
@@ -178,7 +178,7 @@ fn spawn(spec: &Spec, said: &Said) -> io::Result<Pid> {
     let (reader, writer) = io::pipe()?;
     command.stdout(writer.try_clone()?).stderr(writer);
     let child = command.spawn()?;
-    // The command holds ends of the pipe, so the reader would never see the end.
+    // `command` holds write ends of the pipe, so the reader would never see EOF.
     drop(command);
     let log = Log::open(&spec.name)?;
     let (said, shown) = (Arc::clone(said), spec.shown);
@@ -189,7 +189,7 @@ fn spawn(spec: &Spec, said: &Said) -> io::Result<Pid> {
     Ok(Pid::from_raw(child.id() as i32))
 }
 
-/// Read a program's output until its end.
+/// Reads a service's output until EOF.
 fn follow(reader: io::PipeReader, mut log: Log, said: &Said, shown: bool) {
     let mut reader = BufReader::with_capacity(4096, reader);
     let mut line = Vec::new();
@@ -211,13 +211,13 @@ fn follow(reader: io::PipeReader, mut log: Log, said: &Said, shown: bool) {
     }
 }
 
-/// The warning in a line, if it is one: `TIME  WARN PLACE: TEXT`.
+/// Returns the warning in a line, if it is one: `TIME  WARN PLACE: TEXT`.
 fn warning(line: &str) -> Option<String> {
     let (_, placed) = line.split_once(" WARN ")?;
     Some(placed.split_once(": ").map_or(placed, |(_, text)| text).to_string())
 }
 
-/// Read a line, or a part of a long one.
+/// Reads a line, or a part of a long one.
 fn read_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<usize> {
     line.clear();
     io::Read::take(reader, LINE_BYTES_MAX as u64).read_until(b'\n', line)

@@ -1,7 +1,7 @@
-//! Reads a node's settings: from the file on its card, or from a CD in the machine.
+//! Reads a node's settings from its SD card or from a CD.
 //!
-//! Virtual machines share one image, so their individual settings come on a CD: a plain tar archive
-//! with `bramble.toml` and, for the founder, `founding.bramble`. These replace the files on the
+//! VMs share one image, so their individual settings come on a CD: a plain tar archive with
+//! `bramble.toml` and, for the bootstrap node, `founding.bramble`. These override the files on the
 //! card.
 
 use super::console::say;
@@ -16,7 +16,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const CD: &str = "/dev/sr0";
-/// Largest content of a CD with settings. Bytes.
+/// Largest content of a CD with settings, in bytes.
 const CD_BYTES_MAX: u64 = 1 << 20;
 /// How long a machine without any settings waits for its CD drive.
 const CD_WAIT: Duration = Duration::from_secs(2);
@@ -27,12 +27,12 @@ const BLOCK: usize = 512;
 pub struct Settings {
     pub config: NodeConfig,
     pub left_out: Vec<Complaint>,
-    /// The founding file from a CD; one on the card stays there.
+    /// The bootstrap file from a CD; one on the card stays there.
     pub founding: Option<Vec<u8>>,
 }
 
 impl Settings {
-    /// Read the CD's settings if there is a CD, else those on the card. Drivers must be loaded
+    /// Reads the CD's settings if there is a CD, else those on the card. Drivers must be loaded
     /// already.
     pub fn read() -> Settings {
         let card = fs::read(fat::path(CONFIG_FILE)).unwrap_or_default();
@@ -41,7 +41,7 @@ impl Settings {
         let Some(cd) = read_cd(wait) else {
             return Settings { config, left_out, founding: None };
         };
-        say("settings are taken from the CD");
+        say("using settings from the CD");
         let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
         let (config, left_out) = NodeConfig::read(text);
         let founding = file_in(&cd, FOUNDING_FILE).map(<[u8]>::to_vec);
@@ -54,7 +54,7 @@ fn is_virtual() -> bool {
     cpu.lines().any(|line| line.starts_with("flags") && line.contains(" hypervisor"))
 }
 
-/// The start of a CD, if there is one in the drive.
+/// Returns the start of a CD, if there is one in the drive.
 fn read_cd(wait: bool) -> Option<Vec<u8>> {
     let start = Instant::now();
     while wait && !Path::new(CD).exists() && start.elapsed() < CD_WAIT {
@@ -65,7 +65,7 @@ fn read_cd(wait: bool) -> Option<Vec<u8>> {
     file_in(&bytes, CONFIG_FILE).is_some().then_some(bytes)
 }
 
-/// The content of a file in a tar archive, by its name.
+/// Returns the content of a file in a tar archive, by its name.
 fn file_in<'a>(tar: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
     let mut at = 0;
     loop {

@@ -1,4 +1,4 @@
-//! The two slots of a node: which one runs, which one is started next, and what each contains.
+//! A node's A/B slots: the running slot, the next boot slot and their releases.
 
 use super::console::{chain, say};
 use super::disk::Disk;
@@ -20,26 +20,26 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// How long a slot on trial runs without being confirmed. An update is confirmed when the cluster
-/// sees the node, which takes a minute or two on a slow card with a large log.
+/// How long a trial slot may run unconfirmed. An update is confirmed when the node rejoins its
+/// cluster, which takes a minute or two on a slow card with a large log.
 pub const TRIAL: Duration = Duration::from_secs(600);
-/// Exists only with the Pi's own kernels, which can ask the firmware for a `tryboot`. With other
-/// kernels, the node does not return to the old system if the new one hangs before PID 1 runs.
+/// Exists only with vendor Pi kernels, which support the firmware's `tryboot`. With other kernels,
+/// the node does not roll back if the new system hangs before PID 1 runs.
 const TRYBOOT_KERNEL: &str = "/dev/vcio";
 /// Where the spare slot is mounted to be read.
 const SPARE_DIR: &str = "/run/spare";
 
 #[derive(Debug, Error)]
 pub enum SlotError {
-    #[error("the running slot is on trial: confirm it, or reboot to go back, and try again")]
+    #[error("the running slot is on trial. Confirm it or reboot to roll back, then try again")]
     OnTrial,
-    #[error("the spare slot holds no whole system; write one to it first")]
+    #[error("the spare slot has no complete system. Write an update to it first")]
     SpareEmpty,
-    #[error("an update is being written; wait for its end")]
+    #[error("an update is being written. Wait for it to finish")]
     Busy,
-    #[error("writing the boot choice")]
+    #[error("failed to write the boot choice")]
     Write(#[source] io::Error),
-    #[error("the boot choice")]
+    #[error("invalid boot choice")]
     Choice(#[from] BootError),
 }
 
@@ -56,7 +56,7 @@ pub struct Slots {
     running: Slot,
     loader: Loader,
     release: Option<Release>,
-    /// When this slot is given up, if it is on trial.
+    /// When this slot is rolled back, if it is on trial.
     deadline: Option<Instant>,
 }
 
@@ -75,10 +75,10 @@ impl Slots {
         slots
     }
 
-    /// The lasting slot cannot be started any more, so returning to it would only lead to this one
-    /// again.
+    /// Makes the running slot the default. The old default is unbootable, so a rollback would only
+    /// return to this slot.
     fn replace_unreadable(&mut self) {
-        say(&format!("slot {} could not be read; this one takes its place", self.lasting()));
+        say(&format!("slot {} is unreadable, making the running slot the default", self.lasting()));
         if let Err(error) = self.confirm() {
             say(&chain(&error));
         }
@@ -100,24 +100,25 @@ impl Slots {
         self.release.as_ref().map_or("unknown", |release| &release.board)
     }
 
-    /// Seconds until the running slot is given up, if it is on trial.
+    /// Returns the seconds until rollback, if the running slot is on trial.
     pub fn trial_seconds_left(&self) -> Option<u64> {
         let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
         self.deadline.map(|deadline| left(deadline).as_secs())
     }
 
-    /// Whether the trial of the running slot has lasted too long.
+    /// Returns whether the trial of the running slot has lasted too long.
     pub fn given_up(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    /// The slot that is started by default. If the boot loader's file is missing, that is A.
+    /// Returns the slot that is started by default. If the boot loader's file is missing, that is
+    /// A.
     pub fn lasting(&self) -> Slot {
         self.choice().map_or(Slot::A, |choice| choice.slot)
     }
 
-    /// Cancel a choice for one boot. GRUB does that itself before it starts the slot; for the Pi's
-    /// firmware it is done here. If the file is right already, nothing is written.
+    /// Clears a one-time boot choice. GRUB does this itself before booting the slot, but the Pi's
+    /// firmware does not. Nothing is written if the file is already correct.
     fn take_back(&self) {
         if let (Loader::Pi, Ok(choice)) = (self.loader, self.choice())
             && let Err(error) = self.choose(Choice::lasting(choice.slot))
@@ -150,22 +151,22 @@ impl Slots {
         }
     }
 
-    /// Keep the running slot.
+    /// Makes the running slot the default.
     ///
     /// # Errors
-    /// The choice cannot be written; the trial continues.
+    /// The boot choice cannot be written; the trial continues.
     pub fn confirm(&mut self) -> Result<(), SlotError> {
         self.choose(Choice::lasting(self.running))?;
         if self.deadline.take().is_some() {
-            say(&format!("slot {} is confirmed", self.running));
+            say(&format!("slot {} confirmed", self.running));
         }
         Ok(())
     }
 
-    /// Make sure that the spare slot will not be started, because it is about to be overwritten.
+    /// Ensures that the spare slot will not boot, because it is about to be overwritten.
     ///
     /// # Errors
-    /// The spare slot is needed to return to, or the choice cannot be written.
+    /// The spare slot is needed for rollback, or the boot choice cannot be written.
     pub fn free_spare(&self) -> Result<(), SlotError> {
         if self.lasting() != self.running {
             return Err(SlotError::OnTrial);
@@ -173,16 +174,16 @@ impl Slots {
         self.choose(Choice::lasting(self.running))
     }
 
-    /// Start the spare slot at the next boot; gives how to restart for that.
+    /// Selects the spare slot for the next boot and returns the reboot mode to use.
     ///
     /// # Errors
-    /// The spare slot is empty, or the choice cannot be written.
+    /// The running slot is on trial, the spare slot is empty, or the boot choice cannot be written.
     pub fn try_spare(&self) -> Result<Down, SlotError> {
         if self.lasting() != self.running {
             return Err(SlotError::OnTrial);
         }
         let spare = self.spare_release().ok_or(SlotError::SpareEmpty)?;
-        say(&format!("the next boot is of slot {}, {}", self.running.other(), spare.version));
+        say(&format!("next boot uses slot {}, version {}", self.running.other(), spare.version));
         if self.loader == Loader::Pi && Path::new(TRYBOOT_KERNEL).exists() {
             let text = write_tryboot(self.running);
             fat::write(AUTOBOOT_FILE, text.as_bytes()).map_err(SlotError::Write)?;
@@ -192,25 +193,25 @@ impl Slots {
         Ok(Down::Reboot)
     }
 
-    /// The device of the spare slot.
+    /// Returns the device of the spare slot.
     pub fn spare_device(&self) -> PathBuf {
         self.disk.partition(self.running.other().partition())
     }
 
-    /// The release in the spare slot, if the slot is complete.
+    /// Returns the release in the spare slot, if the slot is complete.
     pub fn spare_release(&self) -> Option<Release> {
         let _ = fs::create_dir_all(SPARE_DIR);
         let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOATIME;
         mount(Some(&self.spare_device()), SPARE_DIR, Some("vfat"), flags, None::<&str>).ok()?;
         let release = read_release(Path::new(SPARE_DIR));
         if let Err(error) = umount2(SPARE_DIR, MntFlags::MNT_DETACH) {
-            say(&format!("unmounting {SPARE_DIR}: {error}"));
+            say(&format!("failed to unmount {SPARE_DIR}: {error}"));
         }
         release
     }
 
-    /// The state of the slots. `busy`: the spare slot is being written, and must not be mounted,
-    /// which would discard data that is not on the disk yet.
+    /// Returns the state of the slots. `busy`: the spare slot is being written, and must not be
+    /// mounted, which would discard data that is not on the disk yet.
     pub fn tell(&self, busy: bool) -> control::Slots {
         let spare = if busy { None } else { self.spare_release() };
         control::Slots {

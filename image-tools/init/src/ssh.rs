@@ -1,4 +1,4 @@
-//! Logins by ssh: runs dropbear if the node's settings contain keys.
+//! SSH access: runs dropbear if the node's settings contain keys.
 
 use super::identity::own_dir;
 use super::service::Spec;
@@ -10,15 +10,15 @@ use std::path::Path;
 const PROGRAM: &str = "/usr/sbin/dropbear";
 const HOST_KEYS: &str = "/etc/dropbear";
 
-/// The ssh server, or why it cannot run. Only keys are accepted; host keys are created at the first
-/// login and stored with the node's data. Users may forward ports to this node, by which they can
-/// use a closed API.
+/// Returns the SSH service, or the reason it cannot run. Only key authentication is allowed. Host
+/// keys are created at the first login and stored on the data partition. Users may forward ports to
+/// this node to reach an API that is closed to remote clients.
 pub fn server(keys: &[String]) -> Result<Option<Spec>, String> {
     if keys.is_empty() {
         return Ok(None);
     }
     if !Path::new(PROGRAM).exists() {
-        return Err("ssh keys are given, but this image was built without dropbear".into());
+        return Err("SSH keys are configured, but this image was built without dropbear".into());
     }
     let kept = own_dir().join("dropbear");
     let _ = fs::create_dir_all(&kept);

@@ -25,9 +25,9 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(60);
 const DISK_LOOK_EVERY: Duration = Duration::from_millis(20);
 const DISK_TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// Find the slot, mount it, and continue in it as [`super::node`]. Returns only an error: PID 1
-/// then ends, the kernel panics and restarts, and the boot loader starts the other slot if this one
-/// was on trial.
+/// Finds and mounts the slot, then executes [`super::node`] in it. Returns only on error: PID 1
+/// then exits, the kernel panics and reboots, and the boot loader selects the other slot if this
+/// one was on trial.
 pub fn run() -> String {
     match boot() {
         Ok(never) => match never {},
@@ -47,13 +47,13 @@ fn boot() -> Result<Infallible, String> {
     let disk = wait_for_disk()?;
     mount_config(&disk);
     let slot = slot();
-    say(&format!("starting from slot {slot} of {}", disk.name()));
+    say(&format!("booting slot {slot} from {}", disk.name()));
     let _ = fs::create_dir_all("/run");
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("tmpfs"), "/run", Some("tmpfs"), flags, Some("mode=755,size=25%"))
         .map_err(|error| failed("/run", &error))?;
     mount_root(&disk, slot)?;
-    leave(&disk, slot).map_err(|error| failed("going over to the root", &error))
+    leave(&disk, slot).map_err(|error| failed("failed to switch root", &error))
 }
 
 fn wait_for_disk() -> Result<Disk, String> {
@@ -65,13 +65,13 @@ fn wait_for_disk() -> Result<Disk, String> {
         }
         if start.elapsed() > DISK_WAIT_MAX {
             return Err(format!(
-                "no disk with a bramble's partitions; there are: {}",
+                "no disk with bramble partitions found; disks: {}",
                 disk::disks().join(" ")
             ));
         }
         if told.elapsed() > DISK_TELL_EVERY {
             told = Instant::now();
-            say(&format!("waiting for the boot disk; so far: {}", disk::disks().join(" ")));
+            say(&format!("waiting for the boot disk; disks found: {}", disk::disks().join(" ")));
         }
         sleep(DISK_LOOK_EVERY);
     }
@@ -82,7 +82,7 @@ fn mount_root(disk: &Disk, slot: Slot) -> Result<(), String> {
     fs::create_dir_all(SLOT_DIR).map_err(|error| format!("{SLOT_DIR}: {error}"))?;
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOATIME;
     mount(Some(&device), SLOT_DIR, Some("vfat"), flags, Some("umask=077"))
-        .map_err(|error| format!("mounting slot {slot} ({}): {error}", device.display()))?;
+        .map_err(|error| format!("failed to mount slot {slot} ({}): {error}", device.display()))?;
     let path = Path::new(SLOT_DIR).join(ROOT_FILE);
     let named = |error: io::Error| format!("{}: {error}", path.display());
     let file = File::open(&path).map_err(named)?;
@@ -90,23 +90,23 @@ fn mount_root(disk: &Disk, slot: Slot) -> Result<(), String> {
     let (device, _held) = sys::attach_loop(&file).map_err(named)?;
     let _ = fs::create_dir(NEW_ROOT);
     mount(Some(device.as_str()), NEW_ROOT, Some("squashfs"), MsFlags::MS_RDONLY, None::<&str>)
-        .map_err(|error| format!("mounting the root of slot {slot}: {error}"))
+        .map_err(|error| format!("failed to mount the root of slot {slot}: {error}"))
 }
 
-/// Read-only: the partition is writable only during a write, so that a power cut at other times
-/// cannot damage it. If it cannot be mounted, the node runs with default settings.
+/// Mounts the configuration partition read-only, so that a power cut can only damage it during a
+/// write. If mounting fails, the node runs with default settings.
 fn mount_config(disk: &Disk) {
     let device = disk.partition(CONFIG_PARTITION);
     let _ = fs::create_dir(BOOT_DIR);
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOATIME | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     let options = Some("umask=077,shortname=mixed");
     if let Err(error) = mount(Some(&device), BOOT_DIR, Some("vfat"), flags, options) {
-        say(&format!("the configuration partition {} is unreadable: {error}", device.display()));
+        say(&format!("failed to mount the configuration partition {}: {error}", device.display()));
     }
 }
 
-/// The running slot: from the kernel's arguments; on a Pi, whose arguments are in the slot and the
-/// same in both, from the firmware's report; else the slot that should have been started.
+/// Returns the running slot from the kernel command line. A Pi has the same command line in both
+/// slots, so its firmware's report is used instead. Falls back to the slot that should have booted.
 fn slot() -> Slot {
     const FIRMWARE: &str = "/proc/device-tree/chosen/bootloader";
     let number = |name: &str| -> Option<u32> {
@@ -131,11 +131,11 @@ fn is_mounted(at: &str) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1) == Some(at))
 }
 
-/// Change to the new root, and remove the initramfs, which would use memory for ever.
+/// Switches to the new root and deletes the initramfs to free its memory.
 fn leave(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error::Error>> {
     for at in [BOOT_DIR, "/dev", "/proc", "/sys", "/run"] {
         let to = format!("{NEW_ROOT}{at}");
-        // The configuration may be missing; the kernel's file systems may not.
+        // The configuration partition is optional; the kernel's file systems are not.
         if at == BOOT_DIR && !is_mounted(at) {
             continue;
         }
@@ -153,7 +153,7 @@ fn leave(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error::Erro
     Ok(execv(&arguments[0], &arguments)?)
 }
 
-/// Remove the files of the initramfs. Only the new root is still mounted in it.
+/// Removes the files of the initramfs. Only the new root is still mounted in it.
 fn free_initramfs() {
     let Ok(entries) = fs::read_dir("/") else { return };
     for entry in entries.flatten() {

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// bramble's own socket, for requests about its state.
 const API_SOCKET: &str = "/run/bramble/bramble.sock";
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// Largest answer that is read. Bytes.
+/// Largest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: u64 = 4 << 20;
 /// How long a change must last before it is written to the card.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -25,34 +25,36 @@ const WRITE_EVERY: Duration = Duration::from_secs(60);
 /// change.
 const START_MAX: Duration = Duration::from_secs(60);
 
-/// bramble's answer about its cluster.
+/// The cluster state that bramble reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     pub version: String,
-    /// This node's id, which is also that of its agent: two cards may have the same host name.
+    /// This node's id, which is also that of its agent: two cards may have the same hostname.
     pub own: String,
-    /// The name that the cluster uses: the second node with the same name gets another one.
+    /// The node's name in the cluster, which differs from its hostname if that was taken.
     pub name: String,
     pub agents: usize,
     pub leader: Option<String>,
     /// Ids of the agents that are connected to the leader.
     pub connected: Vec<String>,
-    /// With it, people add the first user of a closed cluster in its page.
+    /// The setup code for creating the first user in the web UI, if the API requires
+    /// authentication.
     pub code: Option<String>,
 }
 
 impl Cluster {
-    /// The id of this node's agent, if the cluster has a leader and the agent is connected to it.
+    /// Returns the id of this node's agent, if the cluster has a leader and the agent is connected
+    /// to it.
     pub fn sees_own(&self) -> Option<&str> {
         let mut connected = self.connected.iter().filter(|_| self.leader.is_some());
         connected.find(|id| **id == self.own).map(String::as_str)
     }
 }
 
-/// Request the state from bramble.
+/// Queries bramble for the cluster state.
 ///
 /// # Errors
-/// bramble does not answer, perhaps because it is still starting.
+/// bramble does not respond, for example because it is still starting.
 pub fn ask(open_api: bool) -> io::Result<Cluster> {
     #[derive(Deserialize)]
     struct Answer {
@@ -79,7 +81,7 @@ pub fn ask(open_api: bool) -> io::Result<Cluster> {
     struct FirstUser {
         code: String,
     }
-    // The first request is answered by the leader, the second by the node itself.
+    // The leader serves the first request and this node the second.
     let (Some(answer), Some(own)) =
         (get::<Answer>("/v1/bramble/status")?, get::<Own>("/v1/bramble/node")?)
     else {
@@ -90,7 +92,7 @@ pub fn ask(open_api: bool) -> io::Result<Cluster> {
     let connected = answer.agents.into_iter().filter(|agent| agent.connected);
     let connected = connected.map(|agent| agent.id).collect();
     let Answer { version, leader, .. } = answer;
-    // It refuses once there are users.
+    // bramble rejects this request once a user exists.
     let code = match open_api || leader.is_none() {
         true => None,
         false => send::<FirstUser>("POST", "/v1/bramble/first-user")?.map(|first| first.code),
@@ -102,7 +104,7 @@ fn get<T: DeserializeOwned>(path: &str) -> io::Result<Option<T>> {
     send("GET", path)
 }
 
-/// Send one request to bramble; `None`: it refuses.
+/// Sends one request to bramble. Returns `None` for a status other than 200.
 fn send<T: DeserializeOwned>(method: &str, path: &str) -> io::Result<Option<T>> {
     let mut stream = UnixStream::connect(API_SOCKET)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
@@ -125,7 +127,7 @@ fn split(answer: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(&answer[..end]).ok()?, &answer[end + 4..]))
 }
 
-/// Everything that is reported.
+/// The node status shown on the console and in `status.txt`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub hostname: String,
@@ -138,7 +140,7 @@ pub struct Status {
     pub api_port: u16,
     /// bramble's state.
     pub state: String,
-    /// The state will probably change soon by itself.
+    /// Whether bramble is still starting, so the state is likely to change soon.
     pub starts: bool,
     pub cluster: Option<Cluster>,
     pub complaints: Vec<String>,
@@ -146,7 +148,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// The text of `status.txt`, for editors of any system.
+    /// Returns the text of `status.txt`, for editors of any system.
     pub fn text(&self) -> String {
         let mut lines = vec![format!("{}: {}", self.hostname, self.state), String::new()];
         let trial = if self.on_trial { ", on trial" } else { "" };
@@ -155,13 +157,13 @@ impl Status {
             lines.push(format!("cluster    {name}"));
         }
         if let Some(cluster) = &self.cluster {
-            let leader = cluster.leader.as_deref().unwrap_or("nobody");
+            let leader = cluster.leader.as_deref().unwrap_or("none");
             let agents = match cluster.agents {
                 1 => "1 agent".to_string(),
                 count => format!("{count} agents"),
             };
             if !cluster.version.is_empty() {
-                lines.push(format!("bramble    {}, {agents}, led by {leader}", cluster.version));
+                lines.push(format!("bramble    {}, {agents}, leader {leader}", cluster.version));
             }
         }
         if self.addresses.is_empty() {
@@ -180,7 +182,7 @@ impl Status {
         if let Some(code) = self.cluster.as_ref().and_then(|cluster| cluster.code.as_deref()) {
             let (left, right) = code.split_at_checked(code.len() / 2).unwrap_or((code, ""));
             lines.push(format!(
-                "first user type {left}-{right} there, and a name and password of your own"
+                "setup code {left}-{right} (enter it in the web UI to create the first user)"
             ));
         }
         if !self.complaints.is_empty() {
@@ -188,7 +190,7 @@ impl Status {
             lines.extend(self.complaints.iter().cloned());
         }
         if !self.left_out.is_empty() {
-            lines.extend([String::new(), "Left out of bramble.toml:".into()]);
+            lines.extend([String::new(), "Ignored settings in bramble.toml:".into()]);
             let line =
                 |complaint: &Complaint| format!("  line {}: {}", complaint.line, complaint.text);
             lines.extend(self.left_out.iter().map(line));
@@ -197,7 +199,7 @@ impl Status {
     }
 }
 
-/// Reports changes: at once on the console, and on the card if they last.
+/// Prints status changes to the console immediately, and writes them to the card once stable.
 pub struct Teller {
     told: String,
     written: String,
@@ -218,7 +220,7 @@ impl Teller {
         }
     }
 
-    /// Report changes.
+    /// Reports changes.
     pub fn tell(&mut self, status: &Status) {
         let text = status.text();
         let now = Instant::now();
@@ -245,7 +247,7 @@ impl Teller {
         self.last_write = Some(now);
         match fat::write(STATUS_FILE, self.told.as_bytes()) {
             Ok(()) => self.written.clone_from(&self.told),
-            Err(error) => say(&format!("{STATUS_FILE} cannot be written: {error}")),
+            Err(error) => say(&format!("failed to write {STATUS_FILE}: {error}")),
         }
     }
 }
@@ -279,11 +281,12 @@ mod tests {
         let text = status.text();
         for part in [
             "slot a, on trial\r\n",
-            "1 agent, led by nobody\r\n",
+            "1 agent, leader none\r\n",
             "10.0.2.15 (eth0)\r\n",
             "http://10.0.2.15:8080/\r\n",
-            " http://bramble-3fa2.local:8080/\r\nfirst user type K7QF-2MXH there",
-            "\r\nno ssh\r\n\r\nLeft out of bramble.toml:\r\n  line 3: unknown key x\r\n",
+            " http://bramble-3fa2.local:8080/\r\nsetup code K7QF-2MXH (enter it",
+            "\r\nno ssh\r\n\r\nIgnored settings in bramble.toml:\r\n  line 3: unknown key \
+             x\r\n",
         ] {
             assert!(text.contains(part), "{part} in {text}");
         }

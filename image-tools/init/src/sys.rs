@@ -26,7 +26,7 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Load a module. If it is loaded already, that is no error.
+/// Loads a module. If it is loaded already, that is no error.
 pub fn load_module(file: &File, parameters: &CStr) -> io::Result<()> {
     // SAFETY: the descriptor is open and the text ends with a zero for the whole call.
     let result =
@@ -62,8 +62,8 @@ struct LoopConfig {
     reserved: [u64; 8],
 }
 
-/// Create a read-only block device for a file; gives its path. It is removed when it is no longer
-/// used.
+/// Creates a read-only block device for a file; returns its path. It is removed when it is no
+/// longer used.
 pub fn attach_loop(file: &File) -> io::Result<(String, File)> {
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
     // SAFETY: takes no argument.
@@ -96,7 +96,7 @@ struct BlkpgArgument {
     data: *mut BlkpgPartition,
 }
 
-/// Give the kernel a partition's new length while it is in use. Bytes.
+/// Gives the kernel a partition's new length while it is in use, in bytes.
 pub fn resize_partition(disk: &File, number: u32, start: u64, length: u64) -> io::Result<()> {
     let mut partition = BlkpgPartition {
         start: start as i64,
@@ -115,20 +115,20 @@ pub fn resize_partition(disk: &File, number: u32, start: u64, length: u64) -> io
     checked(unsafe { libc::ioctl(disk.as_raw_fd(), BLKPG, &raw const argument) }).map(|_| ())
 }
 
-/// Grow a mounted ext4 file system to this number of blocks.
+/// Grows a mounted ext4 file system to this number of blocks.
 pub fn resize_ext4(mount: &File, blocks: u64) -> io::Result<()> {
     // SAFETY: the kernel reads one u64.
     let result = unsafe { libc::ioctl(mount.as_raw_fd(), EXT4_IOC_RESIZE_FS, &raw const blocks) };
     checked(result).map(|_| ())
 }
 
-/// Drop a block device's cached data, so that the next read comes from the medium.
+/// Drops a block device's cached data, so that the next read comes from the medium.
 pub fn forget_cached(device: &File) -> io::Result<()> {
     // SAFETY: takes no argument.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), BLKFLSBUF, 0) }).map(|_| ())
 }
 
-/// Set the seconds after which the watchdog resets the machine.
+/// Sets the seconds after which the watchdog resets the machine.
 pub fn set_watchdog(device: &File, seconds: i32) -> io::Result<()> {
     let mut seconds = seconds;
     // SAFETY: the kernel reads and writes one int.
@@ -143,7 +143,7 @@ pub fn feed_watchdog(device: &File) -> io::Result<()> {
         .map(|_| ())
 }
 
-/// Let other threads use the processor and the disk before this one.
+/// Lowers the CPU and I/O priority of the calling thread.
 pub fn give_way() -> io::Result<()> {
     const NICE: libc::c_int = 10;
     // linux/ioprio.h: this thread, in the class that is served only when the disk is idle.
@@ -161,7 +161,7 @@ pub fn give_way() -> io::Result<()> {
 // linux/random.h
 const RNDADDENTROPY: libc::Ioctl = 0x4008_5203;
 
-/// Bytes that nobody can know.
+/// A random seed.
 pub type Seed = [u8; 32];
 
 /// Random bytes. With `wait`, the kernel collects random data until it has enough; without, there
@@ -182,7 +182,7 @@ pub fn random(wait: bool) -> io::Result<Seed> {
     }
 }
 
-/// Add these bytes to the kernel's random data, counted as random.
+/// Adds a seed to the kernel's pool and credits its entropy.
 pub fn credit(seed: &Seed) -> io::Result<()> {
     #[repr(C)]
     struct Pool {
@@ -206,7 +206,7 @@ pub enum Down {
     Poweroff,
 }
 
-/// Stop this machine at once. Returns only if the kernel refuses.
+/// Stops this machine at once. Returns only if the kernel refuses.
 pub fn go_down(how: Down) -> io::Error {
     const MAGIC: [libc::c_int; 2] =
         [libc::LINUX_REBOOT_MAGIC1 as libc::c_int, libc::LINUX_REBOOT_MAGIC2];
@@ -231,7 +231,7 @@ pub fn catch_ctrl_alt_del() {
     }
 }
 
-/// Set the wall clock.
+/// Sets the wall clock.
 pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
     // SAFETY: zero is a value of a timeval.
     let mut time: libc::timeval = unsafe { std::mem::zeroed() };
@@ -241,7 +241,7 @@ pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
     checked(unsafe { libc::settimeofday(&raw const time, std::ptr::null()) }).map(|_| ())
 }
 
-/// Make this descriptor the process's standard input, output and error.
+/// Makes this descriptor the process's standard input, output and error.
 pub fn become_standard(fd: BorrowedFd<'_>) {
     for standard in 0..3 {
         // SAFETY: both are numbers of descriptors.
@@ -294,7 +294,7 @@ pub fn arp_socket(interface: u32, wait_ms: i64) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Flush the file system that contains a file.
+/// Flushes the file system that contains a file.
 pub fn sync_file_system(file: impl AsFd) -> io::Result<()> {
     // SAFETY: takes an open descriptor.
     checked(unsafe { libc::syncfs(file.as_fd().as_raw_fd()) }).map(|_| ())

@@ -19,7 +19,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("/proc/sys/kernel/hung_task_timeout_secs", "0"),
 ];
 
-/// Mount the file systems of a running node. If one fails, that is reported and the others are
+/// Mounts the file systems of a running node. If one fails, that is reported and the others are
 /// mounted.
 pub fn mount_all() {
     let strict = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
@@ -35,7 +35,7 @@ pub fn mount_all() {
     for (kind, at, flags, options) in all {
         let _ = fs::create_dir_all(at);
         if let Err(error) = mount(Some(kind), at, Some(kind), flags, Some(options)) {
-            say(&format!("mounting {at}: {error}"));
+            say(&format!("failed to mount {at}: {error}"));
         }
     }
     for dir in ["/var/lib/bramble", "/var/log", "/var/tmp", "/run/log", "/run/net"] {
@@ -51,7 +51,7 @@ pub fn mount_all() {
         let _ = symlink(to, link);
     }
     if let Err(error) = open_etc() {
-        say(&format!("/etc stays as the image has it: {error}"));
+        say(&format!("failed to make /etc writable: {error}"));
     }
     delegate_controllers();
     for (path, value) in SETTINGS {
@@ -60,7 +60,7 @@ pub fn mount_all() {
     }
 }
 
-/// Mount a writable copy of the image's `/etc` over it.
+/// Mounts a writable copy of the image's `/etc` over it.
 fn open_etc() -> io::Result<()> {
     const COPY: &str = "/run/etc";
     fs::create_dir_all(COPY)?;
@@ -85,7 +85,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Enable every controller for the cgroups below the root.
+/// Enables every controller for the cgroups below the root.
 fn delegate_controllers() {
     let controllers = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     for controller in controllers.split_ascii_whitespace() {
@@ -93,10 +93,10 @@ fn delegate_controllers() {
     }
 }
 
-/// Set the node's name and write the files that contain it.
+/// Sets the node's name and writes the files that contain it.
 pub fn name_node(hostname: &str, machine_id: &str) {
     if let Err(error) = nix::unistd::sethostname(hostname) {
-        say(&format!("setting the host name: {error}"));
+        say(&format!("failed to set the hostname: {error}"));
     }
     let hosts = format!("127.0.0.1\tlocalhost {hostname}\n::1\tlocalhost\n");
     put("/etc/hostname", format!("{hostname}\n"), 0o644);
@@ -127,7 +127,7 @@ pub fn trust(certificates: &[String]) {
     }
 }
 
-/// Write a file in `/etc`, and report an error.
+/// Writes a file in `/etc`, and reports an error.
 pub fn put(path: &str, content: impl AsRef<[u8]>, mode: u32) {
     let write = || -> io::Result<()> {
         if let Some(dir) = Path::new(path).parent() {
@@ -139,7 +139,7 @@ pub fn put(path: &str, content: impl AsRef<[u8]>, mode: u32) {
         file.write_all(content.as_ref())
     };
     if let Err(error) = write() {
-        say(&format!("{path}: {error}"));
+        say(&format!("failed to write {path}: {error}"));
     }
 }
 

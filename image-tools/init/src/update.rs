@@ -15,12 +15,12 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Bytes after which the data is flushed: other writes to the card, such as a master's log, have to
 /// wait for each flush.
 const FLUSH_EVERY: u64 = 2 << 20;
-/// How much of the slot's start is cleared first: its boot sector. Bytes.
+/// How much of the slot's start is cleared first: its boot sector, in bytes.
 const WIPE_BYTES: usize = 4096;
 
 #[derive(Debug, Error)]
 pub enum StageError {
-    #[error("opening {path}")]
+    #[error("failed to open {path}")]
     Open {
         path: String,
         #[source]
@@ -28,22 +28,22 @@ pub enum StageError {
     },
     #[error(transparent)]
     Update(#[from] UpdateError),
-    #[error("the update is for {theirs}, this node is {ours}")]
+    #[error("the update is for board {theirs}, but this node is {ours}")]
     Board { theirs: String, ours: String },
-    #[error("the update's file system has {theirs} bytes, the slot {ours}")]
+    #[error("the update's file system needs {theirs} bytes, but the slot has {ours}")]
     Size { theirs: u64, ours: u64 },
-    #[error("the update file is damaged: its content is not what its header says")]
+    #[error("the update file is corrupt: its content does not match its header")]
     Damaged,
-    #[error("writing the spare slot")]
+    #[error("failed to write the spare slot")]
     Write(#[source] io::Error),
     #[error(
-        "the spare slot does not hold what was written to it; the card may be worn out. Nothing \
-         boots from it"
+        "verification of the spare slot failed, so it will not be booted. The card may be \
+         worn out"
     )]
     ReadBack,
 }
 
-/// Write the update file at `path` to the slot on `device`; gives its version. First the slot's
+/// Writes the update file at `path` to the slot on `device`; returns its version. First the slot's
 /// boot sector is cleared, and the new one is written last, so that an incomplete slot never looks
 /// complete.
 ///
@@ -95,7 +95,7 @@ fn only_for_files(error: io::Error) -> io::Result<()> {
     if error.raw_os_error() == Some(libc::ENOTTY) { Ok(()) } else { Err(error) }
 }
 
-/// The uncompressed content of an update file.
+/// Returns the uncompressed content of an update file.
 fn content(file: &mut File) -> io::Result<impl Read> {
     file.seek(SeekFrom::Start(HEADER_BYTES as u64))?;
     Ok(DeflateDecoder::new(file))
@@ -124,14 +124,14 @@ fn digest(from: impl Read, length: u64) -> io::Result<String> {
     }
 }
 
-/// Clear the slot's boot sector, so that it contains no file system.
+/// Clears the slot's boot sector, so that it contains no file system.
 fn wipe(slot: &mut File) -> io::Result<()> {
     slot.rewind()?;
     slot.write_all(&[0; WIPE_BYTES])?;
     slot.sync_data()
 }
 
-/// Copy everything except the start, flush, then copy the start.
+/// Copies and flushes everything except the boot sector, then writes the boot sector.
 fn copy(mut from: impl Read, to: &mut File, length: u64) -> io::Result<()> {
     wipe(to)?;
     let mut first = vec![0; WIPE_BYTES.min(length as usize)];

@@ -1,4 +1,4 @@
-//! The hardware's watchdog: resets a node whose PID 1 does not run any more.
+//! The hardware watchdog, which resets the node if PID 1 hangs.
 
 use super::console::say;
 use super::modules::Modules;
@@ -15,18 +15,18 @@ const SECONDS: [i32; 2] = [60, 15];
 /// itself hangs.
 const SOFT: &str = "softdog";
 
-/// Kernel argument that turns the watchdog `off`: QEMU's Raspberry Pi resets when it is started,
-/// not when its time is over.
+/// Kernel argument that turns the watchdog `off`. QEMU's Raspberry Pi resets as soon as the
+/// watchdog starts, not when it expires.
 const ARGUMENT: &str = "bramble.watchdog";
 
 pub struct Watchdog(Option<File>);
 
 impl Watchdog {
-    /// Start the watchdog: that of the hardware if there is one, else the kernel's.
+    /// Starts the watchdog: that of the hardware if there is one, else the kernel's.
     pub fn start(modules: &mut Modules) -> Watchdog {
         let arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
         if argument(&arguments, ARGUMENT) == Some("off") {
-            say("no watchdog, as the kernel's arguments say");
+            say("watchdog disabled by the kernel command line");
             return Watchdog(None);
         }
         if !Path::new(DEVICE).exists() {
@@ -34,7 +34,7 @@ impl Watchdog {
         }
         let device = OpenOptions::new().write(true).open(DEVICE);
         let Ok(device) = device else {
-            say("no watchdog: a hang will need a hand");
+            say("no watchdog available: a hung node will need a manual reset");
             return Watchdog(None);
         };
         // If the device accepts neither time, it keeps its own.
@@ -42,14 +42,14 @@ impl Watchdog {
         Watchdog(Some(device))
     }
 
-    /// Reset the watchdog's time; needed every few seconds.
+    /// Feeds the watchdog. Must be called every few seconds.
     pub fn feed(&self) {
         if let Some(device) = &self.0 {
             let _ = sys::feed_watchdog(device);
         }
     }
 
-    /// Stop the watchdog, because the machine is being shut down.
+    /// Stops the watchdog, because the machine is being shut down.
     pub fn stop(&mut self) {
         if let Some(mut device) = self.0.take() {
             let _ = device.write_all(b"V");

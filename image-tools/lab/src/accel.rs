@@ -1,4 +1,4 @@
-//! Decides how the machines' processors are run: by KVM if it works, else by QEMU's emulation.
+//! Selects the QEMU accelerator: KVM if it works, otherwise emulation (TCG).
 
 use super::disks;
 use super::error::LabError;
@@ -13,18 +13,18 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// A machine without output for this time hangs; a working one needs less than a fifth of it.
+/// A VM without console output for this long is hung; a working one needs less than a fifth of it.
 const WORDS_MAX: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What was asked for.
+/// The accelerator that the user requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Wanted {
-    /// KVM where it answers
+    /// Use KVM if it works, otherwise emulate
     Auto,
-    /// The processor itself
+    /// Use hardware virtualization
     Kvm,
-    /// Emulated: slow, and works everywhere
+    /// Emulate the CPU (slow, but works everywhere)
     Tcg,
 }
 
@@ -36,7 +36,7 @@ pub enum Accel {
 }
 
 impl Accel {
-    /// Decide which method is used; the result of the test is stored with the lab.
+    /// Decides which method is used; the result of the test is stored with the lab.
     ///
     /// # Errors
     /// KVM is wanted but does not work, QEMU is not installed, or the test was interrupted.
@@ -52,10 +52,11 @@ impl Accel {
             _ => {}
         }
         let found = if answers(place, interrupt)? { Accel::Kvm } else { Accel::Tcg };
-        fs::write(&note, found.name()).doing(at("writing", &note))?;
+        fs::write(&note, found.name()).doing(at("write", &note))?;
         if wanted == Wanted::Kvm && found != Accel::Kvm {
             return Err(LabError::refused(
-                "KVM does not run a machine here (/dev/kvm); leave out --accel kvm to emulate it",
+                "KVM (/dev/kvm) cannot run a VM on this host. Omit --accel kvm to use \
+                 emulation",
             ));
         }
         Ok(found)
@@ -69,8 +70,8 @@ impl Accel {
     }
 }
 
-/// Whether KVM can start the image. On some rented machines its device can be opened and runs a
-/// firmware, but then hangs in a boot loader, so only starting an image proves that it works.
+/// Returns whether KVM can boot the image. On some cloud hosts `/dev/kvm` opens and runs the
+/// firmware but hangs in the boot loader, so only booting an image proves that it works.
 fn answers(place: &Place, interrupt: &Interrupt) -> Result<bool, LabError> {
     if OpenOptions::new().read(true).write(true).open("/dev/kvm").is_err() {
         return Ok(false);
@@ -85,12 +86,12 @@ fn answers(place: &Place, interrupt: &Interrupt) -> Result<bool, LabError> {
     }
     let spoken = started.is_ok() && spoke();
     machine::stop(&files)?;
-    fs::remove_dir_all(&files.top).doing(at("removing", &files.top))?;
+    fs::remove_dir_all(&files.top).doing(at("remove", &files.top))?;
     interrupt.check()?;
     Ok(spoken)
 }
 
-/// The arguments for a machine that does not change the image.
+/// Returns the arguments for a machine that does not change the image.
 fn arguments(base: &Path, console: &Path, pid: &Path) -> Vec<String> {
     let path = |path: &Path| path.display().to_string().replace(',', ",,");
     let disk = format!("file={},format=qcow2,if=none,id=disk", path(base));

@@ -10,11 +10,11 @@ use tokio::runtime;
 
 /// The port of the API.
 pub const PORT: u16 = 8080;
-/// Longest wait for an answer; a busy emulated node may need it.
+/// Generous, because a busy emulated node responds slowly.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// A node's answer about its cluster.
+/// The cluster status that a node reports.
 #[derive(Debug, Default, Deserialize)]
 pub struct Cluster {
     pub leader: Option<String>,
@@ -50,27 +50,27 @@ impl Api {
         Api(SocketAddr::from((ip, PORT)))
     }
 
-    /// Whether the node answers at all.
+    /// Returns whether the node responds to `/ping`.
     pub fn answers(self) -> bool {
         matches!(self.ask(Method::GET, "/ping", ""), Ok((StatusCode::OK, _)))
     }
 
-    /// The node's cluster; none if the node does not answer, or belongs to none.
+    /// Returns the node's cluster, or `None` if it does not respond or has no cluster.
     pub fn cluster(self) -> Option<Cluster> {
         self.get("/v1/bramble/status")
     }
 
-    /// The agents of its cluster, with their roles.
+    /// Returns the agents of its cluster, with their roles.
     pub fn agents(self) -> Option<Vec<Agent>> {
         self.get("/v1/bramble/agents")
     }
 
-    /// The masters of its cluster.
+    /// Returns the masters of its cluster.
     pub fn masters(self) -> Option<Vec<Master>> {
         self.get("/v1/bramble/masters")
     }
 
-    /// Set the roles of an agent; gives whether that succeeded.
+    /// Sets the roles of an agent; returns whether that succeeded.
     pub fn set_roles(self, agent: &str, roles: &[&str]) -> bool {
         let body = serde_json::json!({ "roles": roles }).to_string();
         let path = format!("/v1/bramble/agents/{agent}");
@@ -82,8 +82,8 @@ impl Api {
         (status == StatusCode::OK).then(|| serde_json::from_slice(&body).ok())?
     }
 
-    /// The status and body of an answer. Each call creates its own client: the callers have no
-    /// runtime, and send only a few requests per second.
+    /// Sends a request and returns the response status and body. Each call creates its own client,
+    /// because the callers have no runtime and send only a few requests per second.
     fn ask(
         self,
         method: Method,
@@ -118,7 +118,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
-    /// Answers one request for each of `answers`; gives the requests.
+    /// Serves each of `answers` to one request, and returns the requests.
     fn node(answers: &'static [&'static str]) -> (Api, std::thread::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = Api(listener.local_addr().unwrap());
@@ -157,7 +157,7 @@ mod tests {
         assert!(asked[0].starts_with("GET /ping HTTP/1.1\r\n"), "{asked:?}");
         assert!(asked[4].starts_with("PATCH /v1/bramble/agents/p1 "));
         assert!(asked[4].ends_with("\r\n\r\n{\"roles\":[\"slave_public\"]}"));
-        // The server has ended.
+        // The server has exited.
         assert!(!api.answers());
     }
 }

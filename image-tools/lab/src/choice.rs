@@ -1,41 +1,40 @@
-//! Decides which machines an order applies to, with those that run already.
+//! Selects the machines that a command applies to, and reconciles them with the running ones.
 
 use super::config::Machine;
 use super::error::LabError;
 use std::path::Path;
 
-/// Print which of the machines run already, and whether their settings have changed since.
+/// Prints which machines are already running, and whether their definitions have changed.
 pub fn tell_running(chosen: &[Machine], running: &[Machine], config: &Path) {
     for told in chosen {
         let Some(made) = running.iter().find(|made| made.name == told.name) else { continue };
         let name = &made.name;
-        println!("{name}: runs already ({})", made.ip);
+        println!("{name}: already running ({})", made.ip);
         if made != told {
             println!(
-                "{name}: {} describes it otherwise now; `lab destroy {name}` and `lab up {name}` \
-                 make it anew",
+                "{name}: its definition in {} has changed. Run `lab destroy {name}` and \
+                 `lab up {name}` to recreate it",
                 config.display()
             );
         }
     }
 }
 
-/// Running machines with the settings with which they were created, whatever the file says now.
+/// Replaces each running machine's definition with the one it was created from.
 pub fn as_made(machines: Vec<Machine>, running: &[Machine]) -> Vec<Machine> {
     let made = |one: &Machine| running.iter().find(|made| made.name == one.name).cloned();
     machines.into_iter().map(|one| made(&one).unwrap_or(one)).collect()
 }
 
-/// Refuse machines whose address a running machine has, because the file gave it to that one
-/// before.
+/// Rejects machines whose address belongs to a running machine from an earlier version of the file.
 ///
 /// # Errors
-/// There is such a machine: it is named.
+/// An address is in use.
 pub fn check_addresses(rest: &[Machine], running: &[Machine]) -> Result<(), LabError> {
     for one in rest {
         if let Some(other) = running.iter().find(|other| other.ip == one.ip) {
             return Err(LabError::refused(format!(
-                "{} has the address {}, which {} was made with: `lab destroy {}` frees it",
+                "{} has address {}, which is in use by {}. Run `lab destroy {}` to free it",
                 one.name, one.ip, other.name, other.name
             )));
         }
@@ -43,19 +42,19 @@ pub fn check_addresses(rest: &[Machine], running: &[Machine]) -> Result<(), LabE
     Ok(())
 }
 
-/// The machines with these names, in the file's order.
+/// Returns the machines with these names, in the file's order.
 ///
 /// # Errors
 /// There is no machine with one of the names, or none at all.
 pub fn choose(all: &[Machine], names: &[String], config: &Path) -> Result<Vec<Machine>, LabError> {
     let place = config.display().to_string();
     if all.is_empty() {
-        return Err(LabError::Config { place, text: "there is no machine to start in it".into() });
+        return Err(LabError::Config { place, text: "no machines are defined".into() });
     }
     let unknown = names.iter().find(|name| all.iter().all(|machine| machine.name != **name));
     if let Some(name) = unknown {
         let known: Vec<_> = all.iter().map(|machine| machine.name.as_str()).collect();
-        let text = format!("there is no machine {name} in it; there are {}", known.join(", "));
+        let text = format!("unknown machine {name}. Defined machines: {}", known.join(", "));
         return Err(LabError::Config { place, text });
     }
     let wanted = |machine: &&Machine| names.is_empty() || names.contains(&machine.name);
@@ -78,7 +77,7 @@ mod tests {
         assert_eq!(choose(&[]).unwrap(), ["m1", "a1", "p1"]);
         assert_eq!(choose(&["p1", "m1", "p1"]).unwrap(), ["m1", "p1"]);
         let said = choose(&["m1", "m2"]).unwrap_err().to_string();
-        assert_eq!(said, "f.yaml: there is no machine m2 in it; there are m1, a1, p1");
+        assert_eq!(said, "f.yaml: unknown machine m2. Defined machines: m1, a1, p1");
         assert!(super::choose(&[], &[], Path::new("f")).is_err());
     }
 
@@ -92,6 +91,6 @@ mod tests {
         assert_eq!(seen, [90, 92]);
         assert!(check_addresses(&made[1..], &running).is_ok());
         let said = check_addresses(&machines("a1: {ip: 10.0.0.90}"), &running).unwrap_err();
-        assert!(said.to_string().contains("`lab destroy m1` frees it"), "{said}");
+        assert!(said.to_string().contains("`lab destroy m1` to free it"), "{said}");
     }
 }

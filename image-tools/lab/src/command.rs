@@ -1,4 +1,4 @@
-//! `bramble-image lab`: its arguments, and what it prints.
+//! Arguments and output of `bramble-image lab`.
 
 use super::accel::Wanted;
 use super::error::LabError;
@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The lab's directory, beside the machines' file.
+/// The default lab directory, next to the config file.
 const DIRECTORY: &str = ".bramble-lab";
 
 #[derive(Args)]
@@ -19,16 +19,17 @@ pub struct LabArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Start machines, and wait until they answer
+    /// Start machines and wait until they respond
     ///
-    /// Needs root, for a network of its own. What cannot be started, or is interrupted before it is
-    /// part of a cluster with others, is taken back; what does not answer in time stays, to be looked at.
+    /// Requires root to create the lab network. Machines that fail to start, or are interrupted
+    /// before they can join existing ones, are rolled back. Machines that time out keep running so
+    /// that you can inspect them.
     Up(UpArgs),
-    /// Tell each machine's address, state, and whether its API answers
+    /// Show each machine's address, state and API status
     Status(StatusArgs),
-    /// Log in on a machine as root, or run a command there
+    /// Log in to a machine as root, or run a command on it
     Ssh(SshArgs),
-    /// Remove machines with their disks; with the last one everything of the lab
+    /// Remove machines and their disks; removing the last machine removes the lab
     Destroy(DestroyArgs),
 }
 
@@ -36,7 +37,7 @@ enum Verb {
 struct DestroyArgs {
     #[command(flatten)]
     which: WhichArgs,
-    /// Also those without which the cluster's masters have no majority
+    /// Remove masters even if the cluster loses quorum
     #[arg(long)]
     force: bool,
 }
@@ -46,14 +47,14 @@ struct SshArgs {
     #[command(flatten)]
     lab: PlaceArgs,
     name: String,
-    /// What to run there, as one line for its shell; without: a shell
+    /// Command line for the remote shell [default: an interactive shell]
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
 #[derive(Args)]
 struct WhichArgs {
-    /// Machines; without: all
+    /// Machine names [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
@@ -62,7 +63,7 @@ struct WhichArgs {
 
 #[derive(Args)]
 struct PlaceArgs {
-    /// The file that describes the machines
+    /// Read the machine definitions from this file
     #[arg(
         long,
         value_name = "FILE",
@@ -71,7 +72,7 @@ struct PlaceArgs {
         default_value = "VagrantConfig.yaml"
     )]
     config: PathBuf,
-    /// Where the lab is kept [default: .bramble-lab beside the machines' file]
+    /// Store the lab in this directory [default: .bramble-lab next to the config file]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -80,10 +81,10 @@ struct PlaceArgs {
 struct UpArgs {
     #[command(flatten)]
     which: WhichArgs,
-    /// An image made by `build --board x86`, for new machines [default: the one the lab has]
+    /// Create new machines from this `build --board x86` image [default: the lab's latest image]
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
-    /// What runs the machines' processors
+    /// Select the QEMU accelerator
     #[arg(
         long,
         value_enum,
@@ -92,10 +93,11 @@ struct UpArgs {
         hide_env_values = true
     )]
     accel: Wanted,
-    /// How long machines may take until they answer; 0: do not wait
+    /// Wait this long for machines to respond; 0 disables waiting
     #[arg(long, value_name = "SECONDS", default_value = "300")]
     wait: u64,
-    /// The bramble that makes the lab's keys [default: beside this program, built here, in PATH]
+    /// Create the lab's keys with this bramble binary [default: next to bramble-image, the local
+    /// build, or in PATH]
     #[arg(long, value_name = "FILE", env = "BRAMBLE", hide_env_values = true)]
     bramble: Option<OsString>,
 }
@@ -116,7 +118,7 @@ impl PlaceArgs {
     }
 }
 
-/// Run a verb.
+/// Runs a lab subcommand.
 ///
 /// # Errors
 /// See [`up::up`], [`status::look`], [`destroy::destroy`].
@@ -140,15 +142,16 @@ pub fn run(args: LabArgs) -> Result<(), LabError> {
                 println!("{name}: removed");
             }
             match (destroyed.lab, destroyed.machines.is_empty()) {
-                (true, _) => println!("The lab is removed."),
-                (false, true) => println!("There is no lab in {}.", directory.display()),
+                (true, _) => println!("Lab removed."),
+                (false, true) => println!("No lab found in {}.", directory.display()),
                 (false, false) if destroyed.leaderless => println!(
-                    "No master is left, and those that stay follow no other one: `lab destroy` removes \
-                     them, too."
+                    "No master is left, and the remaining nodes cannot join a new one. Run \
+                     `lab destroy` to remove them too."
                 ),
                 (false, false) => println!(
-                    "Their cluster still counts them, as away: `bramble rm-node NAME --yes` on a \
-                     machine that is left (lab ssh) puts them out for good."
+                    "The cluster still lists the removed nodes as unreachable. To remove \
+                     them permanently, run `bramble rm-node NAME --yes` on a remaining \
+                     machine (`lab ssh`)."
                 ),
             }
             Ok(())

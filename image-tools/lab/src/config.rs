@@ -15,7 +15,7 @@ use std::path::Path;
 const KEYS: [&str; 6] = ["ip", "cpus", "memory", "memory-reserved", "type", "aliases"];
 /// Keys of older files, which are ignored: all machines here use the same image.
 const OLD_KEYS: [&str; 3] = ["box", "box-url", "box-version"];
-/// Type of the machine that installed the others, which is not needed here.
+/// The installer machine type, which this lab does not need.
 const UNNECESSARY: &str = "boot";
 const CPUS: u32 = 1;
 const CPUS_MAX: u32 = 64;
@@ -23,9 +23,9 @@ const MEMORY_MIB: u32 = 256;
 /// With less memory the kernel cannot unpack itself.
 const MEMORY_MIB_MIN: u32 = 128;
 const MEMORY_MIB_MAX: u32 = 1 << 20;
-/// The network if no machine has an address.
+/// The default network, used if no machine has an address.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(192, 168, 57, 0);
-/// Last numbers of addresses for machines without one.
+/// Last octets for automatically assigned addresses.
 const FREE: std::ops::RangeInclusive<u8> = 200..=254;
 
 /// The type of a machine.
@@ -41,7 +41,7 @@ pub enum Kind {
 impl Kind {
     const ALL: [Kind; 4] = [Kind::Full, Kind::Master, Kind::AgentPrivate, Kind::AgentPublic];
 
-    /// The type's name in the file.
+    /// Returns the type's name in the file.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Full => "full",
@@ -51,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// The role of its node.
+    /// Returns the role of its node.
     pub fn role(self) -> &'static str {
         match self {
             Kind::Full => "auto",
@@ -60,13 +60,13 @@ impl Kind {
         }
     }
 
-    /// Whether the node has a vote. Nodes with a vote may also found the cluster; if there are
-    /// several, they agree on one.
+    /// Returns whether the node is a voter. Any voter may bootstrap the cluster; several agree on
+    /// one.
     pub fn votes(self) -> bool {
         matches!(self, Kind::Full | Kind::Master)
     }
 
-    /// Whether the node runs apps.
+    /// Returns whether the node runs apps.
     pub fn works(self) -> bool {
         self != Kind::Master
     }
@@ -92,19 +92,19 @@ pub struct Machine {
     pub aliases: Vec<String>,
 }
 
-/// The network of 256 addresses that contains an address.
+/// Returns the /24 network that contains an address.
 pub fn network_of(ip: Ipv4Addr) -> Ipv4Addr {
     let [a, b, c, _] = ip.octets();
     Ipv4Addr::new(a, b, c, 0)
 }
 
-/// The address with this last number in a network of 256.
+/// Returns the address with this last octet in a /24 network.
 pub fn address_in(network: Ipv4Addr, last: u8) -> Ipv4Addr {
     let [a, b, c, _] = network.octets();
     Ipv4Addr::new(a, b, c, last)
 }
 
-/// Read the machines of a file, in its order.
+/// Reads the machines of a file, in its order.
 ///
 /// # Errors
 /// The file cannot be read, or contains a mistake; the message gives its place and the right form.
@@ -112,7 +112,7 @@ pub fn read(path: &Path) -> Result<Vec<Machine>, LabError> {
     let place = path.display().to_string();
     let bytes = fs::read(path).map_err(|error| {
         let absent = error.kind() == ErrorKind::NotFound;
-        let remedy = "; name the file of the lab's machines with --config FILE";
+        let remedy = ". Pass the lab's config file with --config FILE";
         let text = format!("{error}{}", if absent { remedy } else { "" });
         LabError::Config { place: place.clone(), text }
     })?;
@@ -120,7 +120,7 @@ pub fn read(path: &Path) -> Result<Vec<Machine>, LabError> {
     let text = text.map_err(|e| LabError::Config { place: place.clone(), text: e.to_string() })?;
     let machines = parse(&text, &place)?;
     if text.lines().any(has_old_key) {
-        eprintln!("{place}: {} mean nothing here: see --image", OLD_KEYS.join(", "));
+        eprintln!("{place}: {} are ignored; use --image instead", OLD_KEYS.join(", "));
     }
     Ok(machines)
 }
@@ -130,13 +130,13 @@ fn has_old_key(line: &str) -> bool {
     words.filter_map(|word| word.split_once(':')).any(|(key, _)| OLD_KEYS.contains(&key))
 }
 
-/// Parse the machines of a file called `place`.
+/// Parses the machines of a file called `place`.
 ///
 /// # Errors
 /// As [`read`].
 pub fn parse(text: &str, place: &str) -> Result<Vec<Machine>, LabError> {
     let wrong = |text: String| LabError::Config { place: place.into(), text };
-    let form = || wrong("write one machine a line, for example `m1: {type: master}`".into());
+    let form = || wrong("define one machine per line, for example `m1: {type: master}`".into());
     let documents = Yaml::load_from_str(text).map_err(|error| wrong(error.to_string()))?;
     let machines = documents.first().and_then(Yaml::as_mapping).ok_or_else(form)?;
     if machines.is_empty() {
@@ -177,7 +177,7 @@ impl<'y> Fields<'y> {
         let Some(value) = self.get(key) else { return Ok(default) };
         let number = value.as_integer().and_then(|number| u32::try_from(number).ok());
         number.filter(|number| (least..=most).contains(number)).ok_or_else(|| {
-            self.wrong(key, &format!("write a number of at least {least} and at most {most}"))
+            self.wrong(key, &format!("use a number from {least} to {most}"))
         })
     }
 
@@ -186,7 +186,7 @@ impl<'y> Fields<'y> {
         let unknown = names.map(|name| written(name).unwrap_or_else(|| shown(name)));
         let known = |name: &String| KEYS.iter().chain(&OLD_KEYS).any(|key| key == name);
         match unknown.into_iter().find(|name| !known(name)) {
-            Some(name) => Err(format!("unknown key {name}; there are {}", KEYS.join(", "))),
+            Some(name) => Err(format!("unknown key {name}; valid keys: {}", KEYS.join(", "))),
             None => Ok(()),
         }
     }
@@ -199,10 +199,10 @@ impl<'y> Fields<'y> {
             !outside && !ip.is_broadcast() && (1..=254).contains(&ip.octets()[3])
         };
         let ip = ip.filter(host);
-        ip.map(Some).ok_or_else(|| self.wrong("ip", "write an IPv4 address, like 192.168.57.90"))
+        ip.map(Some).ok_or_else(|| self.wrong("ip", "use an IPv4 address, like 192.168.57.90"))
     }
 
-    /// The machine's type; none: a machine that is not needed.
+    /// Returns the machine's type, or `None` if the type is ignored.
     fn kind(&self) -> Result<Option<Kind>, String> {
         let Some(value) = self.get("type") else { return Ok(Some(Kind::Full)) };
         if value.as_str() == Some(UNNECESSARY) {
@@ -210,7 +210,7 @@ impl<'y> Fields<'y> {
         }
         let known = Kind::ALL.into_iter().find(|kind| value.as_str() == Some(kind.name()));
         let names = Kind::ALL.map(Kind::name).join(", ");
-        known.map(Some).ok_or_else(|| self.wrong("type", &format!("write one of {names}")))
+        known.map(Some).ok_or_else(|| self.wrong("type", &format!("use one of {names}")))
     }
 
     fn aliases(&self) -> Result<Vec<String>, String> {
@@ -221,18 +221,19 @@ impl<'y> Fields<'y> {
         };
         let name = |one: &Yaml<'_>| written(one).filter(good);
         let names = value.as_sequence().and_then(|list| list.iter().map(name).collect());
-        names.ok_or_else(|| self.wrong("aliases", "write a list of host names, like [a.test]"))
+        names.ok_or_else(|| self.wrong("aliases", "use a list of hostnames, like [a.test]"))
     }
 }
 
 impl Draft {
-    /// Read one machine; none if it is not needed. The error says what is wrong.
+    /// Reads one machine; none if it is not needed. The error says what is wrong.
     fn read(name: &str, given: &Yaml<'_>) -> Result<Option<Draft>, String> {
         if !is_name(name) {
-            return Err("a name has letters, digits and '-' in between, 63 at most".into());
+            return Err("a name must be at most 63 letters, digits and '-', with no '-' at the \
+                 start or end".into());
         }
         if !given.is_null() && given.as_mapping().is_none() {
-            return Err("write {key: value, ...}".into());
+            return Err("expected {key: value, ...}".into());
         }
         let fields = Fields(given.as_mapping());
         fields.check_keys()?;
@@ -240,7 +241,7 @@ impl Draft {
         let memory_mib = fields.count("memory", MEMORY_MIB, MEMORY_MIB_MIN, MEMORY_MIB_MAX)?;
         let reserved_mib = fields.count("memory-reserved", 0, 0, MEMORY_MIB_MAX)?;
         if reserved_mib >= memory_mib {
-            let form = format!("it must leave some of the {memory_mib} MiB of memory");
+            let form = format!("it must be less than the {memory_mib} MiB of memory");
             return Err(fields.wrong("memory-reserved", &form));
         }
         let cpus = fields.count("cpus", CPUS, 1, CPUS_MAX)?;
@@ -264,19 +265,19 @@ fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len()) && edges && text.chars().all(good)
 }
 
-/// Make sure that every machine has an address, and that all are in one network.
+/// Makes sure that every machine has an address, and that all are in one network.
 fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
     let mut taken = BTreeSet::new();
     let given: Vec<_> = drafts.iter().filter_map(|draft| draft.ip).collect();
     if let Some(twice) = given.iter().find(|ip| !taken.insert(**ip)) {
-        return Err(format!("ip {twice} is given to two machines; give one of them another"));
+        return Err(format!("ip {twice} is assigned to two machines; change one of them"));
     }
     let networks: BTreeSet<_> = given.iter().copied().map(network_of).collect();
     if networks.len() > 1 {
         let networks: Vec<_> = networks.iter().map(ToString::to_string).collect();
         return Err(format!(
-            "the machines find each other in one network of 256 addresses only, and these are in \
-             {}; change the ip of some",
+            "all machines must be in one /24 network, but they are in {}; change their ip \
+             values",
             networks.join(" and ")
         ));
     }
@@ -284,14 +285,14 @@ fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
     let mut free = FREE.map(|last| address_in(network, last)).filter(move |ip| !taken.contains(ip));
     let mut named = |draft: Draft| -> Result<Machine, String> {
         let name = &draft.machine.name;
-        let none = || format!("no address is left for {name}; give it an ip");
+        let none = || format!("no free address for {name}; set its ip");
         let ip = draft.ip.or_else(|| free.next()).ok_or_else(none)?;
         Ok(Machine { ip, ..draft.machine })
     };
     drafts.into_iter().map(&mut named).collect()
 }
 
-/// A name that YAML may have read as a number or a boolean.
+/// Returns a scalar as text, because YAML may parse a name as a number or boolean.
 fn written(value: &Yaml<'_>) -> Option<String> {
     match value {
         Yaml::Value(Scalar::String(text)) => Some(text.to_string()),
@@ -301,7 +302,7 @@ fn written(value: &Yaml<'_>) -> Option<String> {
     }
 }
 
-/// A value in the form for messages.
+/// Formats a value for error messages.
 fn shown(value: &Yaml<'_>) -> String {
     match value {
         Yaml::Value(Scalar::String(text)) => format!("{text:?}"),

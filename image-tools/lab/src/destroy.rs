@@ -1,4 +1,5 @@
-//! Removes machines, and with the last one the lab; also incomplete ones after a crash.
+//! Removes machines, including those left incomplete by a crash. Removing the last one removes the
+//! lab.
 
 use super::api::Api;
 use super::config::Machine;
@@ -7,7 +8,7 @@ use super::machine;
 use super::place::Place;
 use std::path::Path;
 
-/// What was removed.
+/// The result of `destroy`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Destroyed {
     pub machines: Vec<String>,
@@ -17,24 +18,24 @@ pub struct Destroyed {
     pub leaderless: bool,
 }
 
-/// Remove machines by name or, without names, all machines with everything of the lab.
+/// Removes the named machines or, without names, the whole lab.
 ///
 /// # Errors
-/// There is no lab or no such machine, the remaining masters would have no majority (unless
-/// `force`), or something cannot be removed, with the system's reason.
+/// The lab or a machine does not exist, the remaining masters would lose quorum (unless `force`),
+/// or removal failed.
 pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destroyed, LabError> {
     let Some(place) = Place::open(directory)? else {
         if names.is_empty() {
             return Ok(Destroyed::default());
         }
-        return Err(LabError::refused(format!("there is no lab in {}", directory.display())));
+        return Err(LabError::refused(format!("no lab found in {}", directory.display())));
     };
     let _alone = place.alone()?;
     let machines = place.made()?;
     let made: Vec<_> = machines.iter().map(|(name, _)| name.clone()).collect();
     if let Some(name) = names.iter().find(|name| !made.contains(name)) {
         let made = if made.is_empty() { "none".into() } else { made.join(", ") };
-        return Err(LabError::refused(format!("machine {name} was not made; there are: {made}")));
+        return Err(LabError::refused(format!("machine {name} does not exist. Existing machines: {made}")));
     }
     let wanted = |name: &String| names.is_empty() || names.contains(name);
     let (gone, stay): (Vec<_>, Vec<_>) = made.iter().cloned().partition(wanted);
@@ -52,8 +53,8 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
     Ok(Destroyed { machines: gone, lab: false, leaderless })
 }
 
-/// Names of the masters with a vote, from the first remaining machine that answers. If none does,
-/// for example after a restart of this host, all machines whose type has a vote.
+/// Returns the voters' names from the first remaining machine that responds. If none does, for
+/// example after a host reboot, returns all machines of a voting type.
 fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
     let mut staying = machines.iter().filter(|machine| stay.contains(&machine.name));
     match staying.find_map(|machine| Api::of(machine.ip).masters()) {
@@ -68,8 +69,8 @@ fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
     }
 }
 
-/// Refuse to remove masters if the others would have no majority, because new masters could not
-/// join then. Masters that do not run count too: they may be started again.
+/// Refuses to remove masters if the rest would lose quorum, because new masters could not join
+/// then. Stopped masters count too, since they may be restarted.
 fn keep_majority(voters: &[String], made: &[String], gone: &[String]) -> Result<(), LabError> {
     let there: Vec<_> = voters.iter().filter(|name| made.contains(name)).collect();
     let left = there.iter().filter(|name| !gone.contains(name)).count();
@@ -78,14 +79,14 @@ fn keep_majority(voters: &[String], made: &[String], gone: &[String]) -> Result<
         return Ok(());
     }
     Err(LabError::refused(format!(
-        "without {} the cluster has {left} of its {} masters, no majority, and stands still for \
-         ever: name no machine to remove the whole lab, or say --force",
+        "without {} the cluster has {left} of its {} masters and loses quorum permanently. \
+         Omit the machine names to remove the whole lab, or use --force",
         gone.join(", "),
         voters.len()
     )))
 }
 
-/// Stop a machine and remove its network card. Its disk stays.
+/// Stops a machine and removes its network interface. Its disk stays.
 ///
 /// # Errors
 /// Its process does not end.
@@ -98,7 +99,7 @@ pub fn halt(place: &Place, name: &str) -> Result<(), LabError> {
     Ok(())
 }
 
-/// Remove a machine.
+/// Removes a machine.
 ///
 /// # Errors
 /// Its process does not end, or its files cannot be removed.
@@ -107,7 +108,7 @@ pub fn one(place: &Place, name: &str) -> Result<(), LabError> {
     place.remove_machine(name)
 }
 
-/// Remove the lab.
+/// Removes the lab.
 ///
 /// # Errors
 /// As [`one`], or the network cannot be removed.
@@ -136,7 +137,7 @@ mod tests {
         let said = refused("m1 m2 m3", "m2 m3").unwrap();
         assert!(said.contains("without m2, m3") && said.contains("1 of its 3 masters"), "{said}");
         assert!(refused("m1 m2", "m2").is_some());
-        // If the majority is lost already, the rest may be removed.
+        // If quorum is already lost, the rest may be removed.
         assert_eq!(refused("m1", "m1"), None);
         assert!(keep_majority(&[], &names("m1"), &names("m1")).is_ok());
     }
@@ -144,7 +145,7 @@ mod tests {
     #[test]
     fn masters_that_stand_still_are_counted() {
         let machines = config::parse("m1: {type: master}\nm2: {}\na1: {type: agent-private}", "f");
-        // None of them runs and could answer.
+        // No machine is running, so none responds.
         assert_eq!(voters(&machines.unwrap(), &[]), ["m1", "m2"]);
     }
 }

@@ -1,4 +1,4 @@
-//! The machines' disks: each contains only the changes to an image that all machines share.
+//! VM disks: copy-on-write overlays on a shared base image.
 
 use super::error::LabError;
 use super::machine::command;
@@ -14,11 +14,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Size of a machine's disk, of which only the written part takes space. Bytes.
+/// Size of a machine's disk, of which only the written part takes space, in bytes.
 const DISK_BYTES: u64 = 8 << 30;
 
-/// The image for new machines: a copy of the given one, or else the lab's latest. A copy, because
-/// the image may be built again while machines run.
+/// Returns the image for new machines: a copy of the given one, or else the lab's latest. A copy,
+/// because the image may be built again while machines run.
 ///
 /// # Errors
 /// No image was given and the lab has none, it is not an x86 image, or copying failed.
@@ -28,7 +28,7 @@ pub fn base(place: &Place, image: Option<&Path>) -> Result<PathBuf, LabError> {
     let release = release(image)?;
     if release.board != "x86" {
         return Err(LabError::refused(format!(
-            "{} is for {}; the lab's machines are made of x86",
+            "{} is built for {}, but the lab needs an x86 image",
             image.display(),
             release.board
         )));
@@ -40,7 +40,7 @@ pub fn base(place: &Place, image: Option<&Path>) -> Result<PathBuf, LabError> {
         let mut convert = command(QEMU_IMG);
         convert.args(["convert", "-f", "raw", "-O", "qcow2"]).arg(image).arg(&made);
         run(&mut convert)?;
-        fs::rename(&made, &copy).doing(at("writing", &copy))?;
+        fs::rename(&made, &copy).doing(at("write", &copy))?;
     }
     Ok(copy)
 }
@@ -48,19 +48,19 @@ pub fn base(place: &Place, image: Option<&Path>) -> Result<PathBuf, LabError> {
 /// A digest that changes with the image file, without reading all of it.
 fn digest(image: &Path) -> Result<String, LabError> {
     const LETTERS: usize = 16;
-    let path = image.canonicalize().doing(at("finding", image))?;
-    let about = path.metadata().doing(at("reading", image))?;
+    let path = image.canonicalize().doing(at("resolve", image))?;
+    let about = path.metadata().doing(at("read", image))?;
     let times = (about.mtime(), about.mtime_nsec(), about.len(), about.ino());
     let digest = Sha256::digest(format!("{} {times:?}", path.display()));
     Ok(hex::encode(digest)[..LETTERS].to_string())
 }
 
-/// The image that was added last.
+/// Returns the image that was added last.
 ///
 /// # Errors
 /// There is none.
 pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
-    let entries = fs::read_dir(directory).doing(at("reading", directory))?;
+    let entries = fs::read_dir(directory).doing(at("read", directory))?;
     let paths = entries.flatten().map(|entry| entry.path());
     let images = paths.filter(|path| path.extension().is_some_and(|end| end == "qcow2"));
     let made = |path: &PathBuf| {
@@ -68,22 +68,22 @@ pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
     };
     images.max_by_key(made).ok_or_else(|| {
         LabError::refused(
-            "name the image of the machines with --image FILE; `bramble-image build --board x86` \
-             makes it",
+            "the lab has no image. Pass --image FILE; `bramble-image build --board x86` \
+             creates one",
         )
     })
 }
 
-/// Create a machine's disk.
+/// Creates a machine's disk.
 ///
 /// # Errors
-/// `qemu-img` failed, and gives the reason.
+/// `qemu-img` failed.
 pub fn make(base: &Path, files: &Files) -> Result<(), LabError> {
     let beside = files.disk.with_extension("new");
     let mut create = command(QEMU_IMG);
     create.args(["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b"]).arg(base).arg(&beside);
     run(create.arg(DISK_BYTES.to_string()))?;
-    Ok(fs::rename(&beside, &files.disk).doing(at("writing", &files.disk))?)
+    Ok(fs::rename(&beside, &files.disk).doing(at("write", &files.disk))?)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub enum LabError {
     /// The request is refused, for this reason.
     #[error("{0}")]
     Refused(String),
-    /// Machines that did not answer in time.
+    /// Machines did not respond in time.
     #[error("{0}")]
     Silent(String),
     #[error("interrupted")]

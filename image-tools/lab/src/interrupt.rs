@@ -1,4 +1,4 @@
-//! Records Ctrl-C and similar signals instead of ending, so that begun work can be undone first.
+//! Catches Ctrl-C and termination signals so that partial work can be rolled back before exiting.
 
 use crate::LabError;
 use bramble_disk::error::Doing;
@@ -8,18 +8,18 @@ use std::thread;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Whether this process was asked to end.
+/// Records whether a termination signal has arrived.
 #[derive(Clone, Default)]
 pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    /// Listen from now on, until this process ends. Programs that it starts are not affected.
+    /// Listens from now on, until this process ends. Programs that it starts are not affected.
     ///
     /// # Errors
     /// The system does not allow it.
     pub fn listen() -> Result<Interrupt, LabError> {
         let asked = Interrupt::default();
-        let doing = || "listening for signals".to_string();
+        let doing = || "failed to install signal handlers".to_string();
         let runtime = runtime::Builder::new_current_thread().enable_all().build().doing(doing)?;
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let listening = runtime.block_on(async { kinds.map(signal) });
@@ -35,12 +35,12 @@ impl Interrupt {
         Ok(asked)
     }
 
-    /// Whether a signal has arrived.
+    /// Returns whether a signal has arrived.
     pub fn came(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Return an error if a signal has arrived.
+    /// Returns an error if a signal has arrived.
     ///
     /// # Errors
     /// A signal has arrived.

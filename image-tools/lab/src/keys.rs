@@ -1,4 +1,4 @@
-//! The keys of the lab: those of the cluster, which bramble creates once, and one for logins.
+//! The lab's cluster keys and SSH key.
 
 use super::error::LabError;
 use super::settings::CLUSTER;
@@ -10,22 +10,22 @@ use bramble_disk::{DiskError, bramble};
 use std::fs;
 use std::path::Path;
 
-/// The keys with which nodes form one cluster, and the one for logins.
+/// The cluster's join token and bootstrap file, and the SSH public key.
 pub struct Keys {
     pub token: String,
-    /// The founding file, unchanged; none if a cluster exists already, or has another token now.
+    /// The bootstrap file, unchanged; none if a cluster exists already, or has another token now.
     pub founding: Option<Vec<u8>>,
-    /// The public half of the lab's key for ssh.
+    /// The lab's SSH public key.
     pub ssh: String,
 }
 
 impl Keys {
-    /// Read the keys in `directory`, or let bramble (`given`, or the one that is found) create them
-    /// there. `founded`: the lab has a master already; otherwise a node founds with the first
-    /// token.
+    /// Reads the keys in `directory`, or creates them with bramble (`given`, or the binary that is
+    /// found). `founded` means that the lab already has a master; otherwise a node bootstraps the
+    /// cluster with the original token.
     ///
     /// # Errors
-    /// There is no bramble program, or it failed and gives the reason.
+    /// The bramble binary is missing or failed.
     pub fn settle(directory: &Path, given: Option<&Path>, founded: bool) -> Result<Keys, LabError> {
         if !directory.exists() {
             // Both files or none: after an interruption, both are created again.
@@ -33,19 +33,19 @@ impl Keys {
             let _ = fs::remove_dir_all(&beside);
             let program = bramble::program(given)?.ok_or_else(|| {
                 DiskError::Refused(
-                    "bramble is not here, which makes the lab's keys: run `make build`, or name it \
-                     with --bramble FILE"
+                    "cannot create the lab's keys: bramble binary not found. Run `make \
+                     build` or pass --bramble FILE"
                         .into(),
                 )
             })?;
             let mut command = super::machine::command(&program.to_string_lossy());
             run(command.args(["cluster", "new", CLUSTER, "--out"]).arg(&beside))?;
             ssh::make_key(&beside)?;
-            fs::rename(&beside, directory).doing(at("making", directory))?;
+            fs::rename(&beside, directory).doing(at("create", directory))?;
         }
         let read = |end: &str| {
             let path = directory.join(format!("{CLUSTER}.{end}"));
-            fs::read(&path).doing(at("reading", &path))
+            fs::read(&path).doing(at("read", &path))
         };
         let founding = read("founding")?;
         let first = token_of(&founding);
@@ -55,7 +55,7 @@ impl Keys {
         if founded { Ok(keys) } else { keys.with(directory, first) }
     }
 
-    /// Use the keys to join an existing cluster, with its present token if that is known.
+    /// Uses the keys to join an existing cluster, with its present token if that is known.
     ///
     /// # Errors
     /// The token cannot be stored.
@@ -64,13 +64,13 @@ impl Keys {
         Keys { founding: None, ..self }.with(directory, token)
     }
 
-    /// Use another token from now on.
+    /// Uses another token from now on.
     fn with(self, directory: &Path, token: String) -> Result<Keys, LabError> {
         if token != self.token {
             let path = directory.join(format!("{CLUSTER}.token"));
             let beside = path.with_extension("new");
             let written = fs::write(&beside, &token).and_then(|()| fs::rename(&beside, &path));
-            written.doing(at("writing", &path))?;
+            written.doing(at("write", &path))?;
         }
         Ok(Keys { token, ..self })
     }
@@ -103,7 +103,7 @@ mod tests {
         assert!(made.ssh.starts_with("ssh-ed25519 ") && made.ssh.ends_with(" lab"), "{}", made.ssh);
         let joined = made.join(&keys, Some("another".into())).unwrap();
         assert_eq!((joined.token.as_str(), joined.founding), ("another", None));
-        // Later calls do not run bramble, and with a new token there is no founding file.
+        // Later calls do not run bramble, and a new token drops the bootstrap file.
         let later = |founded| Keys::settle(&keys, Some(Path::new("/nothing")), founded).unwrap();
         assert_eq!((later(true).token.as_str(), later(true).founding), ("another", None));
         assert_eq!(

@@ -1,14 +1,15 @@
-//! The lab: runs the machines of a `VagrantConfig.yaml` by QEMU alone, in a network of their own.
+//! Runs the machines of a `VagrantConfig.yaml` directly in QEMU, on an isolated network.
 //!
-//! For computers without Vagrant: with the same file, settings and addresses (`tests/lab`). A lab
-//! is a directory; its actions are [`up`], [`status`], [`ssh`] and [`destroy`]. No process of the
-//! lab itself stays: only QEMU runs, and is found by its arguments.
+//! The lab is for hosts without Vagrant and uses the same file, settings and addresses
+//! (`tests/lab`). A lab is a directory, and its commands are [`up`], [`status`], [`ssh`] and
+//! [`destroy`]. There is no daemon: only QEMU keeps running, and its processes are found by their
+//! arguments.
 //!
-//! - [`config`] reads the file, [`choice`] finds the chosen machines, [`settings`] writes their settings;
-//! - [`place`] is the lab's directory, [`keys`] the cluster's, [`disks`] its images;
-//! - [`network`] is the namespace, the bridge and the way to them from this host;
-//! - [`machine`] is one virtual machine, [`accel`] chooses how QEMU runs its processor;
-//! - [`api`] sends requests to nodes, [`interrupt`] catches Ctrl-C, [`command`] is the command line.
+//! - [`config`] parses the file, [`choice`] selects machines, [`settings`] writes their settings;
+//! - [`place`] is the lab directory, [`keys`] holds its keys, [`disks`] its images;
+//! - [`network`] manages the namespace, the bridge and the link to the host;
+//! - [`machine`] runs one VM, [`accel`] selects the QEMU accelerator;
+//! - [`api`] sends requests to nodes, [`interrupt`] catches Ctrl-C, [`command`] is the CLI.
 
 mod accel;
 mod api;

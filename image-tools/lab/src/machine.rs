@@ -20,24 +20,24 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 pub const QEMU: &str = "qemu-system-x86_64";
-/// Most memory for translated code of an emulated machine, most of which is used only at the start.
-/// Without a limit QEMU uses up to a gigabyte. MiB.
+/// Size limit of the TCG translation cache, in MiB. Most of it is only used during boot, and QEMU's
+/// default is up to a gigabyte.
 const TRANSLATED_MIB: u32 = 32;
-/// All that QEMU can emulate, except fast copying and clearing of single bytes, which is slow in an
-/// emulation: a kernel would use it to clear every page.
+/// All CPU features that QEMU emulates except fast `rep movsb`/`stosb`, which is slow under
+/// emulation and which the kernel would use to clear every page.
 const EMULATED: &str = "max,-erms,-fsrm";
-/// A killed process ends at once, unless the kernel still works for it.
+/// A killed process exits immediately unless it is blocked in the kernel.
 const KILLED_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A program to run; Ctrl-C on the terminal does not reach it.
+/// Creates a command in its own process group, so that Ctrl-C does not reach it.
 pub fn command(program: &str) -> Command {
     let mut command = tool(program);
     command.process_group(0);
     command
 }
 
-/// Start a machine in a network namespace; its network card is `plug`.
+/// Starts a machine in a network namespace; its network interface is `plug`.
 ///
 /// # Errors
 /// QEMU is not installed, or does not start and gives the reason.
@@ -99,19 +99,19 @@ pub const PID_FILE: &str = "-pidfile";
 fn accelerator(accel: Accel) -> String {
     match accel {
         Accel::Kvm => "kvm".into(),
-        // With a thread for each processor, QEMU before 8.1 may run old code that the guest has
-        // just changed; Linux changes its own code, and then hangs. One thread starts as fast.
+        // With one thread per vCPU, QEMU before 8.1 may run stale translations of self-modifying
+        // code, which hangs Linux. A single thread boots just as fast.
         Accel::Tcg => format!("tcg,thread=single,tb-size={TRANSLATED_MIB}"),
     }
 }
 
-/// QEMU's own prefix, and a part that is unique in the network.
+/// Returns a MAC address with QEMU's prefix that is unique in the lab network.
 fn mac(machine: &Machine) -> String {
     let [_, b, c, d] = machine.ip.octets();
     format!("52:54:00:{b:02x}:{c:02x}:{d:02x}")
 }
 
-/// The machine's UUID, the same at each start: derived from its path.
+/// Returns the machine's UUID, the same at each start: derived from its path.
 fn uuid(files: &Files) -> String {
     let digest = hex::encode(Sha256::digest(files.pid.as_os_str().as_encoded_bytes()));
     let part = |from: usize, to: usize| &digest[from..to];
@@ -121,14 +121,14 @@ fn uuid(files: &Files) -> String {
 /// The process of a machine.
 pub struct Process(Pid);
 
-/// Find the process of the machine with these files.
+/// Finds the process of the machine with these files.
 pub fn find(files: &Files) -> Option<Process> {
     let entries = fs::read_dir("/proc").ok()?;
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     pids.map(|pid| Process(Pid::from_raw(pid))).find(|process| process.is_of(files))
 }
 
-/// The machines that run, with the settings with which they were created.
+/// Returns the machines that run, with the settings with which they were created.
 ///
 /// # Errors
 /// The lab's directory cannot be read.
@@ -142,7 +142,7 @@ impl Process {
         self.0.as_raw()
     }
 
-    /// Whether the process was started with these files; false if it has ended.
+    /// Returns whether the process was started with these files; false if it has ended.
     pub fn is_of(&self, files: &Files) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
@@ -150,7 +150,8 @@ impl Process {
         words.windows(2).any(|pair| pair[0] == PID_FILE.as_bytes() && pair[1] == pid_file)
     }
 
-    /// The memory that it uses on this host, with its part of shared memory (PSS). Bytes.
+    /// Returns the memory that it uses on this host, with its part of shared memory (PSS), in
+    /// bytes.
     pub fn memory(&self) -> u64 {
         let rollup = format!("/proc/{}/smaps_rollup", self.0);
         let text = fs::read_to_string(rollup).unwrap_or_default();
@@ -160,21 +161,21 @@ impl Process {
     }
 }
 
-/// Stop a machine without shutting it down, also one that is just being started.
+/// Kills a machine without a clean shutdown, even while it is starting.
 ///
 /// # Errors
-/// A process belongs to another user, or does not end.
+/// A process belongs to another user or does not exit.
 pub fn stop(files: &Files) -> Result<(), LabError> {
     let begun = Instant::now();
-    // Repeated, because a process that is starting creates another one.
+    // Loop because QEMU forks while it daemonizes.
     while let Some(process) = find(files) {
         let pid = process.pid();
         match kill(process.0, Signal::SIGKILL) {
             Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => return Err(LabError::refused(format!("ending process {pid}: {error}"))),
+            Err(error) => return Err(LabError::refused(format!("failed to kill process {pid}: {error}"))),
         }
         if begun.elapsed() > KILLED_MAX {
-            return Err(LabError::refused(format!("process {pid} was killed and does not end")));
+            return Err(LabError::refused(format!("process {pid} did not exit after SIGKILL")));
         }
         sleep(LOOK_EVERY);
     }

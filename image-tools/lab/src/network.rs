@@ -1,5 +1,5 @@
-//! The lab's network: a namespace with a bridge for the machines, connected to this host, so that
-//! `curl` reaches them. It has no other connection: nodes need no internet.
+//! The lab network: a namespace with a bridge for the machines, linked to the host by a veth pair
+//! so that `curl` reaches them. It has no uplink, because nodes need no internet access.
 
 use super::config::address_in;
 use super::error::LabError;
@@ -13,26 +13,26 @@ use std::path::Path;
 
 pub const IP: &str = "ip";
 const BRIDGE: &str = "lab0";
-/// Name of the connection to the host, inside the namespace.
+/// Name of the veth end inside the namespace.
 const INSIDE: &str = "host0";
 const NAMESPACES: &str = "/run/netns";
-/// Tunnels set two routes, each for half of all addresses, instead of a default route.
+/// VPNs install two /1 routes instead of a default route.
 const DEFAULT_BITS_MAX: u8 = 1;
 
 /// One lab's network.
 pub struct Network {
     /// The name of its namespace.
     pub namespace: String,
-    /// The host's end of the connection.
+    /// The host's end of the veth pair.
     cable: String,
-    /// A network of 256 addresses.
+    /// A /24 network.
     network: Ipv4Addr,
     /// This host's address in the network.
     host: Ipv4Addr,
 }
 
 impl Network {
-    /// The network of the lab with this id, which has a few letters.
+    /// Returns the network of the lab with this short ID.
     pub fn of(id: &str, network: Ipv4Addr, host: Ipv4Addr) -> Network {
         let (namespace, cable) = (format!("bramble-lab-{id}"), format!("blab-{id}"));
         Network { namespace, cable, network, host }
@@ -42,7 +42,7 @@ impl Network {
         Path::new(NAMESPACES).join(&self.namespace).exists()
     }
 
-    /// Create the network, or the parts that are missing.
+    /// Creates the network, or the parts that are missing.
     ///
     /// # Errors
     /// This host uses these addresses already, or the system does not allow it.
@@ -78,10 +78,10 @@ impl Network {
         Path::new("/sys/class/net").join(&self.cable).exists()
     }
 
-    /// Remove the network, also if parts are missing.
+    /// Removes the network, also if parts are missing.
     ///
     /// # Errors
-    /// The system refuses, and gives the reason.
+    /// The `ip` command failed.
     pub fn remove(&self) -> Result<(), LabError> {
         if self.has_cable() {
             ip(&["link", "del", &self.cable])?;
@@ -92,10 +92,10 @@ impl Network {
         Ok(())
     }
 
-    /// Create the bridge's end of a new network card; gives its name.
+    /// Creates a machine's TAP device on the bridge and returns its name.
     ///
     /// # Errors
-    /// The system refuses, and gives the reason.
+    /// The `ip` command failed.
     pub fn plug(&self, ip_of_machine: Ipv4Addr) -> Result<String, LabError> {
         self.unplug(ip_of_machine);
         let name = plug_name(ip_of_machine);
@@ -105,25 +105,25 @@ impl Network {
         Ok(name)
     }
 
-    /// Remove the bridge's end of a card. If it does not exist, that is no error.
+    /// Removes a machine's TAP device, if it exists.
     pub fn unplug(&self, ip_of_machine: Ipv4Addr) {
         let name = plug_name(ip_of_machine);
         let _ = ip(&["-n", &self.namespace, "link", "del", &name]);
     }
 
-    /// Check that this host does not use addresses of the lab already.
+    /// Checks that this host does not use addresses of the lab already.
     fn check_free(&self) -> Result<(), LabError> {
         let text = ip(&["-4", "-json", "route", "show", "table", "all"])?;
         let routes: Vec<Route> = serde_json::from_slice(&text)
             .map_err(std::io::Error::from)
-            .doing(|| "reading this host's routes".into())?;
+            .doing(|| "failed to read the host's routes".into())?;
         let first = u32::from(self.network);
         match routes.iter().find(|route| route.dev != self.cable && route.meets(first)) {
             Some(Route { dst, dev }) => Err(LabError::refused(format!(
-                "{}/{PREFIX_BITS} is in use on this host ({dst} by {}): give the lab's machines \
-                 addresses of another network, for example {}",
+                "{}/{PREFIX_BITS} is in use on this host ({dst} via {}). Move the lab's \
+                 machines to another network, for example {}",
                 self.network,
-                if dev.is_empty() { "no card" } else { dev },
+                if dev.is_empty() { "no interface" } else { dev },
                 other(self.network)
             ))),
             None => Ok(()),
@@ -140,7 +140,7 @@ fn ip(words: &[&str]) -> Result<Vec<u8>, LabError> {
     Ok(run(command(IP).args(words))?)
 }
 
-/// Another network to propose, which may be free.
+/// Returns another network to suggest.
 fn other(network: Ipv4Addr) -> Ipv4Addr {
     let [a, b, c, _] = network.octets();
     Ipv4Addr::new(a, b, c.wrapping_add(1), 0)
@@ -149,7 +149,7 @@ fn other(network: Ipv4Addr) -> Ipv4Addr {
 /// This host's address: the first one that no machine has.
 pub fn host_address(network: Ipv4Addr, taken: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
     let mut free = (1..=254).map(|last| address_in(network, last)).filter(|ip| !taken.contains(ip));
-    free.next().ok_or_else(|| LabError::refused("the machines leave no address for this host"))
+    free.next().ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
 }
 
 /// A route of this host.
@@ -163,7 +163,7 @@ struct Route {
 }
 
 impl Route {
-    /// Whether the route includes addresses of a network of 256.
+    /// Returns whether the route overlaps a /24 network.
     fn meets(&self, network: u32) -> bool {
         let (address, bits) = self.dst.split_once('/').unwrap_or((&self.dst, "32"));
         let (Ok(address), Ok(bits)) = (address.parse::<Ipv4Addr>(), bits.parse::<u8>()) else {

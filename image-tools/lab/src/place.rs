@@ -1,13 +1,13 @@
-//! A lab's directory: its files, and a lock so that only one process changes them.
+//! A lab's directory, and the lock that lets only one process change it.
 //!
-//! ```text
-//! lab.json                the network; first made, last removed: what has it is a lab
-//! lock                    held while something is made or removed
-//! keys/                   the cluster's founding file and token, and a key for ssh
-//! images/                 what the machines' disks are based on
-//! accel                   what runs processors here, once it was tried; meanwhile trial/
-//! machines/NAME/          machine.json, disk.qcow2, settings.iso, console.log, pid
-//! ```
+//! | Path | Content |
+//! |---|---|
+//! | `lab.json` | The network. Marks a lab, so it is created first and removed last. |
+//! | `lock` | Held while anything is created or removed. |
+//! | `keys/` | The cluster's bootstrap file and token, and an SSH key. |
+//! | `images/` | Base images of the VM disks. |
+//! | `accel` | The cached result of the KVM probe, which runs in `trial/`. |
+//! | `machines/NAME/` | `machine.json`, `disk.qcow2`, `settings.iso`, `console.log`, `pid` |
 
 use super::config::{Machine, network_of};
 use super::error::LabError;
@@ -59,7 +59,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// The files in a machine's own directory.
+    /// Returns the files in a machine's own directory.
     pub fn within(top: &Path) -> Files {
         let path = |name: &str| top.join(name);
         Files {
@@ -77,12 +77,12 @@ impl Files {
     }
 }
 
-/// While this exists, no other process changes the lab.
+/// An exclusive lock on the lab, released on drop.
 #[derive(Debug)]
 pub struct Alone(#[expect(dead_code, reason = "held until dropped")] Flock<File>);
 
 impl Place {
-    /// Open the lab in a directory; none if there is none.
+    /// Opens the lab in a directory; none if there is none.
     ///
     /// # Errors
     /// It cannot be read.
@@ -90,15 +90,15 @@ impl Place {
         let path = directory.join(DESCRIPTION);
         let text = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            text => text.doing(at("reading", &path))?,
+            text => text.doing(at("read", &path))?,
         };
-        let top = directory.canonicalize().doing(at("finding", directory))?;
+        let top = directory.canonicalize().doing(at("resolve", directory))?;
         let description =
-            serde_json::from_slice(&text).map_err(io::Error::from).doing(at("reading", &path))?;
+            serde_json::from_slice(&text).map_err(io::Error::from).doing(at("read", &path))?;
         Ok(Some(Place { top, description }))
     }
 
-    /// Open the lab for these machines, or create it; gives whether it is new.
+    /// Opens the lab for these machines, or creates it; returns whether it is new.
     ///
     /// # Errors
     /// The directory is used for something else, or the lab has another network.
@@ -110,28 +110,29 @@ impl Place {
             let shown = directory.display();
             if there.network != network {
                 return Err(LabError::refused(format!(
-                    "the lab in {shown} is in network {}, and the machines' file says {network}: \
-                     destroy it first, or name another with --dir",
+                    "the lab in {shown} uses network {}, but the config file specifies \
+                     {network}. Destroy the lab first or choose another with --dir",
                     there.network
                 )));
             }
             if taken.contains(&there.host) {
                 return Err(LabError::refused(format!(
-                    "{} is this host's address in the lab in {shown}: give that machine another",
+                    "{} is this host's address in the lab in {shown}. Assign the machine \
+                     another address",
                     there.host
                 )));
             }
             return Ok((place, false));
         }
         private(directory)?;
-        let mut entries = fs::read_dir(directory).doing(at("reading", directory))?;
+        let mut entries = fs::read_dir(directory).doing(at("read", directory))?;
         if entries.next().is_some() {
             return Err(LabError::refused(format!(
-                "{} is not empty and no lab: name another directory with --dir",
+                "{} is not empty and is not a lab. Choose another directory with --dir",
                 directory.display()
             )));
         }
-        let top = directory.canonicalize().doing(at("finding", directory))?;
+        let top = directory.canonicalize().doing(at("resolve", directory))?;
         let place = Place {
             top,
             description: Description { network, host: host_address(network, &taken)? },
@@ -144,7 +145,7 @@ impl Place {
         self.top.join(KEYS)
     }
 
-    /// The directory for images; created if necessary.
+    /// Returns the directory for images; created if necessary.
     ///
     /// # Errors
     /// It cannot be created.
@@ -158,7 +159,7 @@ impl Place {
         self.top.join(ACCEL)
     }
 
-    /// The files of a machine for a test; its directory is created if necessary.
+    /// Returns the files of the KVM probe VM, creating its directory if necessary.
     ///
     /// # Errors
     /// The directory cannot be created.
@@ -178,7 +179,7 @@ impl Place {
         Files::within(&self.top.join(MACHINES).join(name))
     }
 
-    /// Create a machine's directory, with its settings.
+    /// Creates a machine's directory, with its settings.
     ///
     /// # Errors
     /// It cannot be written.
@@ -190,7 +191,7 @@ impl Place {
         Ok(files)
     }
 
-    /// The machines that were created, completely or not, by name.
+    /// Returns the machines that were created, completely or not, by name.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -198,11 +199,11 @@ impl Place {
         let path = self.top.join(MACHINES);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.doing(at("reading", &path))?,
+            entries => entries.doing(at("read", &path))?,
         };
         let mut made = Vec::new();
         for entry in entries {
-            let name = entry.doing(at("reading", &path))?.file_name();
+            let name = entry.doing(at("read", &path))?.file_name();
             let name = name.to_string_lossy().into_owned();
             let text = fs::read(self.files(&name).description).ok();
             let machine = text.and_then(|text| serde_json::from_slice(&text).ok());
@@ -212,7 +213,7 @@ impl Place {
         Ok(made)
     }
 
-    /// Lock the lab, so that only this process changes it.
+    /// Locks the lab, so that only this process changes it.
     ///
     /// # Errors
     /// Another process has locked it.
@@ -220,7 +221,7 @@ impl Place {
         self.lock(FlockArg::LockExclusiveNonblock)
     }
 
-    /// Lock the lab, after other processes have finished.
+    /// Locks the lab, after other processes have finished.
     ///
     /// # Errors
     /// The system does not allow it.
@@ -230,17 +231,17 @@ impl Place {
 
     fn lock(&self, how: FlockArg) -> Result<Alone, LabError> {
         let path = self.top.join(LOCK);
-        let file = File::create(&path).doing(at("writing", &path))?;
+        let file = File::create(&path).doing(at("write", &path))?;
         Flock::lock(file, how).map(Alone).map_err(|(_, error)| match error {
             Errno::EWOULDBLOCK => LabError::refused(format!(
-                "another `bramble-image lab` is at work in {}: wait for it",
+                "another `bramble-image lab` command is running in {}. Wait for it to finish",
                 self.top.display()
             )),
-            error => LabError::refused(format!("locking {}: {error}", path.display())),
+            error => LabError::refused(format!("failed to lock {}: {error}", path.display())),
         })
     }
 
-    /// Remove a machine's files.
+    /// Removes a machine's files.
     ///
     /// # Errors
     /// They cannot be removed.
@@ -248,7 +249,7 @@ impl Place {
         remove(&self.files(name).top)
     }
 
-    /// Remove the lab's files, and its directory unless it contains other files.
+    /// Removes the lab's files, and its directory unless it contains other files.
     ///
     /// # Errors
     /// They cannot be removed.
@@ -267,17 +268,17 @@ impl Place {
     }
 }
 
-/// Create a directory that only its owner can read, because it contains keys.
+/// Creates a directory that only its owner can read, because it contains keys.
 fn private(path: &Path) -> Result<(), LabError> {
-    Ok(DirBuilder::new().recursive(true).mode(0o700).create(path).doing(at("making", path))?)
+    Ok(DirBuilder::new().recursive(true).mode(0o700).create(path).doing(at("create", path))?)
 }
 
-/// Remove a file or a directory, if it exists.
+/// Removes a file or a directory, if it exists.
 fn remove(path: &Path) -> Result<(), LabError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => Ok(removed.doing(at("removing", path))?),
+        removed => Ok(removed.doing(at("remove", path))?),
     }
 }
 
@@ -285,7 +286,7 @@ fn write_json(path: &Path, value: &impl Serialize) -> Result<(), LabError> {
     let beside = path.with_extension("new");
     let text = serde_json::to_vec(value).map_err(io::Error::from);
     let written = text.and_then(|text| fs::write(&beside, text));
-    Ok(written.and_then(|()| fs::rename(&beside, path)).doing(at("writing", path))?)
+    Ok(written.and_then(|()| fs::rename(&beside, path)).doing(at("write", path))?)
 }
 
 #[cfg(test)]
@@ -313,7 +314,7 @@ mod tests {
         let made = place.made().unwrap();
         assert_eq!(made, [("a1".into(), Some(of[1].clone())), ("half".into(), None)]);
         let alone = place.alone().unwrap();
-        assert!(place.alone().unwrap_err().to_string().contains("at work"));
+        assert!(place.alone().unwrap_err().to_string().contains("command is running"));
         drop(alone);
         // The same lab is opened again, unless the machines do not fit.
         let (again, new) = Place::open_or_make(&top, &of).unwrap();

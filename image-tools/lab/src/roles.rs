@@ -6,7 +6,7 @@ use super::config::{Kind, Machine};
 /// The role whose apps run on agent-public machines, with its name from Mesos.
 pub const PUBLIC: &str = "slave_public";
 
-/// Set the role for those machines that are in the cluster and lack it; gives their names.
+/// Sets the role for those machines that are in the cluster and lack it; returns their names.
 pub fn give(machines: &[Machine]) -> Vec<String> {
     let asked = machines.iter().map(|machine| Api::of(machine.ip));
     let Some((api, known)) = asked.into_iter().find_map(|api| Some((api, api.agents()?))) else {

@@ -1,5 +1,5 @@
-//! The settings of a node in the lab: `bramble.toml`, and for nodes with a vote the founding file,
-//! in a tar archive on a CD.
+//! Writes a lab node's settings CD: a tar archive with `bramble.toml` and, for voters, the
+//! bootstrap file.
 
 use super::config::Machine;
 use super::error::LabError;
@@ -16,7 +16,7 @@ use std::path::Path;
 pub const CLUSTER: &str = "lab";
 /// Length of the network's prefix.
 pub const PREFIX_BITS: u8 = 24;
-/// A CD's sector. Bytes.
+/// A CD's sector, in bytes.
 const SECTOR: usize = 2048;
 
 /// A machine's `bramble.toml`.
@@ -51,7 +51,7 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Write a machine's CD, which only its owner can read.
+/// Writes a machine's CD, which only its owner can read.
 ///
 /// # Errors
 /// It cannot be written.
@@ -69,7 +69,7 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
         file.write_all(&archive(&files)?)?;
         fs::rename(&beside, path)
     };
-    Ok(written().doing(at("writing", path))?)
+    Ok(written().doing(at("write", path))?)
 }
 
 /// A tar archive whose length is a multiple of a CD's sector.

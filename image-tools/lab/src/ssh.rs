@@ -1,4 +1,4 @@
-//! Logs in on machines of the lab: as root, with the lab's own key.
+//! SSH access to lab machines, as root with the lab's key.
 
 use super::config::Machine;
 use super::error::LabError;
@@ -28,15 +28,14 @@ const OPTIONS: [&str; 4] = [
     "IdentitiesOnly=yes",
     "LogLevel=ERROR",
 ];
-/// For commands without a user who could answer questions; an emulated machine needs seconds for
-/// its first login.
+/// Options for non-interactive commands. An emulated machine needs seconds for its first login.
 const ALONE: [&str; 3] = ["BatchMode=yes", "ConnectTimeout=30", "ServerAliveInterval=15"];
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// Create the lab's key.
+/// Creates the lab's key.
 ///
 /// # Errors
-/// `ssh-keygen` is not installed, or failed and gives the reason.
+/// `ssh-keygen` is not installed, or failed.
 pub fn make_key(keys: &Path) -> Result<(), DiskError> {
     let mut command = machine::command(KEYGEN);
     run(command
@@ -45,13 +44,13 @@ pub fn make_key(keys: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// The public half of the lab's key, in the form for `bramble.toml`.
+/// Returns the public half of the lab's key, in the form for `bramble.toml`.
 ///
 /// # Errors
 /// It cannot be read.
 pub fn public_key(keys: &Path) -> Result<String, DiskError> {
     let path = keys.join(KEY_FILE).with_extension("pub");
-    Ok(fs::read_to_string(&path).doing(at("reading", &path))?.trim().to_string())
+    Ok(fs::read_to_string(&path).doing(at("read", &path))?.trim().to_string())
 }
 
 /// Arguments of ssh; a command for the machine may follow them.
@@ -61,7 +60,7 @@ fn arguments(keys: &Path, machine: &Machine, more: &[&str]) -> Vec<String> {
     options.chain(key).chain([format!("root@{}", machine.ip)]).collect()
 }
 
-/// Replace this process by ssh to a machine, with a command or a shell.
+/// Replaces this process by ssh to a machine, with a command or a shell.
 ///
 /// # Errors
 /// The machine does not run, or ssh is not installed. Otherwise this does not return.
@@ -74,22 +73,21 @@ pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabE
         let names: Vec<_> = running.iter().map(|machine| machine.name.as_str()).collect();
         let others = if names.is_empty() { "none".into() } else { names.join(", ") };
         let text = format!(
-            "{name} does not run in {} (running: {others}); `lab up` starts machines",
+            "{name} is not running in {} (running: {others}). Start it with `lab up`",
             directory.display()
         );
         return Err(LabError::refused(text));
     };
     let mut command = tool(SSH);
     command.args(arguments(&place.keys(), machine, &[])).args(words).stdin(Stdio::inherit());
-    Err(LabError::refused(format!("starting {SSH}: {}", command.exec())))
+    Err(LabError::refused(format!("failed to start {SSH}: {}", command.exec())))
 }
 
-/// The present join token of the lab's cluster, if one of its masters runs. It changes when a node
-/// is removed from the cluster. The masters are asked until one answers: they may still be
-/// starting, or be too busy to answer.
+/// Returns the cluster's current join token, if a master is running. The token changes when a node
+/// is removed. Retries the masters in turn, because they may be starting or busy.
 ///
 /// # Errors
-/// None answered in time, or this was interrupted.
+/// No master responded in time, or the run was interrupted.
 pub fn token(
     place: &Place,
     patience: Duration,
@@ -101,13 +99,13 @@ pub fn token(
     let voters: Vec<_> = voters.collect();
     for (asked, voter) in voters.iter().cycle().enumerate() {
         interrupt.check()?;
-        progress.tell(format!("asking {} for the join token", voter.name));
+        progress.tell(format!("requesting the join token from {}", voter.name));
         let arguments = arguments(&place.keys(), voter, &ALONE);
         match run(tool(SSH).args(arguments).args(["bramble", "token"])) {
             Ok(said) => return Ok(Some(String::from_utf8_lossy(&said).trim().to_string())),
-            // Every master has been asked.
+            // Every master has been tried.
             Err(why) if asked + 1 >= voters.len() && begun.elapsed() >= patience => {
-                let text = format!("no master says the cluster's join token: {why}");
+                let text = format!("failed to get the join token from any master: {why}");
                 return Err(LabError::Silent(text));
             }
             Err(_) => sleep(ASK_EVERY),

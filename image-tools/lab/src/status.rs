@@ -29,7 +29,7 @@ impl State {
         match self {
             State::Running => "running",
             State::Stopped => "stopped",
-            State::Half => "half made",
+            State::Half => "incomplete",
             State::NotCreated => "not created",
         }
     }
@@ -44,16 +44,16 @@ pub struct Row {
     #[serde(rename = "type")]
     pub kind: Option<Kind>,
     pub state: State,
-    /// Whether its API answers.
+    /// Whether its API responds.
     pub answers: bool,
-    /// The leading node, as this machine reports it.
+    /// The leader, as this machine reports it.
     pub leader: Option<String>,
     pub pid: Option<i32>,
-    /// Memory that it uses on this host. Bytes.
+    /// Memory that it uses on this host, in bytes.
     pub memory_bytes: u64,
 }
 
-/// Get the state of the file's machines, and of others that were created.
+/// Gets the state of the file's machines, and of others that were created.
 ///
 /// # Errors
 /// The lab's directory cannot be read.
@@ -69,23 +69,23 @@ pub fn look(
     };
     let mut all: Vec<(String, Option<Machine>)> = Vec::new();
     for machine in described {
-        // With the settings with which it was created, if the file has changed since.
+        // Prefer the definition it was created from, since the file may have changed.
         let kept = made.get(&machine.name).cloned().flatten();
         all.push((machine.name.clone(), Some(kept.unwrap_or_else(|| machine.clone()))));
     }
     let others = made.iter().filter(|(name, _)| described.iter().all(|one| one.name != **name));
     all.extend(others.map(|(name, machine)| (name.clone(), machine.clone())));
     if let Some(name) = names.iter().find(|name| all.iter().all(|(known, _)| known != *name)) {
-        return Err(LabError::refused(format!("there is no machine {name}")));
+        return Err(LabError::refused(format!("unknown machine {name}")));
     }
     all.retain(|(name, _)| names.is_empty() || names.contains(name));
     let place = place.as_ref();
-    // All at the same time, because a machine that does not answer takes long.
+    // Query in parallel, because an unresponsive machine takes until the timeout.
     Ok(thread::scope(|scope| {
         let rows =
             all.into_iter().map(|(name, machine)| scope.spawn(move || row(place, name, machine)));
         let rows: Vec<_> = rows.collect();
-        rows.into_iter().map(|row| row.join().expect("looking does not panic")).collect()
+        rows.into_iter().map(|row| row.join().expect("status threads do not panic")).collect()
     }))
 }
 
@@ -114,13 +114,13 @@ fn row(place: Option<&Place>, name: String, machine: Option<Machine>) -> Row {
     }
 }
 
-/// The machines as a text table.
+/// Returns the machines as a text table.
 pub fn table(rows: &[Row]) -> String {
     const HEAD: [&str; 6] = ["NAME", "ADDRESS", "TYPE", "STATE", "API", "MEMORY"];
     let cells = |row: &Row| -> [String; 6] {
         let api = match (row.answers, &row.leader) {
-            (true, Some(leader)) => format!("answers, led by {leader}"),
-            (true, None) => "answers, no leader".into(),
+            (true, Some(leader)) => format!("up, leader {leader}"),
+            (true, None) => "up, no leader".into(),
             (false, _) => "-".into(),
         };
         let mebibytes = row.memory_bytes >> 20;

@@ -1,8 +1,8 @@
-//! Starts machines: any of them, in any order, also while others run.
+//! Starts machines, in any order and while others are running.
 //!
-//! After an error or an interruption, this run's changes are undone: machines that ran before
-//! continue, and existing disks stay. An exception are machines for which this run waits: they may
-//! have become masters without which an older cluster has no majority, so they stay.
+//! An error or interruption rolls back this run's changes; machines that were already running and
+//! existing disks are kept. Machines that this run is already waiting for are also kept, because
+//! they may have become masters that an existing cluster needs for quorum.
 
 use super::accel::{Accel, Wanted};
 use super::choice::{as_made, check_addresses, choose, tell_running};
@@ -22,20 +22,20 @@ use bramble_disk::tool::check;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The machines to start, and what is needed for it.
+/// Options for `lab up`.
 pub struct Order {
-    /// The machines' file.
+    /// The config file.
     pub config: PathBuf,
     /// The lab's directory.
     pub directory: PathBuf,
     /// Names of machines; if empty, all.
     pub names: Vec<String>,
-    /// The image for new machines; none: the lab's present one.
+    /// The image for new machines; `None` uses the lab's latest.
     pub image: Option<PathBuf>,
-    /// The program that creates the cluster's keys.
+    /// The bramble binary that creates the cluster's keys.
     pub bramble: Option<PathBuf>,
     pub accel: Wanted,
-    /// How long nodes may take to answer; zero: do not wait.
+    /// How long to wait for nodes to respond; zero disables waiting.
     pub patience: Duration,
 }
 
@@ -49,14 +49,14 @@ struct Begun {
 }
 
 impl Begun {
-    /// Whether all machines of the lab are from this run.
+    /// Returns whether all machines of the lab are from this run.
     fn is_all_of(&self, place: &Place) -> Result<bool, LabError> {
         let ours = |name: &String| self.machines.iter().any(|(machine, _)| machine.name == *name);
         Ok(self.lab && place.made()?.iter().all(|(name, _)| ours(name)))
     }
 }
 
-/// Start machines and wait for them.
+/// Starts machines and waits for them.
 ///
 /// # Errors
 /// The file or the arguments are wrong, this host lacks something, the run was interrupted, or a
@@ -64,7 +64,7 @@ impl Begun {
 pub fn up(order: &Order) -> Result<(), LabError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(LabError::refused(
-            "the lab needs root for a network of its own: run it with sudo",
+            "the lab needs root to create its network. Run it with sudo",
         ));
     }
     let all = config::read(&order.config)?;
@@ -94,8 +94,9 @@ pub fn up(order: &Order) -> Result<(), LabError> {
             let alone = place.alone_after_others()?;
             if !begun.is_all_of(&place)? {
                 println!(
-                    "What was started goes on, as others may count on it by now: `lab status` shows \
-                     it, `lab destroy NAME` removes it"
+                    "The started machines keep running because other nodes may depend on \
+                     them. List them with `lab status` and remove them with `lab destroy \
+                     NAME`"
                 );
                 return Err(LabError::Interrupted);
             }
@@ -129,7 +130,7 @@ fn start(
         false => Some(disks::base(place, order.image.as_deref())?),
     };
     interrupt.check()?;
-    progress.step("processor and network");
+    progress.step("accelerator and network");
     let accel = Accel::settle(order.accel, place, interrupt)?;
     let network = place.network();
     network.make()?;
@@ -143,8 +144,8 @@ fn start(
     };
     old.into_iter().try_for_each(|machine| start(begun, machine, &keys))?;
     let keys = match founded && !new.is_empty() {
-        // New machines need the present token, which only a master knows. Machines that were
-        // started again continue, even if this fails.
+        // New machines need the current token, which only a master knows. Restarted machines keep
+        // running even if this fails.
         true => {
             begun.machines.clear();
             keys.join(&place.keys(), newest_token(order, place, interrupt, &progress)?)?
@@ -155,7 +156,7 @@ fn start(
     interrupt.check()
 }
 
-/// The token of the lab's cluster, if a master runs and answers.
+/// Returns the cluster's join token, if a master is running and responds.
 fn newest_token(
     order: &Order,
     place: &Place,
@@ -165,7 +166,7 @@ fn newest_token(
     match ssh::token(place, order.patience, interrupt, progress) {
         // Without waiting, machines may be started while the first master is still starting.
         Err(LabError::Silent(why)) if order.patience.is_zero() => {
-            progress.say(&format!("{why}; new machines get the one known last"));
+            progress.say(&format!("{why}; new machines use the last known token"));
             Ok(None)
         }
         said => said,
@@ -188,7 +189,7 @@ fn start_one(
     machine::start(machine, &files, &network.namespace, &plug, accel)
 }
 
-/// Undo the changes of this run; gives the reason for it.
+/// Rolls back this run's changes and returns the error that caused the rollback.
 fn take_back(place: Place, _alone: &Alone, begun: &Begun, why: LabError) -> LabError {
     let undo = || {
         if begun.is_all_of(&place)? {
@@ -205,7 +206,7 @@ fn take_back(place: Place, _alone: &Alone, begun: &Begun, why: LabError) -> LabE
     match undo() {
         Ok(()) => why,
         Err(error) => LabError::refused(format!(
-            "{why}; and then: {error}; `bramble-image lab destroy` removes the rest"
+            "{why}; rollback failed: {error}. Run `bramble-image lab destroy` to clean up"
         )),
     }
 }

@@ -1,4 +1,4 @@
-//! Waits until the started machines answer and belong to their cluster.
+//! Waits until the started machines respond and have joined their cluster.
 
 use super::api::Api;
 use super::config::Machine;
@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Lines of its console that are shown for a machine that does not answer.
+/// Console lines shown for an unresponsive machine.
 const LINES: usize = 12;
 
 /// The machines to wait for.
@@ -23,12 +23,12 @@ pub struct Waiting<'w> {
     pub place: &'w Place,
 }
 
-/// Wait until each machine is part of a cluster with a leader. Agents without any master are not
-/// waited for, because they look for one without a time limit.
+/// Waits until each machine has joined a cluster with a leader. Returns immediately if no master is
+/// running, because agents search for one indefinitely.
 ///
 /// # Errors
-/// A machine has ended, or did not answer in time: all stay as they are, so that the user can find
-/// the cause. Or the run was interrupted.
+/// The run was interrupted, or a machine exited or timed out. All machines are left as they are so
+/// that the user can investigate.
 pub fn wait(
     waiting: &Waiting<'_>,
     patience: Duration,
@@ -39,7 +39,7 @@ pub fn wait(
     if !waiting.all.iter().any(|one| one.kind.votes() && runs(one)) {
         let voters = waiting.all.iter().filter(|one| one.kind.votes()).map(|one| one.name.as_str());
         let voters: Vec<_> = voters.collect();
-        println!("They look for a cluster: start one of {}", voters.join(", "));
+        println!("The agents are waiting for a master. Start one of: {}", voters.join(", "));
         return Ok(());
     }
     let progress = Progress::steps(waiting.started.len() as u64);
@@ -52,17 +52,17 @@ pub fn wait(
             if is_in(one) {
                 let seconds = begun.elapsed().as_secs_f32();
                 progress.advance(1);
-                progress.say(&format!("{}: answers at {} ({seconds:.1} s)", one.name, one.ip));
+                progress.say(&format!("{}: ready at {} ({seconds:.1} s)", one.name, one.ip));
             } else if !runs(one) {
                 let files = waiting.place.files(&one.name);
-                return Err(silent(&format!("{} ended by itself", one.name), &files));
+                return Err(silent(&format!("{} exited unexpectedly", one.name), &files));
             } else {
                 left.push(one);
             }
         }
         if let Some(one) = left.first().filter(|_| begun.elapsed() > patience) {
             let files = waiting.place.files(&one.name);
-            let what = format!("{} does not answer after {} s", one.name, patience.as_secs());
+            let what = format!("{} did not respond within {} s", one.name, patience.as_secs());
             return Err(silent(&what, &files));
         }
         if !left.is_empty() {
@@ -71,12 +71,13 @@ pub fn wait(
     }
     drop(progress);
     for name in roles::give(waiting.all) {
-        println!("{name}: takes apps that accept the role {}", roles::PUBLIC);
+        println!("{name}: assigned role {}", roles::PUBLIC);
     }
     Ok(())
 }
 
-/// Whether its cluster has a leader and, if the machine runs apps, is connected to its agent.
+/// Returns whether the machine's cluster has a leader and, if the machine runs apps, its agent is
+/// connected.
 fn is_in(one: &Machine) -> bool {
     let Some(cluster) = Api::of(one.ip).cluster().filter(|cluster| cluster.leader.is_some()) else {
         return false;
@@ -91,7 +92,7 @@ fn silent(what: &str, files: &Files) -> LabError {
     let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let last = lines[lines.len().saturating_sub(LINES)..].join("\n  ");
     LabError::Silent(format!(
-        "{what}; its console, {}, ends with\n  {last}",
+        "{what}. Last console output ({}):\n  {last}",
         files.console.display()
     ))
 }

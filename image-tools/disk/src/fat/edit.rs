@@ -6,7 +6,7 @@ use super::{
 };
 use std::io::{Read, Seek, SeekFrom, Write};
 
-/// Largest file that is read into memory, and largest directory. Bytes.
+/// Largest file that is read into memory, and largest directory, in bytes.
 const READ_MAX: u64 = 64 << 20;
 
 /// A FAT32 file system somewhere in a disk or an image of one.
@@ -25,7 +25,7 @@ struct Directory {
 }
 
 impl<D: Read + Write + Seek> Editor<D> {
-    /// Open the file system that begins at `start`. Bytes.
+    /// Opens the file system that begins at `start`, in bytes.
     ///
     /// # Errors
     /// There is no FAT32 file system, or it cannot be read.
@@ -44,7 +44,7 @@ impl<D: Read + Write + Seek> Editor<D> {
         Ok(Self { disk, start, geometry, table })
     }
 
-    /// Read a file.
+    /// Reads a file.
     ///
     /// # Errors
     /// There is no file with that path, or it cannot be read.
@@ -53,18 +53,18 @@ impl<D: Read + Write + Seek> Editor<D> {
         let found = found.filter(|found| !found.directory);
         let found = found.ok_or_else(|| FatError::Absent(path.into()))?;
         if u64::from(found.bytes) > READ_MAX {
-            return Err(FatError::Damaged("a file is larger than it can be"));
+            return Err(FatError::Damaged("a file exceeds the size limit"));
         }
         let mut bytes =
             self.clusters_of(found.cluster).and_then(|chain| self.read_chain(&chain))?;
         if bytes.len() < found.bytes as usize {
-            return Err(FatError::Damaged("a file ends before its size"));
+            return Err(FatError::Damaged("a file is shorter than its recorded size"));
         }
         bytes.truncate(found.bytes as usize);
         Ok(bytes)
     }
 
-    /// Write a new file, or replace one, in an existing directory.
+    /// Writes a new file, or replaces one, in an existing directory.
     ///
     /// # Errors
     /// There is no such directory or no space, or reading or writing failed. The old file is kept
@@ -95,7 +95,7 @@ impl<D: Read + Write + Seek> Editor<D> {
         Ok(())
     }
 
-    /// Write the tables, and return the disk.
+    /// Writes the tables, and returns the disk.
     ///
     /// # Errors
     /// Writing failed.
@@ -114,7 +114,7 @@ impl<D: Read + Write + Seek> Editor<D> {
         Ok(self.disk)
     }
 
-    /// The directory of a path, and the file in it.
+    /// Returns the directory of a path, and the file in it.
     fn find(&mut self, path: &str) -> Result<(Directory, Option<Found>), FatError> {
         let mut directory = self.directory(FIRST_CLUSTER)?;
         let mut parts = path.split('/').peekable();
@@ -167,10 +167,10 @@ impl<D: Read + Write + Seek> Editor<D> {
         let mut cluster = first;
         while cluster != 0 && cluster < END_FROM {
             let next = self.table.get(cluster as usize).filter(|_| cluster >= FIRST_CLUSTER);
-            let next = *next.ok_or(FatError::Damaged("a file lies outside of it"))?;
+            let next = *next.ok_or(FatError::Damaged("a cluster is out of range"))?;
             chain.push(cluster);
             if chain.len() as u64 * self.geometry.cluster_bytes() > READ_MAX {
-                return Err(FatError::Damaged("a file goes round in circles"));
+                return Err(FatError::Damaged("a cluster chain has a loop"));
             }
             cluster = next & CLUSTER_BITS;
         }

@@ -1,4 +1,4 @@
-//! Directory entries: names in both of FAT's forms, and the clusters of their files.
+//! FAT directory entries, with long and 8.3 short names.
 
 use super::FatError;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ const LONG_PLACES: [(usize, usize); 3] = [(1, 5), (14, 6), (28, 2)];
 const LAST_LONG: u8 = 0x40;
 /// Longest name, in UTF-16 units.
 const NAME_UNITS_MAX: usize = 255;
-/// Most names in a directory with the same beginning of their short forms.
+/// Maximum number of names in a directory with the same beginning of their short forms.
 const NUMBER_MAX: u32 = 99_999;
 
 /// A name such as `bramble.toml`, and its short form.
@@ -28,7 +28,7 @@ pub struct Name {
 }
 
 impl Name {
-    /// Find a short form that no other name in the directory has, and reserve it.
+    /// Finds a short form that no other name in the directory has, and reserves it.
     pub fn new(long: &str, taken: &mut BTreeSet<[u8; 11]>) -> Result<Name, FatError> {
         let bad = || FatError::Name(long.into());
         let forbidden = |c: char| c.is_control() || "\"*/:<>?\\|".contains(c);
@@ -55,7 +55,8 @@ impl Name {
         Ok(Name { long: long.into(), short })
     }
 
-    /// The directory entries for this name: the long form, if it differs, then the short one.
+    /// Returns the directory entries for this name: the long form, if it differs, then the short
+    /// one.
     pub fn entries(&self, directory: bool, cluster: u32, bytes: u32) -> Vec<u8> {
         let mut entries = Vec::new();
         if shown(&self.short) != self.long {
@@ -77,7 +78,7 @@ impl Name {
     }
 }
 
-/// Replace characters that a short name cannot have by `_`, and remove dots and spaces.
+/// Replaces characters that a short name cannot have by `_`, and removes dots and spaces.
 fn short_part(text: &str) -> String {
     let kept = text.chars().filter(|c| *c != '.' && *c != ' ');
     let allowed = |c: char| c.is_ascii_alphanumeric() || "!#$%&'()-@^_`{}~".contains(c);
@@ -129,14 +130,14 @@ pub fn short_entry(short: &[u8; 11], attributes: u8, cluster: u32, bytes: u32) -
     entry
 }
 
-/// Change the first cluster and the size in an entry.
+/// Changes the first cluster and the size in an entry.
 pub fn point(entry: &mut [u8], cluster: u32, bytes: u32) {
     entry[20..22].copy_from_slice(&((cluster >> 16) as u16).to_le_bytes());
     entry[26..28].copy_from_slice(&(cluster as u16).to_le_bytes());
     entry[28..32].copy_from_slice(&bytes.to_le_bytes());
 }
 
-/// A file's data in its directory.
+/// A parsed directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub name: String,
@@ -148,7 +149,7 @@ pub struct Found {
     pub place: usize,
 }
 
-/// Read a directory. A long form that does not belong to its short one is ignored, as in other
+/// Reads a directory. A long form that does not belong to its short one is ignored, as in other
 /// systems.
 pub fn read(directory: &[u8]) -> Vec<Found> {
     let mut found = Vec::new();

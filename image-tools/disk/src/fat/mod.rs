@@ -1,11 +1,11 @@
-//! FAT32, as far as an image needs it: writes a complete file system in one pass ([`Volume`]), and
-//! reads and replaces single files of an existing one ([`Editor`]).
+//! Minimal FAT32 support: writes a complete file system in one pass ([`Volume`]), and reads and
+//! replaces single files in an existing one ([`Editor`]).
 //!
-//! Own code, because the crate `fatfs` begins the clusters at any sector, which is slow on memory cards,
-//! and does not end on a directory whose clusters form a circle.
+//! The `fatfs` crate is not used because it does not align clusters, which is slow on SD cards, and
+//! loops forever on a directory with a cyclic cluster chain.
 //!
-//! The same files give the same bytes: all dates are FAT's first day, and clusters are used in
-//! order. Damaged file systems are not repaired.
+//! Output is reproducible: all dates are the FAT epoch, and clusters are allocated in order.
+//! Corrupt file systems are not repaired.
 
 mod edit;
 mod entry;
@@ -17,9 +17,9 @@ pub use write::{Content, Volume, Written};
 use thiserror::Error;
 
 const SECTOR: usize = 512;
-/// Sectors with the file system's description and its copy.
+/// The FSInfo sector and its backup.
 const DESCRIPTION_SECTORS: [u64; 2] = [1, 7];
-/// Value for the last cluster of a file; every value from the second constant on means the same.
+/// End-of-chain marker. Every value from `END_FROM` upwards also ends a chain.
 const END: u32 = 0x0fff_ffff;
 const END_FROM: u32 = 0x0fff_fff8;
 /// The bits of a table entry that are a cluster's number.
@@ -31,40 +31,40 @@ const CLUSTERS_MIN: u64 = 65_525;
 
 #[derive(Debug, Error)]
 pub enum FatError {
-    #[error("it holds no FAT32 file system")]
+    #[error("no FAT32 file system found")]
     NotFat,
-    #[error("its file system is damaged: {0}")]
+    #[error("corrupt file system: {0}")]
     Damaged(&'static str),
-    #[error("{0} bytes are too few for FAT32 (33 MiB at least)")]
+    #[error("{0} bytes is too small for FAT32 (minimum 33 MiB)")]
     Small(u64),
-    #[error("its file system is full: {0} bytes more are needed")]
+    #[error("file system is full: {0} more bytes needed")]
     Full(u64),
-    #[error("{0:?} is no name for a file on FAT")]
+    #[error("invalid FAT file name {0:?}")]
     Name(String),
-    #[error("there is no {0} on it")]
+    #[error("{0} not found")]
     Absent(String),
-    #[error("{path} has {found} bytes and was announced with {announced}")]
+    #[error("{path} has {found} bytes, expected {announced}")]
     Changed { path: String, announced: u64, found: u64 },
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// The positions of all parts.
+/// The on-disk layout of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Geometry {
-    /// Size of the file system. Sectors.
+    /// Size of the file system, in sectors.
     sectors: u32,
-    /// Before the first table. Sectors.
+    /// Before the first table, in sectors.
     reserved: u32,
-    /// Size of one table. Sectors.
+    /// Size of one table, in sectors.
     table: u32,
     tables: u32,
-    /// Size of a cluster. Sectors.
+    /// Size of a cluster, in sectors.
     cluster: u32,
 }
 
 impl Geometry {
-    /// Compute a new file system: clusters as large as FAT32 allows, up to 4 KiB, which begin at
+    /// Computes a new file system: clusters as large as FAT32 allows, up to 4 KiB, which begin at
     /// multiples of their size.
     fn new(bytes: u64) -> Result<Geometry, FatError> {
         const CLUSTER_SECTORS: [u32; 4] = [8, 4, 2, 1];
@@ -86,7 +86,7 @@ impl Geometry {
         Err(FatError::Small(bytes))
     }
 
-    /// Read the geometry from the first sector.
+    /// Reads the geometry from the first sector.
     fn parse(sector: &[u8; SECTOR]) -> Result<Geometry, FatError> {
         let half = |at: usize| u32::from(u16::from_le_bytes([sector[at], sector[at + 1]]));
         let whole = |at: usize| half(at) | half(at + 2) << 16;
@@ -123,18 +123,18 @@ impl Geometry {
         u64::from(self.cluster) * SECTOR as u64
     }
 
-    /// The position of a cluster. Bytes.
+    /// Returns the position of a cluster, in bytes.
     fn position(&self, cluster: u32) -> u64 {
         u64::from(self.data()) * SECTOR as u64
             + u64::from(cluster - FIRST_CLUSTER) * self.cluster_bytes()
     }
 
-    /// The position of a table. Bytes.
+    /// Returns the position of a table, in bytes.
     fn table_position(&self, number: u32) -> u64 {
         (u64::from(self.reserved) + u64::from(number) * u64::from(self.table)) * SECTOR as u64
     }
 
-    /// Create the first sector.
+    /// Creates the boot sector.
     fn first_sector(&self, label: &[u8; 11], serial: u32) -> [u8; SECTOR] {
         let mut sector = [0; SECTOR];
         let mut put = |at: usize, bytes: &[u8]| sector[at..at + bytes.len()].copy_from_slice(bytes);
@@ -145,7 +145,7 @@ impl Geometry {
         put(14, &(self.reserved as u16).to_le_bytes());
         put(16, &[self.tables as u8]);
         put(21, &[0xf8]);
-        // Sectors of a track and heads, which are obsolete, but some firmware divides by them.
+        // Sectors per track and head count are obsolete, but some firmware divides by them.
         put(24, &[63, 0, 255, 0]);
         put(32, &self.sectors.to_le_bytes());
         put(36, &self.table.to_le_bytes());
@@ -161,7 +161,7 @@ impl Geometry {
     }
 }
 
-/// The sector with the number of free clusters and where to look for them.
+/// Returns the FSInfo sector: the free cluster count and the next free cluster.
 fn description(free: u32, next: u32) -> [u8; SECTOR] {
     let mut sector = [0; SECTOR];
     sector[..4].copy_from_slice(b"RRaA");

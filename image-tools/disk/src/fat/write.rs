@@ -35,9 +35,9 @@ impl Content {
 /// The size of a file system that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// From its start to the end of the last used cluster. Bytes.
+    /// From its start to the end of the last used cluster, in bytes.
     pub used: u64,
-    /// Size of the file system. Bytes.
+    /// Size of the file system, in bytes.
     pub bytes: u64,
 }
 
@@ -67,17 +67,17 @@ impl Volume {
         Self { label: label.into(), files: BTreeMap::new() }
     }
 
-    /// Add a file at `path`; its directories are created too.
+    /// Adds a file at `path`; its directories are created too.
     pub fn add(&mut self, path: &str, content: Content) {
         self.files.insert(path.into(), content);
     }
 
-    /// All files that were added, by path.
+    /// Returns all files that were added, by path.
     pub fn files(&self) -> impl Iterator<Item = (&str, &Content)> {
         self.files.iter().map(|(path, content)| (path.as_str(), content))
     }
 
-    /// Write a file system of `bytes`, from `disk`'s present position. Free space is not written.
+    /// Writes a file system of `bytes`, from `disk`'s present position. Free space is not written.
     ///
     /// # Errors
     /// The files do not fit, a name is invalid, or reading or writing failed.

@@ -10,43 +10,43 @@ use std::path::{Path, PathBuf};
 /// The kernel's list of disks.
 pub const BLOCK_DEVICES: &str = "/sys/class/block";
 
-/// Refuse a file that is not an emulator's card, or is in use as a disk.
+/// Refuses a file that is not an emulator's card, or is in use as a disk.
 ///
 /// # Errors
 /// The file is refused.
 pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
     let Ok(mut file) = File::open(path) else { return Ok(()) };
     let mut first = Vec::new();
-    (&mut file).take(512).read_to_end(&mut first).doing(at("reading", path))?;
+    (&mut file).take(512).read_to_end(&mut first).doing(at("read", path))?;
     let ours =
         first.first_chunk().is_some_and(|first| Board::of_disk(mbr::signature(first)).is_some());
     if !ours && first.iter().any(|byte| *byte != 0) {
         let text = format!(
-            "{} is a file with something else in it than a plain image of a node (packed, or for \
-             virtual machines?); give such an image, the disk of a card, or to `flash` a new file",
+            "{} is not a raw node image (it may be compressed or a VM image). Pass a raw \
+             image, an SD card device or, for `flash`, a new file",
             path.display()
         );
         return Err(DiskError::Refused(text));
     }
-    let own = path.canonicalize().doing(at("finding", path))?;
+    let own = path.canonicalize().doing(at("resolve", path))?;
     for disk in fs::read_dir(sysfs).into_iter().flatten().flatten() {
         let backing = fs::read_to_string(disk.path().join("loop/backing_file"));
         if backing.is_ok_and(|backing| Path::new(backing.trim_end_matches('\n')) == own) {
             let device = disk.file_name().to_string_lossy().into_owned();
             let text =
-                format!("{} is in use as /dev/{device}; give that, or detach it", own.display());
+                format!("{} is in use as /dev/{device}. Pass that device or detach it", own.display());
             return Err(DiskError::Refused(text));
         }
     }
     Ok(())
 }
 
-/// Refuse a partition, and a disk of which any part is in use.
+/// Refuses a partition, and a disk of which any part is in use.
 ///
 /// # Errors
 /// The disk is refused.
 pub fn refuse_used(path: &Path) -> Result<(), DiskError> {
-    let path = path.canonicalize().doing(at("finding", path))?;
+    let path = path.canonicalize().doing(at("resolve", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let read = |name: &str| fs::read_to_string(name).unwrap_or_default();
     let (mounts, swaps) = (read("/proc/self/mountinfo"), read("/proc/swaps"));
@@ -56,15 +56,15 @@ pub fn refuse_used(path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// The reason why a disk must not be written, if there is one.
+/// Returns the reason why a disk must not be written, if there is one.
 pub fn use_of(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Option<String> {
     let disk = sysfs.join(name);
     if disk.join("partition").exists() {
-        return Some("is a partition; give the whole disk".into());
+        return Some("is a partition. Pass the whole disk".into());
     }
     let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default().trim().to_string();
     if read(disk.join("ro")) == "1" {
-        return Some("is write-protected; look for a slider on the card".into());
+        return Some("is write-protected. Check the card's lock switch".into());
     }
     let inside = fs::read_dir(&disk).into_iter().flatten().flatten().map(|entry| entry.path());
     let parts = inside.filter(|path| path.join("partition").exists());
@@ -82,13 +82,13 @@ pub fn use_of(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Option<Str
         if let Some(place) = mounted.and_then(|words| words.get(4).map(ToString::to_string)) {
             return Some(match place.as_str() {
                 "/" | "/boot" | "/usr" | "/var" | "/home" => {
-                    format!("holds {place} of this machine; give the card's disk")
+                    format!("holds this host's {place}. Pass the SD card device")
                 }
-                _ => format!("is in use: {part_name} is mounted at {place}; unmount it first"),
+                _ => format!("is in use: {part_name} is mounted at {place}. Unmount it first"),
             });
         }
         if swaps.lines().any(|line| line.starts_with(&format!("/dev/{part_name} "))) {
-            return Some(format!("is in use: {part_name} is swap of this machine"));
+            return Some(format!("is in use: {part_name} is active swap"));
         }
         let mut holders = fs::read_dir(part.join("holders")).into_iter().flatten().flatten();
         if let Some(holder) = holders.next() {

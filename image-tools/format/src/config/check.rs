@@ -1,13 +1,13 @@
-//! Checks values. Each function returns the value, or the form in which it should be written.
+//! Validates values. Each function returns the value or a hint about the expected format.
 
 use super::Role;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The form in which a value should be written.
+/// Describes the expected format of a value.
 type Form = &'static str;
 
 pub fn hostname(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write letters, digits and '-' in between, 63 at most";
+    const FORM: Form = "use at most 63 letters, digits and '-', with no '-' at the start or end";
     let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let edges = !text.starts_with('-') && !text.ends_with('-');
     let fits = (1..=63).contains(&text.len()) && edges && text.chars().all(good);
@@ -15,15 +15,15 @@ pub fn hostname(text: &str) -> Result<String, Form> {
 }
 
 pub fn cluster(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write a name of letters, digits, '-', '_' and '.', 63 at most";
+    const FORM: Form = "use at most 63 letters, digits, '-', '_' and '.'";
     let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let fits = (1..=63).contains(&text.len()) && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
-/// Checks only the form; bramble itself finds a mistyped character by the checksum.
+/// Checks only the format; bramble detects typos with the token's checksum.
 pub fn token(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write the token as `bramble token` prints it, BRAMBLE-1-...";
+    const FORM: Form = "use the output of `bramble token`, BRAMBLE-1-...";
     let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let fits = text.starts_with("BRAMBLE-") && text.len() <= 512 && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
@@ -34,26 +34,26 @@ pub fn role(text: &str) -> Result<Role, Form> {
         "auto" => Ok(Role::Auto),
         "master" => Ok(Role::Master),
         "agent" => Ok(Role::Agent),
-        _ => Err("write auto, master or agent"),
+        _ => Err("use auto, master or agent"),
     }
 }
 
 /// Attributes are passed to bramble as `name:value;name:value`.
 pub fn attribute(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write a text of at least one character, without ':', ';' and line breaks";
+    const FORM: Form = "use a non-empty string without ':', ';' or line breaks";
     let good = |c: char| !c.is_control() && c != ';' && c != ':';
     let fits = !text.trim().is_empty() && text.chars().all(good);
     fits.then(|| text.trim().to_string()).ok_or(FORM)
 }
 
 pub fn ssid(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write the network's name, 1 to 32 bytes";
+    const FORM: Form = "use a network name of 1 to 32 bytes";
     let fits = (1..=32).contains(&text.len()) && !text.chars().any(char::is_control);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
 pub fn wifi_password(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write 8 to 63 characters of ASCII, or the key as 64 hexadecimal digits";
+    const FORM: Form = "use 8 to 63 ASCII characters, or a key of 64 hexadecimal digits";
     let phrase = (8..=63).contains(&text.len()) && text.bytes().all(|b| (32..=126).contains(&b));
     let key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     (phrase || key).then(|| text.to_string()).ok_or(FORM)
@@ -62,9 +62,9 @@ pub fn wifi_password(text: &str) -> Result<String, Form> {
 pub fn country(text: &str) -> Result<String, Form> {
     let code = text.to_ascii_uppercase();
     match code.as_str() {
-        "UK" => Err("write GB for the United Kingdom"),
+        "UK" => Err("use GB for the United Kingdom"),
         code if COUNTRIES.split(' ').any(|known| known == code) => Ok(code.into()),
-        _ => Err("write the two letters of a country, for example \"DE\""),
+        _ => Err("use a two-letter country code, for example \"DE\""),
     }
 }
 
@@ -81,20 +81,20 @@ const COUNTRIES: &str = "\
     VN VU WF WS YE YT ZA ZM ZW";
 
 pub fn interface(text: &str) -> Result<String, Form> {
-    const FORM: Form = "write the name of a network card, for example \"eth1\"";
+    const FORM: Form = "use a network interface name, for example \"eth1\"";
     let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let fits = (1..=15).contains(&text.len()) && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
 pub fn address(text: &str) -> Result<(Ipv4Addr, u8), Form> {
-    const FORM: Form = "write an IPv4 address with its prefix, for example \"192.168.1.5/24\"";
+    const FORM: Form = "use an IPv4 address with a prefix length, for example \"192.168.1.5/24\"";
     let (address, prefix) = text.split_once('/').ok_or(FORM)?;
     let address = host(address).ok_or(FORM)?;
     let prefix: u8 = prefix.parse().ok().filter(|prefix| (1..=32).contains(prefix)).ok_or(FORM)?;
     // In networks of one or two addresses, all belong to hosts (RFC 3021).
     if prefix < 31 && [network(address, prefix), broadcast(address, prefix)].contains(&address) {
-        return Err("write an address of one host: this is that of the whole network");
+        return Err("use a host address, not the network or broadcast address");
     }
     Ok((address, prefix))
 }
@@ -111,13 +111,13 @@ fn broadcast(address: Ipv4Addr, prefix: u8) -> Ipv4Addr {
     (u32::from(address) | !mask(prefix)).into()
 }
 
-/// Whether a gateway is in the network of an address, and is another machine.
+/// Returns whether a gateway is another host in the address's subnet.
 pub fn reaches((address, prefix): (Ipv4Addr, u8), gateway: Ipv4Addr) -> bool {
     gateway != address && network(gateway, prefix) == network(address, prefix)
 }
 
 pub fn gateway(text: &str) -> Result<Ipv4Addr, Form> {
-    host(text).ok_or("write an IPv4 address, for example \"192.168.1.1\"")
+    host(text).ok_or("use an IPv4 address, for example \"192.168.1.1\"")
 }
 
 fn host(text: &str) -> Option<Ipv4Addr> {
@@ -130,13 +130,13 @@ fn host(text: &str) -> Option<Ipv4Addr> {
 pub fn resolver(text: &str) -> Result<IpAddr, Form> {
     let address = text.parse().ok();
     let address = address.filter(|found: &IpAddr| !found.is_unspecified() && !found.is_multicast());
-    address.ok_or("write addresses, for example [\"192.168.1.1\"]")
+    address.ok_or("use IP addresses, for example [\"192.168.1.1\"]")
 }
 
 /// One line in the form of authorized_keys, without options.
 pub fn ssh_key(text: &str) -> Result<String, Form> {
     const FORM: Form =
-        "write public keys as in id_ed25519.pub, for example \"ssh-ed25519 AAAA... me\"";
+        "use public keys as in id_ed25519.pub, for example \"ssh-ed25519 AAAA... me\"";
     const KINDS: [&str; 5] = [
         "ssh-ed25519",
         "ssh-rsa",
@@ -157,8 +157,8 @@ pub fn ssh_key(text: &str) -> Result<String, Form> {
 /// # Errors
 /// The text holds no certificate, or a damaged one.
 pub fn ca_certificates(text: &str) -> Result<String, Form> {
-    const FORM: Form = "give a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- \
-        to its END line; `openssl x509 -inform der` converts a binary one";
+    const FORM: Form = "use a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- to its \
+         END line; `openssl x509 -inform der` converts a binary one";
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
     let mut pem = String::new();
@@ -172,7 +172,8 @@ pub fn ca_certificates(text: &str) -> Result<String, Form> {
     if pem.is_empty() { Err(FORM) } else { Ok(pem) }
 }
 
-/// Whether a base64 text is one DER sequence of the length in its header. This detects a lost line.
+/// Returns whether a base64 text is one DER sequence of the length in its header. This detects a
+/// lost line.
 fn is_complete_der(base64: &str) -> bool {
     const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits: Option<Vec<usize>> =

@@ -1,16 +1,16 @@
-//! Reads TOML into checked values, and records every mistake with its line.
+//! Parses TOML into validated values and records each error with its line number.
 
 use super::{Complaint, Setting, check};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Most mistakes that are reported; a completely different file would fill the console.
+/// Limits the reported warnings, because an unrelated file would flood the console.
 const COMPLAINTS_MAX: usize = 20;
-/// Most bytes of a file that are read.
+/// Maximum number of bytes of a file that are read.
 const TEXT_MAX: usize = 64 << 10;
-/// Most characters of an invalid line that are shown.
+/// Maximum number of characters of an invalid line that are shown.
 const SHOWN_MAX: usize = 60;
-/// Most letters by which an unknown key may differ from a known one to be taken for it.
+/// Maximum edit distance for suggesting a known key in place of an unknown one.
 const SLIP_MAX: usize = 2;
 
 /// A value, and its position.
@@ -33,14 +33,14 @@ pub struct Reader<'a> {
     complaints: Vec<Complaint>,
 }
 
-/// Clear the lines that are not valid TOML. If the head of a section is invalid, clear the whole
-/// section, which would otherwise belong to the one before. All other text keeps its position.
+/// Blanks out lines that are not valid TOML. An invalid section header blanks the whole section,
+/// whose keys would otherwise join the previous one. All other text keeps its position.
 pub fn repair(text: &str) -> (String, Vec<Complaint>) {
-    // Editors of other systems put a mark at the start.
+    // Some editors add a byte order mark.
     let mut text = text.strip_prefix('\u{feff}').unwrap_or(text).to_string();
     let mut complaints = Vec::new();
     if text.len() > TEXT_MAX {
-        let told = "the file is longer than 64 KiB; it is left out".into();
+        let told = "the file is larger than 64 KiB and is ignored".into();
         return (String::new(), vec![Complaint { line: 1, text: told }]);
     }
     for _ in 0..COMPLAINTS_MAX {
@@ -51,13 +51,13 @@ pub fn repair(text: &str) -> (String, Vec<Complaint>) {
         let mut end = text[start..].find('\n').map_or(text.len(), |end| start + end);
         let bad = text[start..end].trim().to_string();
         let line = line_of(&text, start);
-        let mut what = "the line is left out";
+        let mut what = "line ignored";
         if bad.starts_with('[') {
             end = text[end..].find("\n[").map_or(text.len(), |next| end + next);
-            what = "the section is left out";
+            what = "section ignored";
         }
         let shown: String = bad.chars().take(SHOWN_MAX).collect();
-        let shown = if is_secret(&bad) { "a secret".into() } else { format!("{shown:?}") };
+        let shown = if is_secret(&bad) { "(redacted)".into() } else { format!("{shown:?}") };
         let told = format!("{}: {shown}; {what}", error.message().replace('\n', " "));
         complaints.push(Complaint { line, text: told });
         let blank: String =
@@ -67,19 +67,19 @@ pub fn repair(text: &str) -> (String, Vec<Complaint>) {
         }
         text.replace_range(start..end, &blank);
     }
-    let told = "the rest of the file is no TOML and is left out".into();
+    let told = "the rest of the file is not valid TOML and is ignored".into();
     let line = complaints.last().map_or(1, |last: &Complaint| last.line);
     complaints.push(Complaint { line, text: told });
     (String::new(), complaints)
 }
 
-/// Whether an invalid line may contain a secret, which must not be shown.
+/// Returns whether an invalid line may contain a secret, which must not be shown.
 fn is_secret(line: &str) -> bool {
     holds_token(line) || line.to_lowercase().contains("password")
 }
 
-/// Whether the user wanted to give a token on this line, perhaps without quotes, under another
-/// name, or in a section.
+/// Returns whether a line looks like an attempt to set a token, even unquoted, under another key or
+/// in a section.
 pub fn holds_token(line: &str) -> bool {
     let line = line.trim_start();
     !line.starts_with('#')
@@ -92,12 +92,12 @@ fn line_of(text: &str, at: usize) -> usize {
 }
 
 impl<'a> Reader<'a> {
-    /// Read a valid TOML text; `complaints` has what was removed from it.
+    /// Reads a valid TOML text; `complaints` has what was removed from it.
     pub fn new(text: &'a str, complaints: Vec<Complaint>) -> Self {
         Self { text, complaints }
     }
 
-    /// All mistakes, sorted by line.
+    /// Returns all warnings, sorted by line.
     pub fn finish(mut self) -> Vec<Complaint> {
         self.complaints.sort_by_key(|complaint| complaint.line);
         let more = self.complaints.len().saturating_sub(COMPLAINTS_MAX);
@@ -108,13 +108,13 @@ impl<'a> Reader<'a> {
         self.complaints
     }
 
-    /// The whole file.
+    /// Returns the top-level entries.
     pub fn top(&mut self) -> Vec<(String, Value<'a>)> {
         let table = DeTable::parse(self.text).map(Spanned::into_inner).unwrap_or_default();
         entries("", table)
     }
 
-    /// The entries of a table.
+    /// Returns the entries of a table.
     pub fn table<'b>(&mut self, value: &Value<'b>) -> Vec<(String, Value<'b>)> {
         match &value.value {
             DeValue::Table(table) => entries(&format!("{}.", value.name), table.clone()),
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         value: &Value<'_>,
         check: fn(&str) -> Result<T, &'static str>,
     ) -> Option<T> {
-        let found = value.as_text().ok_or("write a text in quotes").and_then(check);
+        let found = value.as_text().ok_or("use a quoted string").and_then(check);
         found.map_err(|form| self.refuse(value, form)).ok()
     }
 
@@ -141,11 +141,11 @@ impl<'a> Reader<'a> {
         value: &Value<'_>,
         check: fn(&str) -> Result<T, &'static str>,
     ) -> Option<T> {
-        let found = value.as_text().ok_or("write a text in quotes").and_then(check);
+        let found = value.as_text().ok_or("use a quoted string").and_then(check);
         found.map_err(|form| self.complain(value, format!("{}: {form}", value.name))).ok()
     }
 
-    /// The valid values of a list.
+    /// Returns the valid values of a list.
     pub fn list<T>(
         &mut self,
         value: &Value<'_>,
@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
             return match value.as_text() {
                 Some(_) => self.text(value, check).into_iter().collect(),
                 None => {
-                    self.refuse(value, "write a list of texts: [\"..\", \"..\"]");
+                    self.refuse(value, "use a list of strings: [\"..\", \"..\"]");
                     Vec::new()
                 }
             };
@@ -173,10 +173,10 @@ impl<'a> Reader<'a> {
         good
     }
 
-    /// The value of an attribute, which may be a number too.
+    /// Returns the value of an attribute, which may be a number too.
     pub fn attribute(&mut self, name: &str, value: &Value<'_>) -> Option<String> {
         if let Err(form) = check::attribute(name) {
-            self.complain(value, format!("attribute {name:?}: in its name, {form}"));
+            self.complain(value, format!("invalid attribute name {name:?}; {form}"));
             return None;
         }
         match &value.value {
@@ -189,10 +189,10 @@ impl<'a> Reader<'a> {
     /// A setting for bramble itself.
     pub fn setting(&mut self, key: &str, value: &Value<'_>) -> Option<Setting> {
         let elsewhere = match key {
-            "data-dir" | "run-dir" => Some("is the node's own"),
-            "name" => Some("is written as hostname = \"..\" at the file's beginning"),
-            "token" => Some("is written at the file's beginning, not in [bramble]"),
-            "attributes" => Some("is written as attributes = { .. } at the file's beginning"),
+            "data-dir" | "run-dir" => Some("cannot be changed on a node image"),
+            "name" => Some("must be set as hostname = \"..\" at the top of the file"),
+            "token" => Some("must be set at the top of the file, not in [bramble]"),
+            "attributes" => Some("must be set as attributes = { .. } at the top of the file"),
             _ => None,
         };
         if let Some(text) = elsewhere {
@@ -200,8 +200,8 @@ impl<'a> Reader<'a> {
             return None;
         }
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_lowercase() || c == '-') {
-            let form = "write a setting as `bramble up --help` lists it, without --";
-            self.complain(value, format!("{:?} in [bramble] is none; {form}", key));
+            let form = "use a name from `bramble up --help`, without --";
+            self.complain(value, format!("invalid setting {:?} in [bramble]; {form}", key));
             return None;
         }
         match &value.value {
@@ -209,22 +209,22 @@ impl<'a> Reader<'a> {
             DeValue::Boolean(on) => Some(Setting::Flag(*on)),
             DeValue::Integer(number) => {
                 let number = i64::from_str_radix(number.as_str(), number.radix());
-                number.map(Setting::Number).map_err(|_| self.refuse(value, "it is too large")).ok()
+                number.map(Setting::Number).map_err(|_| self.refuse(value, "the number is too large")).ok()
             }
             _ => {
-                self.refuse(value, "write a text, a number, true or false");
+                self.refuse(value, "use a string, a number, true or false");
                 None
             }
         }
     }
 
-    /// Report an unknown key, with the known key that is probably meant.
+    /// Reports an unknown key and suggests the closest known one.
     pub fn unknown(&mut self, value: &Value<'_>, known: &[&str]) {
         let key = value.name.rsplit('.').next().unwrap_or_default();
         let near = known.iter().find(|known| distance(key, known) <= SLIP_MAX);
         let end = match near {
             Some(near) => format!("did you mean {near}?"),
-            None => format!("known are {}", known.join(", ")),
+            None => format!("valid keys: {}", known.join(", ")),
         };
         self.complain(value, format!("unknown key {}; {end}", value.name));
     }
@@ -233,7 +233,7 @@ impl<'a> Reader<'a> {
         self.push(value.at, text);
     }
 
-    /// Report a mistake at the first use of a key.
+    /// Reports a mistake at the first use of a key.
     pub fn complain_at_key(&mut self, key: &str, text: String) {
         let at = self.text.find(key).unwrap_or(0);
         self.push(at, text);
@@ -266,7 +266,7 @@ fn entries<'a>(prefix: &str, table: DeTable<'a>) -> Vec<(String, Value<'a>)> {
     table.into_iter().map(entry).collect()
 }
 
-/// Number of letters to change, add or remove between two words (Levenshtein).
+/// Returns the Levenshtein distance between two words.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {

@@ -30,7 +30,7 @@ pub struct Lease {
     pub dns: Vec<IpAddr>,
     #[serde(default)]
     pub ntp: Vec<IpAddr>,
-    /// The node chose the address itself.
+    /// Whether this is a self-assigned link-local address.
     #[serde(default)]
     pub own: bool,
 }
@@ -45,7 +45,7 @@ impl Lease {
         serde_json::from_str(&text).unwrap_or_default()
     }
 
-    /// The leases of all interfaces, by name.
+    /// Returns the leases of all interfaces, by name.
     pub fn all() -> Vec<(String, Lease)> {
         let Ok(entries) = fs::read_dir(STATE_DIR) else { return Vec::new() };
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
@@ -54,7 +54,7 @@ impl Lease {
         all
     }
 
-    /// Store the lease, and update the list of name servers.
+    /// Stores the lease, and updates the list of DNS servers.
     pub fn keep(&self, interface: &str) {
         let text = serde_json::to_string(self).unwrap_or_default();
         put(&Self::path(interface).to_string_lossy(), &text, 0o644);
@@ -73,7 +73,7 @@ fn resolv_conf(leases: &[(String, Lease)]) -> String {
     servers.iter().take(3).map(|server| format!("nameserver {server}\n")).collect()
 }
 
-/// The command that gets and renews an interface's lease.
+/// Returns the command that gets and renews an interface's lease.
 pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     if !Path::new(EVENT).exists() {
         let _ = std::os::unix::fs::symlink(ROOT_INIT, EVENT);
@@ -87,7 +87,7 @@ pub fn client(interface: &str, hostname: &str) -> Vec<String> {
     words.map(String::from).to_vec()
 }
 
-/// Run as udhcpc's script: `event` is the first argument, the rest is in the environment.
+/// Runs as udhcpc's script: `event` is the first argument, the rest is in the environment.
 pub fn event(event: &str) -> i32 {
     let variable = |name: &str| std::env::var(name).ok();
     let Some(interface) = variable("interface") else { return 1 };
@@ -130,12 +130,12 @@ fn bound(interface: &str, lease: &Lease) -> io::Result<()> {
     if before.address != lease.address
         && let Some((address, prefix)) = lease.address
     {
-        say(&format!("{interface}: {address}/{prefix} by DHCP"));
+        say(&format!("{interface}: leased {address}/{prefix} from DHCP"));
     }
     Ok(())
 }
 
-/// Change an interface from one state to another.
+/// Changes an interface from one state to another.
 pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
     if let Some((old, prefix)) = before.address
         && before.address != lease.address

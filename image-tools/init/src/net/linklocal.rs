@@ -12,15 +12,15 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 pub const PREFIX: u8 = 16;
-/// Addresses that are tried before one is used without a check: on a network with so many
-/// conflicts, no other address would be better.
+/// Candidates to probe before using one unchecked: with this many conflicts, no other address would
+/// be better.
 const TRIES_MAX: u64 = 10;
-/// Probes for an address, and the wait for an answer after each.
+/// Number of probes per address, and the time to wait for a reply after each.
 const PROBES: usize = 3;
 const PROBE_WAIT: Duration = Duration::from_millis(300);
 const ARP_BYTES: usize = 42;
 
-/// Find an address that no machine uses, and give it to the interface.
+/// Finds an address that no machine uses, and gives it to the interface.
 ///
 /// # Errors
 /// The interface cannot be used or changed.
@@ -34,12 +34,12 @@ pub fn take(interface: &str) -> io::Result<Ipv4Addr> {
     });
     let address = free.unwrap_or_else(|| candidate(card, TRIES_MAX));
     netlink::add_address(interface, address, PREFIX)?;
-    say(&format!("{interface}: no DHCP server answers, taking {address}"));
+    say(&format!("{interface}: no DHCP response, using link-local address {address}"));
     Ok(address)
 }
 
-/// The n-th address for a card: always the same for one card, different for others, and between
-/// 169.254.1.0 and 169.254.254.255, as the RFC requires.
+/// Returns the n-th candidate address for a MAC address. It is deterministic, differs between MAC
+/// addresses, and lies between 169.254.1.0 and 169.254.254.255 as the RFC requires.
 fn candidate(card: [u8; 6], n: u64) -> Ipv4Addr {
     // FNV-1a, which distributes the addresses well enough.
     let bytes = card.into_iter().chain(n.to_le_bytes());
@@ -78,7 +78,7 @@ fn probe(card: [u8; 6], address: Ipv4Addr) -> [u8; ARP_BYTES] {
     frame
 }
 
-/// Whether a frame of another card shows that it has the address, or wants to use it too.
+/// Returns whether a frame from another host shows that it has the address or is probing for it.
 fn claims(frame: &[u8], card: [u8; 6], address: Ipv4Addr) -> bool {
     let Some(arp) = frame.get(..ARP_BYTES).filter(|arp| arp[12..14] == [0x08, 0x06]) else {
         return false;

@@ -1,5 +1,5 @@
-//! A node's network: every card that appears is switched on and gets an address, from the node's
-//! settings, from DHCP, or chosen by the node.
+//! Network setup. Every interface that appears is brought up and gets a static, DHCP or link-local
+//! address.
 
 pub mod dhcp;
 mod linklocal;
@@ -19,27 +19,27 @@ use std::time::{Duration, Instant};
 
 /// Directory with the state of each interface in a file.
 pub const STATE_DIR: &str = "/run/net";
-/// If a Wi-Fi card is not connected after this time, the user must be told.
+/// A Wi-Fi interface that is not connected after this time is reported to the user.
 const WIFI_CONNECTS: Duration = Duration::from_secs(45);
 /// ARPHRD_ETHER: Ethernet and Wi-Fi.
 const ETHERNET: &str = "1";
 
-/// The cards that were set up.
+/// The configured network interfaces.
 #[derive(Default)]
 pub struct Network {
     known: BTreeSet<String>,
-    /// The card with the address from the node's settings.
+    /// The interface with the static address.
     fixed: Option<String>,
     /// Problems to report to the user.
     pub complaints: Vec<String>,
-    /// Wi-Fi cards, and since when each has been trying to connect.
+    /// When each Wi-Fi interface started connecting.
     radios: BTreeMap<String, Instant>,
-    /// How often each card's connection had changed at the last check.
+    /// Each interface's carrier change count at the last check.
     changes: BTreeMap<String, u64>,
 }
 
 impl Network {
-    /// Set up the loopback interface.
+    /// Sets up the loopback interface.
     pub fn start() -> Self {
         let up =
             netlink::up("lo").and_then(|()| netlink::add_address("lo", Ipv4Addr::LOCALHOST, 8));
@@ -49,7 +49,7 @@ impl Network {
         Self::default()
     }
 
-    /// Set up new cards, and stop the programs of cards that were removed.
+    /// Sets up new interfaces and stops the services of removed ones.
     pub fn look(&mut self, config: &NodeConfig, hostname: &str, services: &mut Services) {
         let here = cards();
         for gone in self.known.difference(&here).cloned().collect::<Vec<_>>() {
@@ -61,7 +61,7 @@ impl Network {
             if self.fixed.as_ref() == Some(&gone) {
                 self.fixed = None;
             }
-            say(&format!("{gone} is gone"));
+            say(&format!("{gone}: interface removed"));
         }
         for card in here.difference(&self.known.clone()) {
             self.known.insert(card.clone());
@@ -69,9 +69,9 @@ impl Network {
         }
     }
 
-    /// Make reconnected cards request their address again: it may be another network, and udhcpc
-    /// would only check after half of its lease. Without an answer, udhcpc starts from the
-    /// beginning.
+    /// Renews the lease of each interface that reconnected. It may be on another network, and
+    /// udhcpc would not check until half the lease has passed. Without a response, udhcpc restarts
+    /// discovery.
     pub fn renew(&mut self, services: &Services) {
         for card in &self.known {
             let changes = carrier_changes(card);
@@ -85,7 +85,7 @@ impl Network {
         }
     }
 
-    /// Messages for Wi-Fi cards that could not connect.
+    /// Returns warnings for Wi-Fi interfaces that failed to connect.
     pub fn unconnected(&self, config: &NodeConfig) -> Vec<String> {
         let Some(wifi) = &config.wifi else { return Vec::new() };
         let lost = |(radio, since): &(&String, &Instant)| {
@@ -93,7 +93,7 @@ impl Network {
         };
         let told = |(radio, _): (&String, &Instant)| {
             let name = &wifi.ssid;
-            format!("{radio} is not connected to \"{name}\": look at ssid, password and country")
+            format!("{radio} is not connected to \"{name}\". Check ssid, password and country")
         };
         self.radios.iter().filter(lost).map(told).collect()
     }
@@ -118,7 +118,7 @@ impl Network {
             let iw = Spec::background(&format!("iw {card}"), wifi::disable_power_saving(card));
             services.add(Spec { once: true, logged: true, ..iw });
         }
-        // In a node with a Wi-Fi network, the configured address is for that card, unless the
+        // If Wi-Fi is configured, the static address goes to the Wi-Fi interface unless the
         // settings name another.
         let place = match &config.network.interface {
             Some(interface) => card == interface,
@@ -146,7 +146,7 @@ impl Network {
     }
 }
 
-/// Network cards: interfaces with a device. Bridges and interfaces of containers have none.
+/// Returns the physical interfaces. Bridges and container interfaces have no device.
 fn cards() -> BTreeSet<String> {
     let Ok(entries) = fs::read_dir("/sys/class/net") else { return BTreeSet::new() };
     let is_card = |path: &Path| {
@@ -172,7 +172,7 @@ fn carrier_changes(interface: &str) -> u64 {
     fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok()).unwrap_or_default()
 }
 
-/// The node's addresses in the form for users: `192.168.1.5 (eth0)`.
+/// Returns the node's addresses in the form for users: `192.168.1.5 (eth0)`.
 pub fn addresses() -> Vec<(String, Ipv4Addr)> {
     let with = |(name, lease): (String, Lease)| lease.address.map(|(address, _)| (name, address));
     Lease::all().into_iter().filter_map(with).collect()

@@ -30,13 +30,13 @@ const RT_SCOPE_UNIVERSE: u8 = 0;
 const RT_SCOPE_LINK: u8 = 253;
 const RTN_UNICAST: u8 = 1;
 
-/// The kernel's number of an interface.
+/// Returns the kernel's number of an interface.
 pub fn index(interface: &str) -> io::Result<u32> {
     let path = format!("/sys/class/net/{interface}/ifindex");
     fs::read_to_string(path)?.trim().parse().map_err(io::Error::other)
 }
 
-/// Switch an interface on.
+/// Brings an interface up.
 pub fn up(interface: &str) -> io::Result<()> {
     const IFF_UP: u32 = 1;
     let mut body = vec![0; 4];
@@ -46,7 +46,7 @@ pub fn up(interface: &str) -> io::Result<()> {
     ask(RTM_NEWLINK, 0, &body)
 }
 
-/// Add an address to an interface.
+/// Adds an address to an interface.
 pub fn add_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
     let broadcast = u32::from(address) | u32::MAX.checked_shr(prefix.into()).unwrap_or(0);
     let mut body = address_body(interface, address, prefix)?;
@@ -54,7 +54,7 @@ pub fn add_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result
     ask(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &body)
 }
 
-/// Remove an address from an interface. If the interface does not have it, that is no error.
+/// Removes an address from an interface. If the interface does not have it, that is no error.
 pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
     match ask(RTM_DELADDR, 0, &address_body(interface, address, prefix)?) {
         Err(error) if error.raw_os_error() == Some(libc::EADDRNOTAVAIL) => Ok(()),
@@ -62,7 +62,7 @@ pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Res
     }
 }
 
-/// Set a default route through a gateway. With several, the one with the lowest metric is used.
+/// Sets a default route through a gateway. With several, the one with the lowest metric is used.
 pub fn default_route(interface: &str, gateway: Ipv4Addr, metric: u32) -> io::Result<()> {
     let kinds = [RT_TABLE_MAIN, RTPROT_BOOT, RT_SCOPE_UNIVERSE, RTN_UNICAST];
     let mut body = vec![libc::AF_INET as u8, 0, 0, 0];
@@ -90,7 +90,7 @@ fn attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
     body.resize(body.len().next_multiple_of(4), 0);
 }
 
-/// Send a request, and wait for the kernel's answer.
+/// Sends a request, and waits for the kernel's answer.
 fn ask(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
     let socket: OwnedFd = sys::netlink(libc::NETLINK_ROUTE, 0)?;
     let mut message = Vec::with_capacity(HEADER_BYTES + body.len());
@@ -116,7 +116,7 @@ fn verdict(answer: &[u8]) -> io::Result<()> {
                 error => Err(io::Error::from_raw_os_error(-error)),
             }
         }
-        _ => Err(io::Error::other("netlink answered something else")),
+        _ => Err(io::Error::other("unexpected netlink response")),
     }
 }
 

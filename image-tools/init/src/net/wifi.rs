@@ -7,18 +7,18 @@ use std::path::Path;
 const SUPPLICANT: &str = "/sbin/wpa_supplicant";
 const CONFIG: &str = "/run/wpa_supplicant.conf";
 
-/// The command that keeps an interface connected, or why that is impossible.
+/// Returns the command that keeps an interface connected, or why that is impossible.
 pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, String> {
     if !Path::new(SUPPLICANT).exists() {
-        return Err("this image has no Wi-Fi: it was built without wpa_supplicant".into());
+        return Err("Wi-Fi is unavailable: this image was built without wpa_supplicant".into());
     }
     put(CONFIG, config(wifi), 0o600);
     let words = [SUPPLICANT, "-i", interface, "-c", CONFIG, "-D", "nl80211,wext"];
     Ok(words.map(String::from).to_vec())
 }
 
-/// The command that disables power saving. The Pi's driver enables it by default, and then misses
-/// mDNS queries and delays heartbeats by seconds.
+/// Returns the command that disables power saving. The Pi's driver enables it by default, and then
+/// misses mDNS queries and delays heartbeats by seconds.
 pub fn disable_power_saving(interface: &str) -> Vec<String> {
     ["/sbin/iw", "dev", interface, "set", "power_save", "off"].map(String::from).to_vec()
 }

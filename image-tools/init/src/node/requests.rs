@@ -50,7 +50,7 @@ impl Node {
         let _ = asked.reply.send(reply);
     }
 
-    /// Write the spare slot on a thread of its own, because a card may be slow.
+    /// Writes the spare slot on a thread of its own, because a card may be slow.
     fn stage(&mut self, path: PathBuf, asked: Asked) {
         if let Err(error) = self.slots.free_spare() {
             let _ = asked.reply.send(Reply::Refused(chain(&error)));
@@ -64,11 +64,11 @@ impl Node {
             // With normal priority, writing would delay bramble, and the cluster could lose a busy
             // node.
             if let Err(error) = sys::give_way() {
-                say(&format!("writing an update as urgently as all else: {error}"));
+                say(&format!("failed to lower the priority of the update writer: {error}"));
             }
             let answer = match update::write(&path, &device, &board) {
                 Ok(version) => {
-                    say(&format!("{version} is in the spare slot"));
+                    say(&format!("wrote {version} to the spare slot"));
                     Reply::Done
                 }
                 Err(error) => Reply::Refused(chain(&error)),

@@ -1,4 +1,4 @@
-//! Everything that is done once before the main loop: mounts, data, drivers, names, programs.
+//! One-time startup before the main loop: mounts, data partition, drivers, hostname and services.
 
 use super::{Node, Seen};
 use crate::console::{self, say};
@@ -33,10 +33,10 @@ const SIGNALS: [Signal; 6] = [
 ];
 /// Kernel argument with which bramble's whole log is shown on the console.
 const LOG_ARGUMENT: &str = "bramble.log";
-const MOVED: &str = "this card was in another machine before. If it is a copy, flash it anew: two \
-    nodes with one key are one node to a cluster";
-const TOKEN_REFUSED: &str = "bramble is not started: the token in bramble.toml is wrong, and without \
-    one this node would be a cluster of its own";
+const MOVED: &str = "this card was last used in another machine. If it is a clone, reflash it: the cluster \
+     treats two nodes with the same key as one";
+const TOKEN_REFUSED: &str = "bramble was not started: the token in bramble.toml is invalid, and without it this \
+     node would create a new cluster. Correct the token and reboot";
 
 impl Node {
     pub(super) fn start(disk: Disk, slot: Slot) -> io::Result<Node> {
@@ -113,7 +113,7 @@ impl Node {
     }
 }
 
-/// Set the node's name; gives it.
+/// Sets and returns the node's hostname.
 fn name(settings: &Settings, complaints: &mut Vec<String>) -> String {
     let machine = MachineId::settle();
     if machine.moved {
@@ -130,7 +130,7 @@ fn log_is_shown() -> bool {
     argument(&arguments, LOG_ARGUMENT) == Some("console")
 }
 
-/// Block the signals in this and all later threads, so that the main loop gets them.
+/// Blocks the signals in this and all later threads, so that the main loop gets them.
 fn take_signals() -> io::Result<SignalFd> {
     let mut mask = SigSet::empty();
     for signal in SIGNALS {
