@@ -1,4 +1,4 @@
-//! The agent as a whole: opens its parts, takes over what its previous process left, then serves.
+//! The agent: initializes its components, recovers the previous process's tasks, then serves.
 
 use crate::clock::{self, ClockError};
 use crate::config::AgentConfig;
@@ -35,30 +35,30 @@ use tokio_util::sync::CancellationToken;
 /// File of the run directory with the id of the node whose tasks are in it.
 const OWNER_FILE: &str = "node";
 
-/// Longest time between two removals of image content that nothing needs.
+/// Maximum interval between garbage collections of unused image content.
 const TIDY_EVERY: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Error)]
 pub enum AgentError {
-    #[error("making {}", path.display())]
+    #[error("failed to create {}", path.display())]
     Directory {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("asking for this boot's name")]
+    #[error("failed to read the boot ID")]
     Clock(#[from] ClockError),
-    #[error("measuring this machine")]
+    #[error("failed to detect the node's resources")]
     Inventory(#[from] InventoryError),
-    #[error("opening the agent's ledger")]
+    #[error("failed to open the agent's ledger")]
     Ledger(#[from] LedgerError),
-    #[error("opening the sandboxes")]
+    #[error("failed to open the sandbox directory")]
     Sandboxes(#[from] SandboxError),
-    #[error("opening the volumes")]
+    #[error("failed to open the volume directory")]
     Volumes(#[from] VolumeError),
-    #[error("opening the container runtime")]
+    #[error("failed to initialize the container runtime")]
     Runtime(#[from] RuntimeError),
-    #[error("opening the image store")]
+    #[error("failed to open the image store")]
     Images(#[from] ImageError),
     #[error(
         "the run directory {} holds tasks of another node ({owner}): start with another \
@@ -66,19 +66,19 @@ pub enum AgentError {
         path.display()
     )]
     RunDirectory { path: PathBuf, owner: String },
-    #[error("noting whose run directory this is")]
+    #[error("failed to record the owner of the run directory")]
     Owner(#[source] DurableError),
-    #[error("opening the fetcher of tasks' files")]
+    #[error("failed to initialize the artifact fetcher")]
     Fetcher(#[from] OpenError),
-    #[error("opening the containers' network")]
+    #[error("failed to set up the container network")]
     Network(#[source] NetworkError),
-    #[error("closing the containers' network")]
+    #[error("failed to tear down the container network")]
     CloseNetwork(#[source] NetworkError),
-    #[error("asking the agent")]
+    #[error("request to the agent failed")]
     Reconcile(#[from] ReconcileError),
 }
 
-/// An agent that has taken over its machine. Dropping it leaves containers running.
+/// An agent that has recovered its node's tasks. Dropping it leaves containers running.
 pub struct Agent {
     record: AgentRecord,
     reconciler: Reconciler<Machine>,
@@ -91,11 +91,11 @@ pub struct Agent {
     withheld: Withheld,
     reach: watch::Sender<Reach>,
     gateway: Gateway,
-    /// What the gateway runs.
+    /// The binary that runs the gateway.
     executable: PathBuf,
 }
 
-/// Access to an agent that runs: stops all its tasks, gives it the links of other nodes.
+/// Handle to a running agent, used to stop its tasks and to hand it peer connections.
 #[derive(Clone)]
 pub struct AgentHandle {
     reconciling: Reconciling,
@@ -107,13 +107,13 @@ pub struct AgentHandle {
 }
 
 impl AgentHandle {
-    /// What this machine and its tasks have used so far.
+    /// Returns the resource usage of this node and its tasks so far.
     pub async fn measure(&self) -> Measured {
         self.meter.measure().await
     }
 
-    /// Stop every task with its grace and wait for all; no task is started after that. The tasks
-    /// end as killed ("node went down"). The assignments stay: when the node comes back, the
+    /// Stops every task with its grace period and waits for all; no task is started after that. The
+    /// tasks end as killed ("node went down"). The assignments stay: when the node comes back, the
     /// cluster replaces the tasks without delay.
     ///
     /// # Errors
@@ -128,17 +128,17 @@ impl AgentHandle {
         self.gateway.api_certificate()
     }
 
-    /// End the gateway, once the agent has ended: nothing on this machine needs it any more.
+    /// Stops the gateway. Call this after the agent has exited, when nothing needs the gateway.
     pub async fn stop_gateway(&self) {
         self.gateway.stop().await;
     }
 
-    /// Answer a link of another node until it ends.
+    /// Serves a connection from another node until it closes.
     pub async fn serve_peer(&self, link: Link) {
         self.peers.serve(link).await;
     }
 
-    /// Every task assigned to this agent, as recorded on this machine.
+    /// Every task assigned to this agent, as recorded on this node.
     ///
     /// # Errors
     /// When the agent no longer runs.
@@ -146,25 +146,25 @@ impl AgentHandle {
         Ok(self.reconciling.tasks().await?)
     }
 
-    /// The addresses of this machine's tasks, as last reported to a leader.
+    /// The addresses of this node's tasks, as last reported to a leader.
     pub fn reach(&self) -> Reach {
         self.reach.borrow().clone()
     }
 
-    /// Count the tasks that have not ended.
+    /// Counts the tasks that have not ended.
     pub fn running(&self) -> usize {
         self.reconciling.roster.living()
     }
 
-    /// Whether one of these tasks may run only while a master can be reached.
+    /// Returns whether one of these tasks may run only while a master can be reached.
     pub fn has_leases(&self) -> bool {
         self.reconciling.held.borrow().leased
     }
 }
 
 impl Agent {
-    /// Open everything and take over: adopt running tasks, report ended ones, remove what those
-    /// left.
+    /// Opens everything and takes over: adopts running tasks, reports ended ones, removes what
+    /// those left.
     ///
     /// # Errors
     /// When a part cannot be opened, for example because another agent uses it.
@@ -220,7 +220,7 @@ impl Agent {
         });
         let (reconciler, reconciling) =
             Reconciler::recover(machine, ledger, contents, boot_id).await;
-        // Containers that were taken over ask at its address.
+        // Adopted containers send their DNS queries to the bridge address.
         if let Some(subnet) = network.subnet().await {
             gateway.serve_bridge(subnet.gateway(), subnet.prefix());
         }
@@ -276,8 +276,8 @@ impl Agent {
         }
     }
 
-    /// Serve until `leave` is cancelled, with any leader and also without one. Images that this
-    /// machine lacks are requested from other nodes over `links`.
+    /// Serves until `leave` is cancelled, with any leader and also without one. Images that this
+    /// node lacks are requested from other nodes over `links`.
     pub async fn serve(self, endpoint: Arc<Endpoint>, links: Arc<Links>, leave: CancellationToken) {
         let Agent {
             record: agent,
@@ -339,7 +339,7 @@ impl Agent {
         let session = tokio::spawn(session::keep(endpoint, speaker, leave.clone()));
         self.reconciler.run(leave).await;
         if let Err(error) = session.await {
-            tracing::error!(%error, "the session's task ended early");
+            tracing::error!(%error, "session task exited unexpectedly");
         }
         leading.abort();
         last.save();
@@ -350,7 +350,7 @@ impl Agent {
         following.abort();
     }
 
-    /// Stop every task of a node whose agent does not run (`bramble down` after Ctrl-C). Gives
+    /// Stops every task of a node whose agent does not run (`bramble down` after Ctrl-C). Returns
     /// how many there were.
     ///
     /// # Errors
@@ -366,7 +366,7 @@ impl Agent {
         let stopped = handle.stop_all().await;
         leave.cancel();
         if let Err(error) = running.await {
-            tracing::error!(%error, "the reconciler ended early");
+            tracing::error!(%error, "reconciler exited unexpectedly");
         }
         handle.stop_gateway().await;
         runtime.remove_parent();
@@ -374,8 +374,8 @@ impl Agent {
     }
 }
 
-/// Free the disk of layers that no image names: whenever the set of images changes, and at
-/// intervals, because a layer becomes free only when the last container on it has ended.
+/// Garbage-collects unreferenced layers. Runs when the set of images changes, and also
+/// periodically, because a layer is only released when its last container exits.
 async fn tidy_images(images: Arc<Images>, runtime: Runtime) {
     let mut held = images.exchange().held();
     loop {
@@ -383,7 +383,7 @@ async fn tidy_images(images: Arc<Images>, runtime: Runtime) {
         let (images, runtime) = (images.clone(), runtime.clone());
         let sweep = move || images.sweep(runtime.layers_in_use());
         if let Err(error) = tokio::task::spawn_blocking(sweep).await {
-            tracing::error!(%error, "unused image content was not looked for");
+            tracing::error!(%error, "image garbage collection failed");
         }
         tokio::select! {
             changed = held.changed() => if changed.is_err() { return },
@@ -392,7 +392,7 @@ async fn tidy_images(images: Arc<Images>, runtime: Runtime) {
     }
 }
 
-/// End tasks whose devices were unplugged, also while the agent was not running.
+/// Stops tasks whose devices were unplugged, also while the agent was not running.
 async fn follow_devices(mut hardware: watch::Receiver<Arc<Hardware>>, reconciling: Reconciling) {
     loop {
         let here = hardware.borrow_and_update().clone();
@@ -404,8 +404,8 @@ async fn follow_devices(mut hardware: watch::Receiver<Arc<Hardware>>, reconcilin
     }
 }
 
-/// Check that a node may use a run directory. This agent would take the tasks of another node in it
-/// for unassigned ones, and stop them.
+/// Checks that a node may use a run directory. This agent would take the tasks of another node in
+/// it for unassigned ones, and stop them.
 ///
 /// # Errors
 /// The directory holds tasks of another node, or cannot be read.
@@ -419,14 +419,14 @@ pub fn check_run_dir(run_dir: &Path, node_id: &NodeId) -> Result<(), AgentError>
     Ok(())
 }
 
-/// Write down which node uses this run directory.
+/// Records this node as the owner of the run directory.
 fn claim(run_dir: &Path, node_id: &NodeId) -> Result<(), AgentError> {
     check_run_dir(run_dir, node_id)?;
-    // Written whole or not at all: half an id, left by a killed process, would not match this node.
+    // Write atomically: a partial ID left by a killed process would not match this node.
     write_private(&run_dir.join(OWNER_FILE), node_id.as_str().as_bytes()).map_err(AgentError::Owner)
 }
 
-/// What this node does not offer to tasks.
+/// Returns the ports and permissions that this node does not offer to tasks.
 fn withheld(config: &AgentConfig) -> Withheld {
     let allowed = [
         (Permission::Privileged, config.allow_privileged),

@@ -1,7 +1,7 @@
-//! Checks of a running task: probes each at its interval and reports only changes.
+//! Runs the checks of a running task, each at its own interval, and reports only changes.
 //!
-//! `core::health` counts results of health checks; `target` finds the address to probe, `probe`
-//! does one probe, `prober` decides when. A check never stops its task: it returns that the task
+//! `core::health` tallies health check results, `target` resolves the address, `probe` runs one
+//! probe and `prober` schedules probes. A check never stops its task; it only returns that the task
 //! should be killed.
 
 mod answer;
@@ -20,10 +20,10 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-/// Results that may wait to be counted; a probe waits until its result fits in.
+/// Capacity of the result queue. A probe blocks while the queue is full.
 const RESULTS_MAX: usize = 4;
 
-/// What is known of a task when its checks begin.
+/// Check state to resume from when a task's checks start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resumed {
     /// Result of its health checks before the agent was restarted.
@@ -56,7 +56,7 @@ pub struct Checks {
 
 /// Runs commands in a task, for COMMAND checks.
 pub trait RunsCommands: Send + Sync + 'static {
-    /// Run a shell line inside the task; gives its exit code, or why the line could not be run.
+    /// Runs a shell line inside the task; returns its exit code, or why the line could not be run.
     fn run_inside(
         &self,
         task_id: &bramble_core::model::TaskId,
@@ -65,7 +65,7 @@ pub trait RunsCommands: Send + Sync + 'static {
 }
 
 impl Checks {
-    /// Begin to probe every check of a running task.
+    /// Begins to probe every check of a running task.
     pub fn begin<P: RunsCommands>(
         performer: Arc<P>,
         assignment: Arc<Assignment>,
@@ -104,14 +104,14 @@ impl Checks {
         &self.told
     }
 
-    /// Stop probing; `next` gives nothing more.
+    /// Stops probing; `next` gives nothing more.
     pub fn end(&mut self) {
         self.probing.abort_all();
         self.results.close();
         while self.results.try_recv().is_ok() {}
     }
 
-    /// Wait for the next verdict; without checks, for ever. The future may be dropped and called
+    /// Waits for the next verdict; without checks, forever. The future may be dropped and called
     /// again.
     pub async fn next(&mut self) -> Verdict {
         loop {
@@ -166,7 +166,7 @@ impl Checks {
     }
 }
 
-/// State before the first probe, with the task's health if that is known from before.
+/// Returns the state before the first probe, with the task's previous health if known.
 fn fresh(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
     let health = HealthReport { alive: healthy, ..HealthReport::default() };
     let not_ready =

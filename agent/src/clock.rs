@@ -1,4 +1,4 @@
-//! The clock of this boot: counts during suspend, never jumps, and does not depend on the process.
+//! The boot clock, which is monotonic, advances during suspend and is the same for all processes.
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use thiserror::Error;
@@ -7,7 +7,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug, Error)]
 pub enum ClockError {
-    #[error("reading {path}")]
+    #[error("failed to read {path}")]
     Read {
         path: &'static str,
         #[source]
@@ -15,19 +15,19 @@ pub enum ClockError {
     },
 }
 
-/// Milliseconds since the machine booted (CLOCK_BOOTTIME).
+/// Milliseconds since the host booted (CLOCK_BOOTTIME).
 ///
 /// Not read from procfs, which some containers fake: a lease needs the clock that its timer uses.
 pub fn uptime_ms() -> u64 {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the kernel writes one timespec, which is ours. It has this clock since 2.6.39; where
-    // not, zero lengthens graces.
+    // SAFETY: the kernel writes one timespec, which we own. CLOCK_BOOTTIME exists since Linux
+    // 2.6.39; without it the result is zero, which only lengthens grace periods.
     #[allow(unsafe_code)]
     let _known = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut now) };
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }
 
-/// A descriptor that becomes readable at a given [`uptime_ms`], also when the machine was asleep at
+/// A descriptor that becomes readable at a given [`uptime_ms`], also when the host was asleep at
 /// that time.
 #[derive(Debug)]
 pub struct Alarm(OwnedFd);
@@ -48,7 +48,7 @@ impl Alarm {
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd) }))
     }
 
-    /// Set the alarm to a time and forget any earlier one; `None` turns it off.
+    /// Sets the alarm to a time and forgets any earlier one; `None` turns it off.
     pub fn set(&self, at_ms: Option<u64>) {
         // Zero would turn the alarm off; 1 ms after boot is past in any case.
         let at_ms = at_ms.map_or(0, |at| at.max(1));

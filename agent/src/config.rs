@@ -1,4 +1,4 @@
-//! What an agent has to know about its node. Plain data; the binary reads the flags.
+//! Agent configuration. Plain data; the binary parses the flags.
 
 use crate::inventory::ResourceOverrides;
 use crate::network::Subnet;
@@ -10,13 +10,13 @@ use std::str::FromStr;
 /// Default size in bytes at which each log file of a task is rotated.
 pub const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
 
-/// Who may ask a node for the names of apps.
+/// Clients that may query the node's DNS server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NamesFor {
     /// Other machines, too.
     #[default]
     Network,
-    /// This machine and its containers.
+    /// This host and its containers.
     Machine,
     Nobody,
 }
@@ -36,11 +36,11 @@ impl FromStr for NamesFor {
 
 #[derive(Clone, Debug)]
 pub struct AgentConfig {
-    /// Ledger, sandboxes, images: what must survive a reboot.
+    /// Holds the state that must survive a reboot: ledger, sandboxes and images.
     pub data_dir: PathBuf,
     /// Sockets and pids of executors: on tmpfs.
     pub run_dir: PathBuf,
-    /// The binary with the verbs `executor DIR` and `exec-in DIR`.
+    /// The binary that provides the `executor DIR` and `exec-in DIR` subcommands.
     pub executable: PathBuf,
     /// The node's name.
     pub name: String,
@@ -59,15 +59,15 @@ pub struct AgentConfig {
     pub bridge: String,
     /// `None`: the first subnet that overlaps with none in use.
     pub subnet: Option<Subnet>,
-    /// Registries that are used over http, besides those on this machine.
+    /// Registries that are used over http, besides those on this node.
     pub insecure_registries: Vec<String>,
     /// Registry credentials in Docker's format.
     pub docker_config: Option<PathBuf>,
     pub names: NamesFor,
-    /// Who may use the service ports of this node.
+    /// Clients that may connect to this node's service ports.
     pub service_ports: OpenTo,
     /// Each log file is rotated at this size in bytes.
     pub log_bytes_max: u64,
-    /// Where the kernel shows this machine's hardware: `/sys`.
+    /// The sysfs mount point, normally `/sys`.
     pub sysfs: PathBuf,
 }

@@ -1,7 +1,8 @@
-//! Keeps this node's gateway running and informed: the process that answers the names of the cluster.
+//! Supervises and configures this node's gateway, the process that serves the cluster's DNS names
+//! and service ports.
 //!
-//! The gateway outlives the agent. A new agent finds it by its socket; a gateway of another version of the
-//! program is replaced, and hands its sockets over.
+//! The gateway outlives the agent. A new agent finds it through its socket. A gateway that runs a
+//! different binary is replaced and hands over its sockets.
 
 mod kept;
 
@@ -33,19 +34,19 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// All addresses of 127.0.0.0/8 are this machine.
+/// All addresses of 127.0.0.0/8 are this node.
 const LOOPBACK_PREFIX: u8 = 8;
-/// Shortest time between two writes of what is kept for the next start.
+/// Minimum interval between writes of the on-disk cache.
 const KEEP_EVERY: Duration = Duration::from_secs(60);
-/// Longest wait for a new gateway.
+/// Maximum wait for a new gateway.
 const START_MAX: Duration = Duration::from_secs(5);
-/// Pause between two tries to start one, and between two looks whether it answers.
+/// Delay between attempts to start the gateway.
 const AGAIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Longest time that the start of a container waits until the gateway answers at its bridge.
+/// Maximum time a container start waits for the gateway to listen on the bridge.
 const READY_MAX: Duration = Duration::from_secs(2);
 
-/// What the gateway is told, and what it says. Clones share it.
+/// The gateway's desired configuration and reported status. Clones share the same state.
 #[derive(Clone)]
 pub struct Gateway {
     run_dir: PathBuf,
@@ -57,38 +58,41 @@ pub struct Gateway {
     certificates: watch::Sender<BTreeMap<String, Secret>>,
     kept: Arc<Kept>,
     followed: Arc<Mutex<FollowedServices>>,
-    /// The bridge's own address, which is the name server of containers, with the prefix of its subnet.
+    /// The bridge address, which containers use as their DNS server, and the subnet's prefix
+    /// length.
     bridge: watch::Sender<Option<(Ipv4Addr, u8)>>,
-    /// A task has the port for DNS: it is theirs everywhere.
+    /// Whether a task holds the DNS port. If so, the gateway releases that port on all addresses.
     yields: watch::Sender<bool>,
     listens: watch::Sender<Listens>,
-    /// Service ports that other programs of this machine have.
+    /// Service ports in use by other processes on this host.
     occupied: watch::Sender<Vec<u16>>,
-    /// The number of the table by which the gateway leads connections.
+    /// Sequence number of the service table that the gateway currently routes by.
     serves: watch::Sender<u64>,
-    /// Whether the present leader numbers its tables: an earlier version does not know the answer to them.
+    /// Whether the current leader numbers its tables. Older versions do not understand the
+    /// acknowledgement.
     numbered: watch::Sender<bool>,
     alert: watch::Sender<Option<HostAlert>>,
 }
 
-/// A table, and its number as the leader counts.
+/// A service table and the sequence number that the leader assigned to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Numbered {
     table: ServiceTable,
     number: u64,
 }
 
-/// What the agent knows of its machine.
+/// Host state that the agent passes on to the gateway.
 #[derive(Clone)]
 pub struct Surroundings {
-    /// The address of this machine for others.
+    /// The address at which other nodes reach this node.
     pub reach: watch::Receiver<Reach>,
     pub held: watch::Receiver<Held>,
     pub published: watch::Receiver<PortMaps>,
     pub runtime: Runtime,
 }
 
-/// Where the gateway answers, and where another program has the port.
+/// The addresses on which the gateway serves DNS, and those on which another process holds the
+/// port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Listens {
     at: BTreeSet<IpAddr>,
@@ -128,11 +132,11 @@ impl Gateway {
         }
     }
 
-    /// Change the table as the leader says.
+    /// Applies a service table update from the leader.
     pub fn learn(&self, news: ServiceNews) {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         self.numbered.send_replace(news.number != 0);
-        // 0 stands for the table of the last run, which is older than what a running gateway knows.
+        // Number 0 is reserved for the cached table, which is older than a running gateway's table.
         let number = news.number.max(1);
         let now = followed.take(&self.table.borrow().table, news);
         self.table.send_if_modified(|known| match now {
@@ -144,7 +148,7 @@ impl Gateway {
         });
     }
 
-    /// Change the certificates for HTTPS as the leader says.
+    /// Applies an HTTPS certificate update from the leader.
     pub fn certify(&self, news: CertificateNews) {
         self.certificates.send_modify(|known| news.apply(known));
     }
@@ -154,29 +158,30 @@ impl Gateway {
         self.certificates.borrow().get(API_HOST).cloned()
     }
 
-    /// Whether the gateway leads connections.
+    /// Returns whether the gateway routes connections to service ports.
     pub fn leads(&self) -> bool {
         self.services != OpenTo::Nobody
     }
 
-    /// A session with a leader begins, of which nothing is known yet.
+    /// Resets per-leader state at the start of a session.
     pub fn meet_leader(&self) {
         self.numbered.send_replace(false);
     }
 
-    /// The number of the table by which the gateway leads connections, and whether the leader wants to know it.
+    /// Returns the number of the table that the gateway routes by, and whether the leader expects
+    /// it to be reported.
     pub fn serves(&self) -> (watch::Receiver<u64>, watch::Receiver<bool>) {
         (self.serves.subscribe(), self.numbered.subscribe())
     }
 
-    /// Containers on the bridge have its address as their name server.
+    /// Serves DNS on the bridge address, which containers on the bridge use as their DNS server.
     pub fn serve_bridge(&self, address: Ipv4Addr, prefix: u8) {
         let bridge = (address, prefix);
         self.bridge.send_if_modified(|known| known.replace(bridge) != Some(bridge));
     }
 
-    /// The name server for containers on a bridge with this address; `None` if the gateway does not answer
-    /// there, for example because another program has the port.
+    /// Returns the DNS server for containers on a bridge with this address, or `None` if the
+    /// gateway does not listen there, for example because another process holds the port.
     pub async fn name_server(&self, address: Ipv4Addr, prefix: u8) -> Option<Ipv4Addr> {
         if self.names == NamesFor::Nobody || *self.yields.borrow() {
             return None;
@@ -190,7 +195,7 @@ impl Gateway {
         answers.then_some(address)
     }
 
-    /// Service ports that other programs of this machine have.
+    /// Returns the service ports in use by other processes on this host.
     pub fn occupied(&self) -> watch::Receiver<Vec<u16>> {
         self.occupied.subscribe()
     }
@@ -200,10 +205,10 @@ impl Gateway {
         self.alert.borrow().clone()
     }
 
-    /// Keep the gateway running, with the program `executable`, and the table on disk.
+    /// Keeps the gateway running from `executable`, and saves the service table to disk.
     pub async fn keep(self, executable: PathBuf, around: Surroundings) {
         if self.names == NamesFor::Nobody && self.services == OpenTo::Nobody {
-            // One of before, when there was another setting.
+            // Stop a gateway that was started under a previous configuration.
             return self.stop().await;
         }
         tokio::join!(self.keep_running(&executable, around), self.keep_table());
@@ -217,13 +222,14 @@ impl Gateway {
             };
             self.listens.send_replace(Listens::default());
             if let Err(error) = ended {
-                tracing::warn!(%error, "the gateway ended or does not answer; another one starts");
+                tracing::warn!(%error, "gateway exited or is not responding, restarting it");
             }
             sleep(AGAIN).await;
         }
     }
 
-    /// Connect to the gateway that runs; start one if there is none, or one of another program.
+    /// Connects to the running gateway. Starts a new gateway if none is running or if it runs a
+    /// different binary.
     async fn connect(&self, executable: &Path) -> io::Result<UnixStream> {
         let socket = self.run_dir.join(GATEWAY_SOCKET);
         if let Ok(stream) = UnixStream::connect(&socket).await
@@ -232,7 +238,7 @@ impl Gateway {
             return Ok(stream);
         }
         let mut child = Command::new(executable)
-            // As a person would write it.
+            // Show a readable command line in process listings.
             .arg0("bramble")
             .arg("gateway")
             .arg(&self.run_dir)
@@ -247,12 +253,12 @@ impl Gateway {
             if let Ok(stream) = UnixStream::connect(&socket).await
                 && runs(&stream, executable)
             {
-                // Reaps it when it ends; the connection tells that, too.
+                // Reap the child. Its exit is detected when the connection closes.
                 tokio::spawn(async move { child.wait().await });
                 return Ok(stream);
             }
             if let Some(status) = child.try_wait()? {
-                return Err(io::Error::other(format!("it could not start: {status}")));
+                return Err(io::Error::other(format!("the gateway failed to start: {status}")));
             }
             if started.elapsed() > START_MAX {
                 return Err(io::ErrorKind::TimedOut.into());
@@ -261,7 +267,7 @@ impl Gateway {
         }
     }
 
-    /// Send every change to the gateway until it ends.
+    /// Sends every change to the gateway until it ends.
     async fn inform(&self, stream: UnixStream, around: &mut Surroundings) -> io::Result<()> {
         let Surroundings { reach, held, published, runtime } = around;
         if let Some(pid) = stream.peer_cred()?.pid() {
@@ -297,7 +303,8 @@ impl Gateway {
                 self.listens
                     .send_replace(Listens { at: at.into_iter().collect(), taken: taken_now });
                 if taken != known && !taken.is_empty() {
-                    tracing::info!(addresses = ?taken, "another program has port 53: no names there");
+                    tracing::info!(addresses = ?taken, "port 53 is in use by another process, not serving DNS on these \
+                         addresses");
                 }
                 known = taken;
             }
@@ -385,12 +392,12 @@ impl Gateway {
         }
     }
 
-    /// Write down what a start without a master needs.
+    /// Saves the state needed to start without a master.
     pub fn save(&self) {
         self.kept.save(&self.table.borrow().table, &self.certificates.borrow());
     }
 
-    /// End the gateway, if one runs, and remove the rules of one that was killed.
+    /// Stops the gateway, if one runs, and removes the rules of one that was killed.
     pub async fn stop(&self) {
         self.end().await;
         remove_table(&self.rules).await;
@@ -407,12 +414,13 @@ impl Gateway {
     }
 }
 
-/// A name as nft takes it.
+/// Converts a name into a valid nftables identifier.
 fn word(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// Containers and this machine get all names; other machines, if they may ask, those of the cluster.
+/// Returns the DNS listen addresses. Containers and this host can resolve any name; other hosts, if
+/// allowed, can resolve only cluster names.
 fn names_at(whom: NamesFor, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<NamesAt> {
     let near = |ip: Ipv4Addr, prefix| NamesAt { ip: ip.into(), clients: Clients::Near(prefix) };
     let mut names = vec![near(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
@@ -423,7 +431,7 @@ fn names_at(whom: NamesFor, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<
     names
 }
 
-/// Whether the process at the other end runs this program.
+/// Returns whether the peer process runs `executable`.
 fn runs(stream: &UnixStream, executable: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).ok().map(|file: Metadata| (file.dev(), file.ino()));
     let Some(pid) = stream.peer_cred().ok().and_then(|peer| peer.pid()) else { return false };

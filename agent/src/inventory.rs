@@ -1,4 +1,4 @@
-//! The resources that this machine offers to tasks: measured at start, unless flags set them.
+//! The resources that this node offers to tasks: measured at start, unless flags set them.
 //!
 //! Owns the texts of `--resources` and `--attributes`. Never subtracts what is in use: the offer
 //! does.
@@ -22,15 +22,15 @@ pub const ATTRIBUTE_NO_MEMORY_CGROUP: (&str, &str) = ("memory_limits", "soft");
 
 #[derive(Debug, Error)]
 pub enum InventoryError {
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("{} has no line MemTotal", path.display())]
+    #[error("{} has no MemTotal line", path.display())]
     NoMemTotal { path: PathBuf },
-    #[error("asking for the size of the file system at {}", path.display())]
+    #[error("failed to get the size of the file system at {}", path.display())]
     FileSystem {
         path: PathBuf,
         #[source]
@@ -38,7 +38,7 @@ pub enum InventoryError {
     },
 }
 
-/// What the machine offers.
+/// The resources that this node offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inventory {
     pub total: Resources,
@@ -48,7 +48,7 @@ pub struct Inventory {
     pub memory_cgroup: bool,
 }
 
-/// Measure the machine; values that the user has set replace the measured ones.
+/// Measures the host; values that the user has set replace the measured ones.
 ///
 /// # Errors
 /// When `/proc` or the file system of `data_dir` cannot be read.
@@ -103,7 +103,7 @@ fn total_disk(path: &Path) -> Result<u64, InventoryError> {
     Ok((found.blocks() as u64).saturating_mul(found.fragment_size() as u64))
 }
 
-/// Whether a memory controller exists, in the unified hierarchy or in one of its own.
+/// Returns whether a memory controller exists, in the unified hierarchy or in one of its own.
 fn has_memory_cgroup(proc: &Path, cgroup: &Path) -> bool {
     if let Ok(text) = std::fs::read_to_string(cgroup.join("cgroup.controllers"))
         && text.split_whitespace().any(|name| name == "memory")

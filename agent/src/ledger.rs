@@ -29,38 +29,38 @@ pub const DAMAGED_DIR: &str = "ledger.damaged";
 
 #[derive(Debug, Error)]
 pub enum LedgerError {
-    #[error("opening the ledger at {}", path.display())]
+    #[error("failed to open the ledger at {}", path.display())]
     Open {
         path: PathBuf,
         #[source]
         source: sled::Error,
     },
-    #[error("its content differs from what was acknowledged")]
+    #[error("the ledger's contents differ from the last acknowledged write")]
     Changed,
-    #[error("accessing {}", path.display())]
+    #[error("failed to access {}", path.display())]
     File {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("reading the ledger")]
+    #[error("failed to read the ledger")]
     Read(#[source] sled::Error),
-    #[error("a record of the ledger has a key of {0} bytes that is none of ours")]
+    #[error("a ledger record has an unrecognized key of {0} bytes")]
     ForeignKey(usize),
-    #[error("a record of the ledger cannot be decoded")]
+    #[error("failed to decode a ledger record")]
     Decode(#[source] bramble_protocol::codec::CodecError),
-    #[error("a record of the ledger cannot be encoded")]
+    #[error("failed to encode a ledger record")]
     Encode(#[source] bramble_protocol::codec::CodecError),
-    #[error("writing to the ledger")]
+    #[error("failed to write to the ledger")]
     Write(#[source] sled::Error),
-    #[error("syncing the ledger")]
+    #[error("failed to sync the ledger")]
     Sync(#[source] std::io::Error),
-    #[error("starting the ledger's thread")]
+    #[error("failed to start the ledger thread")]
     Thread(#[source] std::io::Error),
     #[error("the ledger is closed")]
     Closed,
     /// The cause is logged where it occurred; several writes may have the same.
-    #[error("the ledger did not take the write: {0}")]
+    #[error("ledger write failed: {0}")]
     Refused(Arc<LedgerError>),
 }
 
@@ -78,8 +78,8 @@ enum Requests {
 }
 
 impl Ledger {
-    /// Open or create the ledger below `agent_dir` and read its whole content. A damaged ledger is
-    /// rebuilt from its mirror in `run_dir`, or else starts empty.
+    /// Opens or creates the ledger below `agent_dir` and reads its whole content. A damaged ledger
+    /// is rebuilt from its mirror in `run_dir`, or else starts empty.
     ///
     /// # Errors
     /// When the database cannot be opened (for example because another process has it open), or
@@ -96,7 +96,7 @@ impl Ledger {
         Ok((Ledger { requests, thread: Some(thread) }, contents))
     }
 
-    /// Write changes together; they are durable when this resolves.
+    /// Writes changes together; they are durable when this resolves.
     ///
     /// # Errors
     /// When the disk refused them: then none of them is stored.
@@ -109,8 +109,8 @@ impl Ledger {
         result.await.map_err(|_| LedgerError::Closed)?.map_err(LedgerError::Refused)
     }
 
-    /// Write changes that must not be lost, however long the disk refuses them. `durable` runs on
-    /// the ledger's thread when they are on disk, in the order of the calls.
+    /// Writes changes that must not be lost, retrying for as long as the disk fails. `durable` runs
+    /// on the ledger thread once they are on disk, in call order.
     pub fn keep(
         &self,
         changes: Vec<Change>,

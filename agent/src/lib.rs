@@ -1,4 +1,4 @@
-//! The agent: runs the tasks that the cluster assigned to this machine and reports their state.
+//! The agent: runs the tasks that the cluster assigned to this node and reports their state.
 //!
 //! The session receives assignments; the ledger makes them durable before they take effect; the
 //! reconciler starts and stops tasks until they match the assignments; statuses wait in the ledger

@@ -1,8 +1,8 @@
-//! The machine as the reconciler uses it: images, sandboxes, the container runtime and the network
-//! behind one [`Performer`].
+//! The container driver: implements [`Performer`] on top of images, sandboxes, the container
+//! runtime and the network.
 //!
-//! Owns the order of steps that create and remove a task. Does not decide which tasks there should
-//! be.
+//! Owns the order of the steps that create and remove a task. The reconciler decides which tasks
+//! should exist.
 
 mod image_check;
 mod pod;
@@ -40,12 +40,12 @@ use tokio::sync::watch;
 /// Length of a bridge container's host name, the same as in Docker.
 const HOSTNAME_CHARS: usize = 12;
 
-/// Lines of standard error, and their bytes at most, that are reported for a failed task: they are
-/// kept in the cluster's state.
+/// Maximum lines and bytes of stderr reported for a failed task. They are stored in the cluster
+/// state.
 const LAST_LINES: u32 = 5;
 const LAST_BYTES_MAX: usize = 500;
 
-/// Everything on this machine that tasks are made from.
+/// Creates and removes tasks as containers on this node.
 pub struct Machine {
     pub runtime: Runtime,
     pub network: Arc<Network>,
@@ -60,7 +60,7 @@ pub struct Machine {
     pub name: String,
     pub allow_host_volumes: bool,
     pub allow_privileged: bool,
-    /// Answers the names that containers ask for.
+    /// Serves DNS to containers.
     pub gateway: Gateway,
 }
 
@@ -72,7 +72,7 @@ pub struct Made {
     network: Arc<Network>,
     ip: Option<Ipv4Addr>,
     image_check: Option<HealthCheck>,
-    /// Where clients reach it on the host's network.
+    /// The host ports on which clients reach the container.
     host_ports: Vec<u16>,
 }
 
@@ -90,23 +90,23 @@ impl Container for Made {
         if let Err(error) = self.handle.renew(until_ms).await {
             // Without a renewal the container ends when its lease runs out.
             let error: &dyn Error = &error;
-            tracing::debug!(task_id = %self.task_id, error, "an executor did not take its lease");
+            tracing::debug!(task_id = %self.task_id, error, "failed to renew the executor's lease");
         }
     }
 
     async fn stop(&self, grace_ms: u64) {
         if let Err(error) = self.network.unpublish(&self.task_id).await {
             let error: &dyn Error = &error;
-            tracing::debug!(task_id = %self.task_id, error, "its ports stay open while it ends");
+            tracing::debug!(task_id = %self.task_id, error, "failed to unpublish the ports of a stopping task");
         }
         if grace_ms > 0 && !self.host_ports.is_empty() {
             let ports = self.ip.is_none().then_some(&self.host_ports[..]);
             last_requests(self.handle.init().pid, ports).await;
         }
         if let Err(error) = self.handle.stop(grace_ms).await {
-            // An executor that does not take a request is ending; `wait` reports that.
+            // An executor that rejects a request is already exiting; `wait` reports the exit.
             let error: &dyn Error = &error;
-            tracing::warn!(task_id = %self.task_id, error, "an executor did not take a stop");
+            tracing::warn!(task_id = %self.task_id, error, "failed to send stop request to executor");
         }
     }
 
@@ -138,7 +138,7 @@ impl RunsCommands for Machine {
         let mut session = session.map_err(|error| refusal(&error).message)?;
         let Some(ExecStreams::Pipes { mut stdin, mut stdout, mut stderr }) = session.take_streams()
         else {
-            return Err("a command without pipes".into());
+            return Err("the command has no stdio pipes".into());
         };
         // Standard input is closed, so that a check that reads it ends. Output is read and dropped,
         // because a full pipe would block the check; errors in that do not change its exit code.
@@ -209,7 +209,7 @@ impl Performer for Machine {
     async fn release(&self, task_id: &TaskId) {
         if let Err(error) = self.network.detach(task_id).await {
             let error: &dyn Error = &error;
-            tracing::warn!(%task_id, error, "a task stays connected");
+            tracing::warn!(%task_id, error, "failed to detach task from the network");
         }
     }
 
@@ -238,7 +238,7 @@ impl Performer for Machine {
         let swept = tokio::task::spawn_blocking(move || sandboxes.sweep(&keep)).await;
         if let Ok(Err(error)) = swept {
             let error: &dyn Error = &error;
-            tracing::warn!(error, "old sandboxes were not removed");
+            tracing::warn!(error, "failed to remove old sandboxes");
         }
     }
 
@@ -255,7 +255,7 @@ impl Machine {
         assignment: &Assignment,
         progress: Progress<'_>,
     ) -> Result<Option<ImageOnDisk>, TaskEnd> {
-        // Before the image: they may hold the login of its registry.
+        // Fetch files before the image, because they may contain the registry credentials.
         self.fetch_files(assignment, progress).await?;
         let Some(image) = &assignment.spec.image else { return Ok(None) };
         let login = self.safe.login(&assignment.spec);
@@ -305,7 +305,7 @@ impl Machine {
         let task_id = &assignment.task_id;
         let secrets = self.safe.open(&assignment.spec).map_err(|error| secrets_refusal(&error))?;
         let failed = |error: &dyn Error| TaskEnd::failed(chain(error));
-        // What an earlier, broken off creation wrote must not show up in this container.
+        // Remove files left by an earlier, interrupted creation.
         self.sandboxes.remove_work(task_id).map_err(|error| failed(&error))?;
         let (sandbox, work_dir) = self.sandboxes.create(task_id).map_err(|error| failed(&error))?;
         let volumes = assignment.spec.local_volumes.iter().map(|volume| {
@@ -330,7 +330,7 @@ impl Machine {
         })
     }
 
-    /// The devices of a task as they are on this machine now.
+    /// The devices of a task as they are on this node now.
     fn devices(&self, assignment: &Assignment) -> Result<Vec<LaunchDevice>, TaskEnd> {
         let wanted = &assignment.spec.devices;
         let claimed = self.claims.claim(&assignment.task_id, wanted);
@@ -343,7 +343,7 @@ impl Machine {
         found.collect()
     }
 
-    /// Create one container, not yet connected to the bridge; leaves nothing behind if that fails.
+    /// Creates one container, not yet connected to the bridge; leaves nothing behind if that fails.
     async fn create_one(
         &self,
         assignment: &Assignment,
@@ -380,18 +380,19 @@ impl Machine {
         Made { task_id, runtime, handle, network, ip: None, image_check, host_ports }
     }
 
-    /// Write a container's address into its hosts file, if it has an address of its own.
+    /// Writes a container's address into its hosts file, if it has an address of its own.
     fn at_address(&self, made: Made, ip: Option<Ipv4Addr>, gateway: Option<Ipv4Addr>) -> Made {
         let task_id = &made.task_id;
         if let Some(Err(error)) = ip.map(|ip| self.name_address(task_id, ip, gateway)) {
             // The container's own name then resolves to loopback, which most programs never notice.
             let error: &dyn Error = &error;
-            tracing::warn!(%task_id, error, "a container's own address is not in its hosts file");
+            tracing::warn!(%task_id, error, "failed to add the container's address to its hosts file");
         }
         Made { ip, ..made }
     }
 
-    /// Let a container on the bridge ask this node for names, unless its app has name servers of its own.
+    /// Points a bridge container at this node's DNS server, unless its app sets its own DNS
+    /// servers.
     async fn give_name_server(&self, container: &Assignment) {
         let parameters = container.spec.image.iter().flat_map(|image| &image.parameters);
         let mut given = parameters.map(|(name, _)| name.trim_start_matches('-'));
@@ -404,7 +405,7 @@ impl Machine {
             return;
         };
         if let Err(error) = self.runtime.set_dns_server(task_id.as_str(), server) {
-            tracing::warn!(%task_id, %error, "a container does not know the names of the cluster");
+            tracing::warn!(%task_id, %error, "failed to configure cluster DNS for container");
         }
     }
 
@@ -419,7 +420,7 @@ impl Machine {
         Ok(attached.map_err(|error| TaskEnd::failed(chain(&error)))?.ip)
     }
 
-    /// Add the address, which is known only now, to the hosts file of the container.
+    /// Adds the address, which is known only now, to the hosts file of the container.
     fn name_address(
         &self,
         task_id: &TaskId,
@@ -443,7 +444,7 @@ impl Machine {
     fn remove_work(&self, task_id: &TaskId) {
         if let Err(error) = self.sandboxes.remove_work(task_id) {
             let error: &dyn Error = &error;
-            tracing::warn!(%task_id, error, "a work directory stays");
+            tracing::warn!(%task_id, error, "failed to remove work directory");
         }
     }
 }
@@ -494,11 +495,12 @@ fn launch_image(image: ImageOnDisk) -> LaunchImage {
 async fn clean_runtime(runtime: &Runtime, task_id: &TaskId) {
     if let Err(error) = runtime.clean(task_id.as_str()).await {
         let error: &dyn Error = &error;
-        tracing::error!(%task_id, error, "traces of a task stay");
+        tracing::error!(%task_id, error, "failed to clean up task");
     }
 }
 
-/// A registry's refusal names the image; a full disk does not.
+/// Adds the image reference to an error that lacks it. Registry errors include it; disk errors do
+/// not.
 fn image_refusal(reference: &str, reason: String) -> TaskEnd {
     TaskEnd::failed(match reason.contains(reference) {
         true => reason,

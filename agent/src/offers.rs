@@ -1,6 +1,7 @@
-//! What this agent has free: its inventory without what assignments take and other programs use.
+//! Computes this agent's free resources: its inventory minus what assignments and other processes
+//! use.
 //!
-//! An offer is sent only when it differs from the last one sent.
+//! An offer is sent only when it differs from the previous offer.
 
 use crate::hardware::Hardware;
 use crate::reconciler::Held;
@@ -9,7 +10,7 @@ use bramble_net::ports_in_use;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What this node does not offer, even if it is free.
+/// Ports and permissions that this node never offers.
 #[derive(Clone, Debug, Default)]
 pub struct Withheld {
     /// Ports that the node itself listens on.
@@ -39,17 +40,17 @@ impl Offers {
         Self { agent, withheld, occupied, hardware, occupied_services, told: None, number: 0 }
     }
 
-    /// Tell these service ports with the next offers.
+    /// Sets the service ports to report as occupied in future offers.
     pub(crate) fn lack_services(&mut self, ports: Vec<u16>) {
         self.occupied_services = ports;
     }
 
-    /// Use this hardware for the next offers.
+    /// Uses this hardware for the next offers.
     pub(crate) fn look_at_hardware(&mut self, hardware: Arc<Hardware>) {
         self.hardware = hardware;
     }
 
-    /// Check on which offered ports other programs listen. Blocks for a few small reads.
+    /// Checks on which offered ports other programs listen. Blocks for a few small reads.
     pub(crate) fn look_at_ports(&mut self) {
         match ports_in_use() {
             Ok(ports) => {
@@ -60,7 +61,7 @@ impl Offers {
             // The last result stays valid: if a port is offered that is in use, binding it fails.
             Err(error) => tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "ports in use are not known"
+                "failed to list ports in use"
             ),
         }
     }

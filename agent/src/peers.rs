@@ -1,7 +1,7 @@
-//! Answers requests of other nodes of the cluster, on links that they open.
+//! Serves requests from other nodes on the connections that they open.
 //!
-//! One request per stream. Owns the limits of what is served at once, so that many requests cannot
-//! use up the node's disk or memory. The link has proven that the other node is of this cluster.
+//! Each stream carries one request. Concurrency limits keep requests from exhausting the node's
+//! disk or memory. The link has already authenticated the peer as a member of this cluster.
 
 mod blobs;
 
@@ -18,34 +18,34 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Most requests of all links together that are being answered or waiting.
+/// Maximum number of requests of all links together that are being answered or waiting.
 const REQUESTS_MAX: usize = 256;
-/// Most blobs sent at the same time: more would only share the same disk and network.
+/// Maximum number of blobs sent at the same time: more would only share the same disk and network.
 const BLOBS_MAX: usize = 8;
-/// Longest wait of a request until its blob can be sent.
+/// Maximum wait of a request until its blob can be sent.
 const TURN_MAX: Duration = Duration::from_secs(5);
-/// Longest wait for a request on a new stream.
+/// Maximum wait for a request on a new stream.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// QUIC error code of a stream that is not answered.
 const REFUSED: u32 = 1;
 
 #[derive(Debug, Error)]
 enum PeerError {
-    #[error("a frame of the stream")]
+    #[error("failed to exchange a frame")]
     Frame(#[from] FrameError),
-    #[error("no request came in time")]
+    #[error("timed out waiting for the request")]
     Late,
-    #[error("the blob cannot be read")]
+    #[error("failed to read the blob")]
     Read(#[source] std::io::Error),
-    #[error("the blob cannot be sent")]
+    #[error("failed to send the blob")]
     Send(#[source] std::io::Error),
-    #[error("the other node does not take what it is sent")]
+    #[error("the peer stopped reading")]
     Stalled,
-    #[error("a stream of this node to itself")]
+    #[error("local request failed")]
     Own(#[from] StreamError),
 }
 
-/// Answers other nodes.
+/// Serves requests from other nodes.
 pub struct Peers {
     images: Arc<Images>,
     /// This node's name, for messages.
@@ -62,12 +62,13 @@ impl Peers {
         Self { images, name, own: None, requests, blobs: Semaphore::new(BLOBS_MAX) }
     }
 
-    /// Answer requests of `node`, which is this node itself, as the agent answers the leader.
+    /// Serves requests from `node`, which is this node itself, in the same way as requests from the
+    /// leader.
     pub fn answering_itself(self, node: NodeId, streams: Arc<Streams>) -> Self {
         Self { own: Some((node, streams)), ..self }
     }
 
-    /// Answer the requests on one link until it ends.
+    /// Answers the requests on one link until it ends.
     pub async fn serve(self: &Arc<Self>, link: Link) {
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
         let own = self.own.as_ref().filter(|(node, _)| Some(node) == peer);
@@ -86,9 +87,9 @@ impl Peers {
                     serving.spawn(async move {
                         if let Err(error) = peers.answer(&mut send, receive, own).await {
                             let error: &dyn std::error::Error = &error;
-                            tracing::debug!(error, "a request of another node broke off");
-                            // A reset instead of a normal end: the other node must not take a part
-                            // for the whole.
+                            tracing::debug!(error, "peer request failed");
+                            // Reset the stream so that the peer does not mistake a partial response
+                            // for a complete one.
                             let _ = send.reset(REFUSED.into());
                         } else {
                             let _ = send.finish();

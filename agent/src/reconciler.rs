@@ -1,4 +1,4 @@
-//! Starts and stops containers until this machine runs what the cluster assigned to it.
+//! Starts and stops containers until this node runs what the cluster assigned to it.
 //!
 //! One task owns all of the state: assignments, the state of each container, the numbers of
 //! reports. It handles events one by one, so no lock is needed. It never talks to a master:
@@ -53,20 +53,20 @@ use tokio_util::sync::CancellationToken;
 
 /// Events that may wait for the reconciler; with more of them, senders wait.
 const EVENTS_MAX: usize = 1024;
-/// Told of tasks their health checks ended.
+/// Status message for tasks that were killed by a health check.
 pub const UNHEALTHY: &str = "health check failed";
 
 #[derive(Debug, Error)]
 pub enum ReconcileError {
-    #[error("the assignments could not be made durable")]
+    #[error("failed to persist the assignments")]
     Ledger(#[source] LedgerError),
-    #[error("the secrets of an assignment set")]
+    #[error("failed to encrypt the secrets of an assignment set")]
     Seal(#[source] SealError),
-    #[error("the reconciler is gone")]
+    #[error("the reconciler has stopped")]
     Gone,
 }
 
-/// What was done with an assignment set.
+/// The outcome of applying an assignment set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
     /// It is on disk and takes effect.
@@ -93,7 +93,7 @@ pub(crate) enum Event {
     StopAll {
         done: oneshot::Sender<()>,
     },
-    /// All volumes that the cluster has given up.
+    /// All volumes that the cluster has released.
     GivenUp(BTreeSet<VolumeId>),
     VolumesRemoved(BTreeSet<VolumeId>),
     /// Keys of all devices that are plugged in.
@@ -131,7 +131,7 @@ pub(crate) enum TaskNews {
     Cleaned,
 }
 
-/// See the module.
+/// Reconciles the containers on this node with its assignments.
 pub struct Reconciler<P: Performer> {
     performer: Arc<P>,
     ledger: Ledger,
@@ -146,7 +146,7 @@ pub struct Reconciler<P: Performer> {
     given_up: GivenUp,
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
-    /// Set by `bramble down`: no task is started any more.
+    /// Set by `bramble down`: no task is started anymore.
     down: bool,
     all_ended: Vec<oneshot::Sender<()>>,
     /// Tasks whose end is not on disk yet, or whose files are not removed yet.
@@ -157,7 +157,7 @@ pub struct Reconciler<P: Performer> {
 }
 
 impl<P: Performer> Reconciler<P> {
-    /// Take over from an earlier process: adopt running tasks, report ended ones, remove their
+    /// Takes over from an earlier process: adopts running tasks, reports ended ones, removes their
     /// files.
     pub async fn recover(
         performer: Arc<P>,
@@ -205,7 +205,7 @@ impl<P: Performer> Reconciler<P> {
         self.down = true;
     }
 
-    /// Reconcile until told to leave. Containers continue to run without the agent.
+    /// Reconciles until `leave` is cancelled. Containers keep running without the agent.
     pub async fn run(mut self, leave: CancellationToken) {
         self.converge();
         loop {
@@ -222,7 +222,7 @@ impl<P: Performer> Reconciler<P> {
                 Some(event) = self.events.recv() => self.handle(event).await,
                 Some(ended) = self.lives.join_next() => {
                     if let Err(error) = ended {
-                        tracing::error!(%error, "a task's life ended early");
+                        tracing::error!(%error, "task runner exited unexpectedly");
                     }
                 }
             }
@@ -348,7 +348,7 @@ impl<P: Performer> Reconciler<P> {
         self.stop(id, Order { grace_ms, reason: Some(StopReason::Other(reason)) });
     }
 
-    /// The last report of a task; `durable` hears when it is on disk.
+    /// Reports a task's terminal status. `durable` is notified once the report is on disk.
     fn end(&mut self, id: &TaskId, terminal: TaskEnd, durable: oneshot::Sender<()>) {
         let TaskEnd { state, message, exit_code, containers, last_words } = terminal;
         let news = News { message, exit_code, containers, last_words, ..News::default() };
@@ -361,7 +361,7 @@ impl<P: Performer> Reconciler<P> {
         self.roster.set(id, Seen::Ended);
     }
 
-    /// Give a report its number and pass it on: to the ledger, then to the outbox, then to
+    /// Gives a report its number and passes it on: to the ledger, then to the outbox, then to
     /// `durable`.
     fn report(
         &mut self,
@@ -374,7 +374,7 @@ impl<P: Performer> Reconciler<P> {
         self.write(report, durable);
     }
 
-    /// Pass a report on.
+    /// Writes a report to the ledger, then queues it in the outbox.
     fn write(&mut self, report: Report, durable: impl FnOnce() + Send + 'static) {
         let id = report.status.task_id.clone();
         tracing::info!(
@@ -382,7 +382,7 @@ impl<P: Performer> Reconciler<P> {
             state = report.status.state.as_str(),
             message = report.status.message,
             healthy = report.status.healthy,
-            "task"
+            "task status changed"
         );
         let outbox = Arc::clone(&self.outbox);
         let kept = self.ledger.keep(report.changes, move || {
@@ -390,7 +390,7 @@ impl<P: Performer> Reconciler<P> {
             durable();
         });
         if let Err(error) = kept {
-            tracing::error!(task_id = %id, error = &error as &dyn std::error::Error, "report lost");
+            tracing::error!(task_id = %id, error = &error as &dyn std::error::Error, "failed to persist status report");
         }
     }
 
@@ -402,7 +402,7 @@ impl<P: Performer> Reconciler<P> {
 
     fn keep_then(&self, changes: Vec<Change>, durable: impl FnOnce() + Send + 'static) {
         if let Err(error) = self.ledger.keep(changes, durable) {
-            tracing::error!(error = &error as &dyn std::error::Error, "ledger is gone");
+            tracing::error!(error = &error as &dyn std::error::Error, "ledger is closed");
         }
     }
 
@@ -465,7 +465,7 @@ impl<P: Performer> Reconciler<P> {
         self.lives.spawn(life.live(origin));
     }
 
-    /// Pass an assignment on disk to the runner of its task, if the app's version has changed.
+    /// Passes an assignment on disk to the runner of its task, if the app's version has changed.
     fn resize(&self, assignment: &Arc<Assignment>) {
         let Some(controls) = self.controls.get(&assignment.task_id) else { return };
         controls.assigned.send_if_modified(|held| {
@@ -527,7 +527,7 @@ impl<P: Performer> Reconciler<P> {
         });
     }
 
-    /// Remove old sandboxes, one run at a time.
+    /// Removes old sandboxes, one run at a time.
     fn sweep(&mut self) {
         if self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished()) {
             return;

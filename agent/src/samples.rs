@@ -67,7 +67,7 @@ pub fn pod(task_id: &str, names: &[&str]) -> Assignment {
     pod
 }
 
-/// A check on port index 0 that allows three failures and has no grace.
+/// A check on port index 0 that allows three failures and has no grace period.
 pub fn check(kind: HealthCheckKind) -> HealthCheck {
     HealthCheck {
         kind,
@@ -85,7 +85,8 @@ pub fn check(kind: HealthCheckKind) -> HealthCheck {
     }
 }
 
-/// A readiness check on this port with a short interval, which keeps the last answer.
+/// Returns a readiness check on this port that has a short interval and preserves the last
+/// response.
 pub fn readiness(port: u16) -> ReadinessProbe {
     let check = ReadinessCheck {
         name: "r".into(),

@@ -1,7 +1,7 @@
-//! Directories of tasks on the data disk: sandboxes, which are kept for a while after the task so
-//! that its logs can be read, and work directories, which are not.
+//! Task directories on the data disk. Sandboxes are retained for a while after the task exits so
+//! that its logs can be read; work directories are not.
 //!
-//! Owns their names and when old ones are removed. Never touches those of a running task.
+//! Owns their names and garbage collection. Never touches the directories of a running task.
 
 mod log;
 
@@ -17,17 +17,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use thiserror::Error;
 
-/// Most sandboxes of ended tasks that are kept.
+/// Maximum number of retained sandboxes of exited tasks.
 pub const KEPT_MAX: usize = 50;
-/// Of so many apps and jobs the latest one stays beyond that: a job of every minute must not displace the
-/// output of last night's.
+/// Number of apps and jobs whose latest sandbox is retained beyond that limit, so that a job that
+/// runs every minute does not evict the output of a nightly job.
 const OWNERS_MAX: usize = 200;
-/// Most bytes in sandboxes of ended tasks that are kept.
+/// Maximum number of bytes in sandboxes of exited tasks that are kept.
 pub const KEPT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Longest time a sandbox is kept after its last change.
+/// Maximum time a sandbox is kept after its last change.
 pub const KEPT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// A greater age means that the wall clock jumped, not that a sandbox is old: then only the limits
-/// of number and bytes apply.
+/// A greater age is treated as a wall clock jump, and only the count and size limits apply.
 const AGE_BELIEVED_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// A sandbox created this recently may belong to a task that is not yet in the list of those to
 /// keep.
@@ -41,23 +40,23 @@ const MODE_SHARED: u32 = 0o777;
 
 #[derive(Debug, Error)]
 pub enum SandboxError {
-    #[error("task id '{0}' cannot name a directory")]
+    #[error("task ID '{0}' is not a valid directory name")]
     Name(TaskId),
-    #[error("volume '{0}' cannot name a directory")]
+    #[error("volume name '{0}' is not a valid directory name")]
     Volume(String),
-    #[error("creating {}", path.display())]
+    #[error("failed to create {}", path.display())]
     Create {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("removing {}", path.display())]
+    #[error("failed to remove {}", path.display())]
     Remove {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("listing {}", path.display())]
+    #[error("failed to list {}", path.display())]
     List {
         path: PathBuf,
         #[source]
@@ -80,7 +79,7 @@ pub struct Sandboxes {
 }
 
 impl Sandboxes {
-    /// Create the parents under `data_dir`; for work directories under `run_dir`, if containers
+    /// Creates the parents under `data_dir`; for work directories under `run_dir`, if containers
     /// could not write on the data disk.
     ///
     /// # Errors
@@ -88,14 +87,14 @@ impl Sandboxes {
     pub fn open(data_dir: &Path, run_dir: &Path) -> Result<Self, SandboxError> {
         let sandboxes = data_dir.join("sandboxes");
         let mut work = data_dir.join("work");
-        // The data directory is on an overlay, for example on a read-only card with a layer in
-        // memory, as `raspi-config` sets it up: the kernel accepts no writable layer on another
-        // one.
+        // The data directory is on overlayfs, for example on a read-only SD card with an in-memory
+        // upper layer as set up by `raspi-config`. The kernel does not accept an upper layer on
+        // another overlay.
         if is_overlay(data_dir) && !is_overlay(run_dir) {
             tracing::warn!(
                 data_dir = %data_dir.display(),
-                "the data directory is on an overlay, so containers write into memory; give \
-                 --data-dir a partition of its own"
+                "the data directory is on overlayfs, so containers will write to memory. \
+                 Put --data-dir on its own partition"
             );
             work = run_dir.join("work");
         }
@@ -112,7 +111,7 @@ impl Sandboxes {
         Ok(self.sandboxes.join(file_name(id)?))
     }
 
-    /// Create a task's sandbox and work directory; gives both paths.
+    /// Creates a task's sandbox and work directory; returns both paths.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -125,7 +124,7 @@ impl Sandboxes {
         Ok((sandbox, work))
     }
 
-    /// Create an empty directory in the pod's sandbox that its containers share.
+    /// Creates an empty directory in the pod's sandbox that its containers share.
     ///
     /// # Errors
     /// When the name is invalid, or the disk returns an error.
@@ -143,7 +142,7 @@ impl Sandboxes {
         Ok(path)
     }
 
-    /// Remove a task's work directory; a missing one is fine.
+    /// Removes a task's work directory; a missing one is fine.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -151,7 +150,7 @@ impl Sandboxes {
         remove(&self.work.join(file_name(id)?))
     }
 
-    /// Remove sandboxes of ended tasks that are too many, too large or too old, oldest first.
+    /// Removes sandboxes of exited tasks that are too many, too large or too old, oldest first.
     ///
     /// # Errors
     /// When the parent cannot be listed; a sandbox that cannot be removed is tried again next time.
@@ -182,7 +181,7 @@ impl Sandboxes {
             }
             tracing::debug!(path = %path.display(), "removing an old sandbox");
             if let Err(error) = remove(&path) {
-                tracing::warn!(error = &error as &dyn std::error::Error, "a sandbox stays");
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove sandbox");
             }
         }
         Ok(())
@@ -236,7 +235,7 @@ fn create(path: &Path, mode: u32) -> Result<(), SandboxError> {
         .map_err(|source| SandboxError::Create { path: path.to_path_buf(), source })
 }
 
-/// Remove a directory tree without following links in it.
+/// Removes a directory tree without following links in it.
 fn remove(path: &Path) -> Result<(), SandboxError> {
     match std::fs::remove_dir_all(path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {

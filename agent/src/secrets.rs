@@ -1,5 +1,5 @@
-//! Secrets on this machine: encrypted as soon as they arrive, decrypted only for a container that
-//! is about to be created.
+//! Secrets on this node: encrypted as soon as they arrive, decrypted only for a container that is
+//! about to be created.
 //!
 //! The encryption key is derived from the node's own key, so the ledger alone reveals nothing, and
 //! a node can start its tasks without a master. An unencrypted value must never reach a disk here.
@@ -19,14 +19,15 @@ const PURPOSE: &str = "secrets of an agent's tasks";
 
 #[derive(Debug, Error)]
 pub enum SecretsError {
-    #[error("secret '{0}' does not exist: bramble secret put {0}")]
+    #[error("secret '{0}' does not exist. Create it with `bramble secret put {0}`")]
     Missing(String),
     #[error(
-        "secret '{secret}' cannot be environment variable {variable}, because it holds {what}: \
-         use it as a file, by a volume {{\"containerPath\": ..., \"secret\": ...}}"
+        "secret '{secret}' cannot be used as environment variable {variable} because it \
+         contains {what}. Mount it as a file with a volume {{\"containerPath\": ..., \
+         \"secret\": ...}}"
     )]
     NotText { secret: String, variable: String, what: &'static str },
-    #[error("secret '{name}' as this agent keeps it")]
+    #[error("failed to decrypt this agent's copy of secret '{name}'")]
     Open {
         name: String,
         #[source]
@@ -45,7 +46,7 @@ impl Safe {
         Self { key: node.sealing_key(PURPOSE) }
     }
 
-    /// Encrypt the values that came with a set and store them in the tasks that use them. A task
+    /// Encrypts the values that came with a set and stores them in the tasks that use them. A task
     /// that the agent has already keeps its first values.
     ///
     /// # Errors
@@ -76,7 +77,7 @@ impl Safe {
         value.map(|value| self.key.seal(&[source], value.expose())).transpose()
     }
 
-    /// Decrypt the secrets of a container.
+    /// Decrypts the secrets of a container.
     ///
     /// # Errors
     /// A secret is missing, cannot be decrypted, or cannot be used in the way that the app wants.
@@ -96,7 +97,7 @@ impl Safe {
         Ok(opened)
     }
 
-    /// Decrypt the login for the registry of the task's image.
+    /// Decrypts the login for the registry of the task's image.
     ///
     /// # Errors
     /// The secret is missing or cannot be decrypted.
@@ -127,7 +128,7 @@ fn text(secret: &TaskSecret, variable: &str, value: &Secret) -> Result<(), Secre
     if value.expose().contains(&0) {
         return Err(refused("a NUL byte"));
     }
-    std::str::from_utf8(value.expose()).map(|_| ()).map_err(|_| refused("bytes that are no UTF-8"))
+    std::str::from_utf8(value.expose()).map(|_| ()).map_err(|_| refused("invalid UTF-8"))
 }
 
 #[cfg(test)]
@@ -206,9 +207,9 @@ mod tests {
     #[test]
     fn what_cannot_be_given_is_told_without_the_value() {
         let rows: [(Option<&[u8]>, &str); 3] = [
-            (None, "secret 'db' does not exist: bramble secret put db"),
-            (Some(b"hush\0"), "holds a NUL byte"),
-            (Some(b"hush\xff"), "bytes that are no UTF-8"),
+            (None, "secret 'db' does not exist. Create it with `bramble secret put db`"),
+            (Some(b"hush\0"), "contains a NUL byte"),
+            (Some(b"hush\xff"), "invalid UTF-8"),
         ];
         for (value, words) in rows {
             let safe = safe();

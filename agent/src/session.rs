@@ -1,7 +1,8 @@
-//! The session with the leader: connect, greet, then send statuses and offers, receive assignments.
+//! The session with the leader: connects, performs the handshake, then sends statuses and offers
+//! and receives assignments.
 //!
-//! Owns the connection and nothing that must outlive it: a new session sends everything again that
-//! is not acknowledged. Without a master it tries again; nothing else in the agent waits for it.
+//! Owns the connection but no state that must outlive it: a new session resends everything
+//! unacknowledged. Reconnects while no master is reachable, without blocking the rest of the agent.
 
 mod doubters;
 mod reach;
@@ -29,16 +30,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Shortest and longest pause before connecting again; with a random part, because after an outage
-/// all agents try at once.
+/// Minimum and maximum reconnect delay. The delay is jittered, because all agents reconnect at once
+/// after an outage.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
-/// Pause if the cluster has dismissed this node: only a person can change that.
+/// Reconnect delay after the cluster has rejected this node, which only an operator can fix.
 const REDIAL_UNWANTED: Duration = Duration::from_secs(30);
-/// Time by which each address is tried before the next one.
+/// Head start that each address gets before the next address is dialed.
 const STAGGER: Duration = Duration::from_millis(100);
-/// Interval of checking for received packets, and how many checks in a row without any end the
-/// session: a leader answers every keep-alive, of which there is one each second.
+/// Interval between checks for received packets. `SILENT_LOOKS_MAX` consecutive checks without a
+/// packet end the session; the leader responds to keep-alives, which are sent every second.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SILENT_LOOKS_MAX: u64 = 3;
 /// Codes with which the agent closes a connection.
@@ -49,35 +50,35 @@ const CLOSE_FAILED: u32 = 1;
 pub enum SessionError {
     #[error("no master is known")]
     NobodyKnown,
-    #[error("dialling the masters")]
+    #[error("failed to connect to any master")]
     Dial(#[source] EndpointError),
-    #[error("opening the session's stream")]
+    #[error("failed to open the session stream")]
     Open(#[source] quinn::ConnectionError),
-    #[error("a frame of the session")]
+    #[error("failed to exchange a session frame")]
     Frame(#[from] FrameError),
-    #[error("the leader did not welcome this agent in time")]
+    #[error("timed out waiting for the leader's handshake response")]
     NotWelcomed,
-    #[error("this master does not lead")]
+    #[error("this master is not the leader")]
     NotLeading { leader: Option<NodeId>, masters: Vec<Sighting> },
-    #[error("the leader spoke before its welcome")]
+    #[error("the leader sent an unexpected message")]
     OutOfTurn,
-    #[error("the leader ended the session")]
+    #[error("the leader closed the session")]
     Ended,
-    #[error("the agent has other attributes by now, and says hello anew")]
+    #[error("the agent's attributes or address changed, reconnecting")]
     Changed,
-    #[error("nothing was heard of the leader for {} s", LOOK_EVERY.as_secs() * SILENT_LOOKS_MAX)]
+    #[error("no response from the leader for {} s", LOOK_EVERY.as_secs() * SILENT_LOOKS_MAX)]
     Silent,
     #[error("the connection was lost")]
     Lost(#[source] quinn::ConnectionError),
     #[error("{}", .0.reason())]
     Dismissal(Dismissal),
-    #[error("master {0} has heard that this node was removed from the cluster")]
+    #[error("master {0} reports that this node was removed from the cluster")]
     TurnedAway(NodeId),
-    #[error("an assignment set was not taken")]
+    #[error("failed to apply an assignment set")]
     Reconcile(#[from] crate::reconciler::ReconcileError),
 }
 
-/// What a session reports about, and what it needs.
+/// The state that a session reports and the components that it uses.
 pub(crate) struct Speaker {
     /// The agent's record without the attributes of its hardware.
     pub agent: Agent,
@@ -87,14 +88,14 @@ pub(crate) struct Speaker {
     /// Has the addresses of masters; what masters report about other nodes is added.
     pub directory: Arc<Directory>,
     pub withheld: Withheld,
-    /// The address of this machine for others, if its owner has set one.
+    /// The advertised address, if the operator set one.
     pub advertised: Option<String>,
-    /// The address of this machine for others, as last reported to a leader.
+    /// The address at which other nodes reach this node, as last reported to a leader.
     pub reach: watch::Sender<Reach>,
     pub gateway: Gateway,
 }
 
-/// Keep a session with the leading master, until told to leave.
+/// Maintains a session with the leader until `leave` is cancelled.
 pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: CancellationToken) {
     let mut pause = REDIAL_MIN;
     let mut preferred: Option<NodeId> = None;
@@ -112,7 +113,7 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
             speaker.reconciling.led(false).await;
             (pause, doubters) = (REDIAL_MIN, Doubters::default());
         }
-        // That this node was removed is final once the leader has said it to any part of the node.
+        // Removal is final once the leader has reported it to any component of this node.
         let removed = *endpoint.verdict().borrow() == Some(Dismissal::Removed);
         let ended = match ended {
             Err(_) if removed => Err(SessionError::Dismissal(Dismissal::Removed)),
@@ -123,7 +124,7 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
             // named.
             Err(SessionError::NotLeading { leader, masters }) => {
                 masters.iter().for_each(|sighting| speaker.directory.hear(sighting));
-                tracing::debug!(?leader, "this master does not lead");
+                tracing::debug!(?leader, "master is not the leader");
                 if leader.is_some() {
                     pause = REDIAL_MIN;
                 }
@@ -139,7 +140,7 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
             Err(SessionError::TurnedAway(master)) => doubters.heard(master),
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                tracing::info!(error, "no session with the leader");
+                tracing::info!(error, "no session with the leader, retrying");
             }
             Ok(()) => {}
         }
@@ -151,13 +152,13 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
     }
 }
 
-/// Stop all tasks: the cluster has replaced them elsewhere, or they belong to another machine.
+/// Stops all tasks: the cluster has replaced them elsewhere, or they belong to another node.
 async fn unwanted(endpoint: &Endpoint, speaker: &Speaker, dismissal: Dismissal) {
     endpoint.judged(Some(dismissal));
     let generation = speaker.reconciling.held.borrow().generation;
     let nothing = AssignmentSet { generation, base: None, ..AssignmentSet::default() };
     if let Err(error) = speaker.reconciling.follow(nothing).await {
-        tracing::error!(%error, "the tasks of this node were not stopped");
+        tracing::error!(%error, "failed to stop this node's tasks");
     }
 }
 
@@ -165,8 +166,8 @@ fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(rand::rng().random_range(0.5..1.0))
 }
 
-/// Connect to every address of a master, each a little after the one before, and use the first that
-/// answers. The addresses of `preferred` come first, and those of `doubters` last.
+/// Dials every master address with staggered starts and returns the first connection. Addresses of
+/// `preferred` are dialed first and those of `doubters` last.
 async fn dial(
     endpoint: &Endpoint,
     directory: &Directory,
@@ -237,7 +238,7 @@ async fn session(
     *welcomed = true;
     endpoint.judged(None);
     speaker.reconciling.led(true).await;
-    tracing::info!(%address, "session with the leader");
+    tracing::info!(%address, "connected to leader");
     let Speaker { agent: bare, reconciling, directory, streams, hardware, withheld, .. } = speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
     let look = |known: &Reach| reach::reach(advertised, &near(), known);
@@ -278,9 +279,9 @@ async fn session(
     ended
 }
 
-/// Keep a connection open until all its streams have ended.
+/// Keeps a connection open until all its streams have ended.
 async fn finish(connection: Closing, mut serving: JoinSet<()>) {
-    tracing::info!(streams = serving.len(), "streams of the last leader go on");
+    tracing::info!(streams = serving.len(), "keeping streams to the previous leader open");
     while serving.join_next().await.is_some() {}
     drop(connection);
 }
@@ -290,7 +291,7 @@ async fn finish(connection: Closing, mut serving: JoinSet<()>) {
 async fn silence(connection: &quinn::Connection) {
     let packets = || connection.stats().udp_rx.datagrams;
     let (mut silent, mut last) = (0, packets());
-    // Checks are counted, not time: if this machine was suspended for a while, it could not receive
+    // Checks are counted, not time: if this node was suspended for a while, it could not receive
     // anything, which does not mean that the leader was silent.
     while silent < SILENT_LOOKS_MAX {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -309,7 +310,7 @@ impl Drop for Closing {
     }
 }
 
-/// Answer the streams that the master opens on the connection.
+/// Serves the streams that the master opens on the connection.
 async fn serve_streams(
     connection: &quinn::Connection,
     streams: &Arc<Streams>,

@@ -28,21 +28,21 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 256 * 1024;
 
 #[derive(Debug, Error)]
 pub enum StreamError {
-    #[error("a frame of the stream")]
+    #[error("failed to exchange a frame")]
     Frame(#[from] FrameError),
-    #[error("the stream ended before its request")]
+    #[error("the stream closed before a request was received")]
     NoRequest,
-    #[error("writing to the stream")]
+    #[error("failed to write to the stream")]
     Write(#[source] std::io::Error),
-    #[error("the log cannot be read on")]
+    #[error("failed to read the log")]
     Log(#[from] LogError),
-    #[error("the volumes cannot be listed")]
+    #[error("failed to list volumes")]
     Volumes(#[from] VolumeError),
-    #[error("work of the stream was stopped, since the program ends")]
+    #[error("the request was cancelled because bramble is shutting down")]
     Stopped,
 }
 
-/// What streams work with.
+/// The components that stream handlers use.
 pub struct Streams {
     pub runtime: Runtime,
     pub images: Arc<Images>,
@@ -56,11 +56,11 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Serve one stream to its end.
+    /// Serves one stream to its end.
     pub async fn serve(&self, mut send: SendStream, receive: RecvStream) {
         let served = self.answer(&mut send, receive).await;
         if let Err(error) = served {
-            tracing::debug!(error = &error as &dyn std::error::Error, "a stream broke off");
+            tracing::debug!(error = &error as &dyn std::error::Error, "stream failed");
         }
         // Fails if the reader has stopped reading; then there is nothing to finish.
         let _ = send.finish();
@@ -75,7 +75,7 @@ impl Streams {
         self.perform(request.ok_or(StreamError::NoRequest)?, send, receive).await
     }
 
-    /// Perform the request of a stream.
+    /// Performs the request of a stream.
     ///
     /// # Errors
     /// The stream breaks.

@@ -1,11 +1,11 @@
-//! Persistent volumes on the data disk: one directory each, named by the id that the cluster gave
-//! it.
+//! Persistent volumes on the data disk: one directory each, named by the ID that the cluster
+//! assigned.
 //!
-//! A directory is removed only when the cluster names it, never because of its age or because it
-//! seems unused. A volume too many only takes space; one removed by mistake is lost.
+//! A volume is removed only when the cluster requests it, never because it is old or seems unused.
+//! A leftover volume only wastes space, but a volume removed by mistake loses data.
 //!
-//! An empty marker file outside the volumes' directory records each volume that was created. A
-//! volume whose disk is not mounted is therefore reported as missing, and never created again.
+//! An empty marker file outside the volume directory records each created volume. A volume whose
+//! disk is not mounted is therefore reported as missing instead of being recreated.
 
 use bramble_core::model::{TaskSpec, VolumeId};
 use bramble_protocol::message::VolumeSummary;
@@ -30,23 +30,23 @@ const SLASH_TEXT: &str = "\u{2215}";
 
 #[derive(Debug, Error)]
 pub enum VolumeError {
-    #[error("volume id '{0}' cannot name a directory")]
+    #[error("volume ID '{0}' is not a valid directory name")]
     Name(VolumeId),
     #[error("the data of volume {0} is missing from this node; is its disk mounted?")]
     Missing(VolumeId),
-    #[error("creating {}", path.display())]
+    #[error("failed to create {}", path.display())]
     Create {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("removing {}", path.display())]
+    #[error("failed to remove {}", path.display())]
     Remove {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("listing {}", path.display())]
+    #[error("failed to list {}", path.display())]
     List {
         path: PathBuf,
         #[source]
@@ -61,7 +61,7 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// Create the parent under `data_dir`.
+    /// Creates the parent under `data_dir`.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -115,7 +115,7 @@ impl Volumes {
         created.map_err(|source| VolumeError::Create { path, source })
     }
 
-    /// Give a volume's directory; an empty one is created if it has never existed.
+    /// Returns a volume's directory; an empty one is created if it has never existed.
     ///
     /// # Errors
     /// When the id cannot be a file name, or the disk returns an error.
@@ -133,11 +133,11 @@ impl Volumes {
         let synced = File::open(&self.directory).and_then(|parent| parent.sync_all());
         synced.map_err(|source| VolumeError::Create { path: path.clone(), source })?;
         self.mark(id)?;
-        tracing::info!(volume_id = %id, "a volume was made");
+        tracing::info!(volume_id = %id, "volume created");
         Ok(path)
     }
 
-    /// Remove a volume with its content; a missing one is fine.
+    /// Removes a volume with its content; a missing one is fine.
     ///
     /// # Errors
     /// When the id cannot be a file name, or the disk returns an error: then the rest stays for
@@ -147,7 +147,7 @@ impl Volumes {
         let _absent = std::fs::remove_file(self.markers.join(file_name(id)?));
         match std::fs::remove_dir_all(&path) {
             Ok(()) => {
-                tracing::info!(volume_id = %id, "a volume was removed with its data");
+                tracing::info!(volume_id = %id, "volume and its data removed");
                 Ok(())
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -155,7 +155,7 @@ impl Volumes {
         }
     }
 
-    /// List the volumes on this machine with the bytes that they use on disk.
+    /// Lists the volumes on this node with the bytes that they use on disk.
     ///
     /// # Errors
     /// When the directory cannot be read.
@@ -173,13 +173,13 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// Remove volumes; gives those that were removed.
+    /// Removes volumes; returns those that were removed.
     pub fn remove_all(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
         let gone = |id: &VolumeId| match self.remove(id) {
             Ok(()) => true,
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                tracing::warn!(volume_id = %id, error, "a volume that was given up stays");
+                tracing::warn!(volume_id = %id, error, "failed to remove released volume");
                 false
             }
         };
@@ -193,8 +193,8 @@ fn ids_in(directory: &Path) -> Vec<VolumeId> {
     names.map(|name| VolumeId::new(name.replace(SLASH, "/"))).collect()
 }
 
-/// Ids have the form `<app>#<path>#<uuid>`. The name must not lead out of the directory: ids come
-/// over the network.
+/// Converts an ID of the form `<app>#<path>#<uuid>` to a file name. IDs come from the network, so
+/// the name must not escape the directory.
 fn file_name(id: &VolumeId) -> Result<String, VolumeError> {
     let name = id.as_str();
     let plain = !name.contains([SLASH, '\0'])

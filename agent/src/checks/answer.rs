@@ -1,6 +1,5 @@
-//! An HTTP answer from its bytes: status, type and the beginning of the body.
-//!
-//! Parses what a server sent, also an incomplete answer. Never opens a connection.
+//! Parses the status, content type and start of the body from a raw HTTP response, which may be
+//! incomplete. Does no I/O.
 
 use bramble_core::model::HttpAnswer;
 
@@ -9,7 +8,7 @@ const BODY_BYTES_MAX: usize = 2048;
 const CONTENT_TYPE_BYTES_MAX: usize = 256;
 const HEAD_END: &[u8] = b"\r\n\r\n";
 
-/// The status of the first head, also of an informational answer (1xx).
+/// Returns the first status code, even if the response is informational (1xx).
 pub(super) fn first_status(bytes: &[u8]) -> Option<u16> {
     let line = bytes.get(..b"HTTP/1.1 200".len())?;
     let text = std::str::from_utf8(line).ok()?;
@@ -20,7 +19,7 @@ pub(super) fn first_status(bytes: &[u8]) -> Option<u16> {
     code.parse().ok()
 }
 
-/// The final answer, after informational ones.
+/// Parses the final response, skipping informational responses.
 pub(super) fn parse(bytes: &[u8]) -> Option<HttpAnswer> {
     let status = first_status(bytes)?;
     let end = find(bytes, HEAD_END).unwrap_or(bytes.len());

@@ -1,7 +1,7 @@
-//! One probe of a TCP or HTTP target.
+//! Runs one TCP or HTTP probe.
 //!
-//! HTTP is written by hand: a check needs the first status line and nothing else, and hyper's
-//! client hides informational answers, which Marathon's checks count.
+//! HTTP is implemented directly because a check needs only the first status line, and hyper's
+//! client hides the informational responses that Marathon's checks count.
 
 use super::answer;
 use super::target::HttpTarget;
@@ -16,8 +16,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Bytes of an answer that are read: more than the status, so that the server does not see its
-/// connection reset.
+/// Maximum bytes read from a response. Reading past the status line spares the server a connection
+/// reset.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
 /// Result of a probe, with the cause of a failure as text.
@@ -41,39 +41,39 @@ impl Outcome {
 pub(super) async fn tcp(address: SocketAddr) -> Outcome {
     match TcpStream::connect(address).await {
         Ok(_) => Outcome::success(),
-        Err(error) => Outcome::failure(format!("connecting to {address}: {error}")),
+        Err(error) => Outcome::failure(format!("failed to connect to {address}: {error}")),
     }
 }
 
-/// Whether a GET is answered with a status of 200 to 399. Redirects are not followed.
+/// Succeeds if a GET returns a status from 200 to 399. Redirects are not followed.
 pub(super) async fn http(target: &HttpTarget, ignore_1xx: bool) -> Outcome {
     let answer = ask(target).await;
     match answer.as_ref().map(|bytes| answer::first_status(bytes)) {
         Ok(Some(200..=399)) => Outcome::success(),
         Ok(Some(100..=199)) if ignore_1xx => Outcome { probed: Probed::Nothing, cause: None },
-        Ok(Some(status)) => Outcome::failure(format!("the answer has HTTP status {status}")),
-        Ok(None) => Outcome::failure("the answer is not HTTP"),
+        Ok(Some(status)) => Outcome::failure(format!("received HTTP status {status}")),
+        Ok(None) => Outcome::failure("the response is not valid HTTP"),
         Err(cause) => Outcome::failure(cause),
     }
 }
 
-/// Send a GET and read the answer with its status, type and body; `None` without an answer.
+/// Sends a GET and returns the parsed response, or `None` if there is no response.
 pub(super) async fn answered(target: &HttpTarget) -> Option<HttpAnswer> {
     answer::parse(&ask(target).await.ok()?)
 }
 
-/// The bytes of an answer that arrived; if none did, the reason as text.
+/// Returns the response bytes received, or an error message if there are none.
 async fn ask(target: &HttpTarget) -> Result<Vec<u8>, String> {
     let address = target.address;
     let connected = TcpStream::connect(address).await;
-    let stream = connected.map_err(|error| format!("connecting to {address}: {error}"))?;
+    let stream = connected.map_err(|error| format!("failed to connect to {address}: {error}"))?;
     if !target.tls {
         return exchange(stream, target).await;
     }
-    let config = any_certificate().ok_or("TLS cannot be set up")?;
+    let config = any_certificate().ok_or("failed to initialize TLS")?;
     let name = ServerName::IpAddress(address.ip().into());
     let secured = TlsConnector::from(config).connect(name, stream).await;
-    exchange(secured.map_err(|error| format!("TLS with {address}: {error}"))?, target).await
+    exchange(secured.map_err(|error| format!("TLS handshake with {address} failed: {error}"))?, target).await
 }
 
 async fn exchange(
@@ -84,7 +84,7 @@ async fn exchange(
         "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: bramble\r\nAccept: */*\r\nConnection: close\r\n\r\n",
         target.path, target.address
     );
-    let broken = |error: std::io::Error| format!("asking {}: {error}", target.address);
+    let broken = |error: std::io::Error| format!("request to {} failed: {error}", target.address);
     stream.write_all(request.as_bytes()).await.map_err(broken)?;
     stream.flush().await.map_err(broken)?;
     let mut bytes = Vec::new();
@@ -96,7 +96,8 @@ async fn exchange(
     }
 }
 
-/// TLS that accepts any certificate: Marathon's checks ask whether a task answers, not who it is.
+/// Returns a TLS config that accepts any certificate. Marathon's checks test whether a task
+/// responds, not its identity.
 fn any_certificate() -> Option<Arc<rustls::ClientConfig>> {
     static CONFIG: OnceLock<Option<Arc<rustls::ClientConfig>>> = OnceLock::new();
     CONFIG
@@ -138,10 +139,10 @@ mod tests {
         let cases = [
             ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false, Probed::Success),
             ("HTTP/1.0 204 No Content\r\n\r\n", false, Probed::Success),
-            ("HTTP/1.1 302 Finding\r\nLocation: http://nowhere.invalid/\r\n\r\n", false, {
+            ("HTTP/1.1 302 Found\r\nLocation: http://nowhere.invalid/\r\n\r\n", false, {
                 Probed::Success
             }),
-            ("HTTP/1.1 404 Not Finding\r\n\r\n", false, Probed::Failure),
+            ("HTTP/1.1 404 Not Found\r\n\r\n", false, Probed::Failure),
             ("HTTP/1.1 500 Oops\r\n\r\n", true, Probed::Failure),
             ("HTTP/1.1 102 Processing\r\n\r\n", false, Probed::Failure),
             ("HTTP/1.1 102 Processing\r\n\r\n", true, Probed::Nothing),

@@ -24,7 +24,7 @@ const INTERVAL_MS_MIN: u64 = 100;
 const EARLY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const EARLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// What one probe found.
+/// The result of one probe.
 #[derive(Debug)]
 pub(super) enum Finding {
     /// Result of the health check with this index.
@@ -34,7 +34,7 @@ pub(super) enum Finding {
     Check(CheckResult),
 }
 
-/// What all probers of a task have in common.
+/// State shared by all probe loops of a task.
 pub(super) struct Prober<P> {
     pub performer: Arc<P>,
     pub assignment: Arc<Assignment>,
@@ -56,7 +56,7 @@ impl<P> Clone for Prober<P> {
 }
 
 impl<P: RunsCommands> Prober<P> {
-    /// Start to probe every check, except readiness checks that `ready` (by index) says have
+    /// Starts to probe every check, except readiness checks that `ready` (by index) says have
     /// passed.
     pub(super) fn spawn_all(self, ready: &[bool], probing: &mut JoinSet<()>) {
         let (spec, ip) = (&self.assignment.spec, self.ip.as_deref());
@@ -94,7 +94,7 @@ impl<P: RunsCommands> Prober<P> {
             task_id = %self.assignment.task_id,
             check = index,
             kind,
-            "a check names no port of its task and is not run"
+            "skipping check: it does not refer to a port of the task"
         );
     }
 
@@ -107,10 +107,10 @@ impl<P: RunsCommands> Prober<P> {
             tokio::time::sleep_until(at).await;
             let timeout = check.timeout_ms;
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
-            let late = || Outcome::failure(format!("no answer within {timeout} ms"));
+            let late = || Outcome::failure(format!("no response within {timeout} ms"));
             let outcome = outcome.unwrap_or_else(late);
             early &= outcome.probed != Probed::Success;
-            // Only probes at the times of the definition count against a task.
+            // Early probes do not count as failures; only scheduled probes do.
             if early && at < due {
                 continue;
             }
@@ -121,8 +121,8 @@ impl<P: RunsCommands> Prober<P> {
         }
     }
 
-    /// Probe until the task is ready: Marathon runs readiness checks only during deployments, and a
-    /// deployment waits until its tasks are ready.
+    /// Probes until the task is ready: Marathon runs readiness checks only during deployments, and
+    /// a deployment waits until its tasks are ready.
     async fn readiness(self, index: usize, check: ReadinessCheck, target: HttpTarget) {
         let began = Instant::now();
         loop {
@@ -155,7 +155,7 @@ impl<P: RunsCommands> Prober<P> {
         }
     }
 
-    /// Probe when the gate admits it, within a time limit; `None` when the probe took too long.
+    /// Probes when the gate admits it, within a time limit; `None` when the probe took too long.
     async fn bounded<T>(&self, timeout_ms: u64, probing: impl Future<Output = T>) -> Option<T> {
         // `acquire` fails only when the gate was closed, which never happens.
         let _permit = self.gate.acquire().await;
@@ -194,7 +194,7 @@ fn interval(interval_ms: u64) -> Duration {
     Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN))
 }
 
-/// Short beside the time that the task has taken so far.
+/// Returns a delay that is short relative to the time the task has been starting.
 fn early_pause(began: Instant) -> Duration {
     (began.elapsed() / 8).clamp(EARLY_PAUSE_MIN, EARLY_PAUSE_MAX)
 }

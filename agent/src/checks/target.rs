@@ -20,10 +20,10 @@ pub(super) enum Target {
     Command(String),
 }
 
-/// The target of a check; `None` where it names no port of its task.
+/// Returns the target of a check, or `None` if the check does not refer to a port of its task.
 ///
-/// A task on the bridge is probed at its own address: the published port leads to the same socket
-/// with one more translation, and not every machine translates loopback addresses.
+/// A task on the bridge is probed at its own address. The published port reaches the same socket
+/// through an extra NAT step, and not every host translates loopback addresses.
 pub(super) fn target(check: &HealthCheck, spec: &TaskSpec, ip: Option<&str>) -> Option<Target> {
     use HealthCheckKind::{Command, Http, Https, MesosHttp, MesosHttps, MesosTcp, Tcp};
     match check.kind {

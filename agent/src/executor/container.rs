@@ -39,7 +39,7 @@ pub struct Created {
     pub stderr: Option<OwnedFd>,
 }
 
-/// Create the container; its init process waits before it runs the program.
+/// Creates the container; its init process waits before it runs the program.
 ///
 /// # Errors
 /// The kernel or the image makes a step fail; the error names the step.
@@ -139,7 +139,7 @@ fn create_with_terminal(
     Ok(Created { container, init, stdout: Some(master), stderr: None })
 }
 
-/// Take one descriptor that was sent over a unix socket.
+/// Takes one descriptor that was sent over a unix socket.
 ///
 /// # Errors
 /// The socket cannot be read.
@@ -149,8 +149,8 @@ pub fn receive_descriptor(socket: RawFd) -> Result<Option<OwnedFd>, ExecutorErro
     let mut space = nix::cmsg_space!([RawFd; 1]);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC;
     let message = recvmsg::<UnixAddr>(socket, &mut parts, Some(&mut space), flags)
-        .map_err(process_step("receiving the terminal"))?;
-    for control in message.cmsgs().map_err(process_step("receiving the terminal"))? {
+        .map_err(process_step("failed to receive the terminal"))?;
+    for control in message.cmsgs().map_err(process_step("failed to receive the terminal"))? {
         if let ControlMessageOwned::ScmRights(descriptors) = control
             && let Some(&fd) = descriptors.first()
         {
@@ -170,23 +170,23 @@ fn init_key(container: &Container) -> Result<ProcessKey, ExecutorError> {
     container
         .pid()
         .and_then(|pid| crate::runtime::process::key_of(pid.as_raw()))
-        .ok_or(ExecutorError::OciPart("living init process"))
+        .ok_or(ExecutorError::OciPart("running init process"))
 }
 
 /// A pipe whose read end never blocks. Its write end belongs to the container's user, because
 /// programs open it again through `/dev/stdout`.
 fn log_pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
-    let (read, write) = pipe2(OFlag::O_CLOEXEC).map_err(process_step("making a log pipe"))?;
+    let (read, write) = pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a log pipe"))?;
     set_nonblocking(&read)?;
     nix::unistd::fchown(write.as_raw_fd(), Some(identity.uid.into()), Some(identity.gid.into()))
-        .map_err(process_step("giving a log pipe to the container's user"))?;
+        .map_err(process_step("failed to change the owner of a log pipe"))?;
     Ok((read, write))
 }
 
 fn set_nonblocking(fd: &OwnedFd) -> Result<(), ExecutorError> {
     fcntl(fd.as_raw_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))
         .map(|_| ())
-        .map_err(process_step("making a descriptor non-blocking"))
+        .map_err(process_step("failed to make a descriptor non-blocking"))
 }
 
 fn identity(spec: &ExecutorSpec, root: &Path) -> Result<Identity, ExecutorError> {
@@ -195,8 +195,8 @@ fn identity(spec: &ExecutorSpec, root: &Path) -> Result<Identity, ExecutorError>
     Ok(users::resolve(spec.user.as_deref(), &spec.groups, &passwd, &group)?)
 }
 
-/// Fill in what is known only with the root mounted (root path, user, home, working directory), the
-/// shared network and the mounts of secret files.
+/// Fills in what is known only with the root mounted (root path, user, home, working directory),
+/// the shared network and the mounts of secret files.
 fn complete(
     spec: &ExecutorSpec,
     identity: &Identity,
@@ -239,8 +239,8 @@ fn complete(
     serde_json::from_value(config).map_err(ExecutorError::OciConfig)
 }
 
-/// Whether this process inherited protection from the OOM killer (a service's `OOMScoreAdjust=`),
-/// which a container must not get.
+/// Returns whether this process inherited protection from the OOM killer (a service's
+/// `OOMScoreAdjust=`), which a container must not get.
 fn needs_neutral_oom_score() -> bool {
     fs::read_to_string("/proc/self/oom_score_adj")
         .ok()
@@ -274,7 +274,7 @@ fn give_sandbox(sandbox: &str, identity: &Identity) {
     }
 }
 
-/// Change the owner of the directory only (as in Mesos): files in a volume keep the owners that
+/// Changes the owner of the directory only (as in Mesos): files in a volume keep the owners that
 /// earlier tasks gave them.
 fn give(path: &Path, identity: &Identity) {
     // A file system without owners (FAT, some network disks) still works for tasks that run as
@@ -282,11 +282,10 @@ fn give(path: &Path, identity: &Identity) {
     let _unsupported = std::os::unix::fs::lchown(path, Some(identity.uid), Some(identity.gid));
 }
 
-/// Read a compiled filter; without a path the container is unconfined.
+/// Reads a compiled seccomp filter. Without a path, the container is unconfined.
 ///
 /// # Errors
-/// The file named by the specification is missing: nobody would notice a container without its
-/// filter.
+/// Fails if the file is missing, so that a container never silently runs without its filter.
 pub fn read_filter(path: Option<&str>) -> Result<Vec<u8>, ExecutorError> {
     let Some(path) = path else { return Ok(Vec::new()) };
     fs::read(path).map_err(|source| ExecutorError::Read { path: path.into(), source })

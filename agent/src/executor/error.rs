@@ -9,25 +9,25 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum ExecutorError {
-    #[error("reading {path}")]
+    #[error("failed to read {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("writing {path}")]
+    #[error("failed to write {path}")]
     Write {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("understanding {path}")]
+    #[error("failed to decode {path}")]
     Decode {
         path: PathBuf,
         #[source]
         source: CodecError,
     },
-    #[error("the specification has version {0}, this executor understands {1}")]
+    #[error("unsupported spec version {0}; this executor supports version {1}")]
     Protocol(u32, u32),
     #[error("{step}")]
     Process {
@@ -35,14 +35,14 @@ pub enum ExecutorError {
         #[source]
         source: nix::Error,
     },
-    #[error("mounting the root file system of {layers} layers on {mountpoint}")]
+    #[error("failed to mount the root file system ({layers} layers) on {mountpoint}")]
     Overlay {
         layers: usize,
         mountpoint: String,
         #[source]
         source: nix::Error,
     },
-    #[error("creating working directory {path} in the image")]
+    #[error("failed to create working directory {path} in the image")]
     WorkDir {
         path: String,
         #[source]
@@ -50,19 +50,19 @@ pub enum ExecutorError {
     },
     #[error("user: {0}")]
     User(#[from] super::users::UserError),
-    #[error("understanding the OCI configuration")]
+    #[error("invalid OCI configuration")]
     OciConfig(#[source] serde_json::Error),
     #[error("the OCI configuration has no {0}")]
     OciPart(&'static str),
     #[error("cgroup")]
     Cgroup(#[from] crate::runtime::cgroup::CgroupError),
-    #[error("creating the container")]
+    #[error("failed to create the container")]
     Create(#[source] Box<LibcontainerError>),
-    #[error("starting the container")]
+    #[error("failed to start the container")]
     Start(#[source] Box<LibcontainerError>),
-    #[error("running a command in the container")]
+    #[error("failed to run a command in the container")]
     Exec(#[source] Box<LibcontainerError>),
-    #[error("process {pid}, whose network this container shares, is gone")]
+    #[error("cannot join the network namespace of process {pid}: the process has exited")]
     NetworkGone { pid: i32 },
     #[error("the container sent no terminal")]
     NoTerminal,

@@ -25,7 +25,7 @@ const EXIT_CANNOT_RUN: i32 = 126;
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
 
-/// Run the command described in `exec_dir` with this process's standard streams; gives the
+/// Runs the command described in `exec_dir` with this process's standard streams; returns the
 /// command's exit code.
 pub fn exec_main(exec_dir: &Path) -> i32 {
     match join(exec_dir) {

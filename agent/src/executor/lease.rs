@@ -1,6 +1,6 @@
 //! The lease of a container that must not run twice. Owns the alarm that ends the container, on a
-//! clock that also counts while the machine sleeps: a laptop that wakes up must not continue a task
-//! that another machine has taken over meanwhile.
+//! clock that also counts while the host sleeps: a laptop that wakes up must not continue a task
+//! that another node has taken over meanwhile.
 
 use super::error::ExecutorError;
 use crate::clock::{Alarm, uptime_ms};
@@ -8,7 +8,7 @@ use bramble_core::lease;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-/// See the module.
+/// A container's lease deadline and the timer that enforces it.
 pub struct Lease {
     /// Milliseconds of CLOCK_BOOTTIME; 0 = none yet.
     until_ms: u64,
@@ -23,7 +23,7 @@ impl Lease {
     /// # Errors
     /// The kernel cannot create a timer.
     pub fn open() -> Result<Self, ExecutorError> {
-        let step = "opening the alarm of its lease";
+        let step = "failed to create the lease timer";
         let alarm = Alarm::new().map_err(|source| ExecutorError::Process { step, source })?;
         Ok(Self { until_ms: 0, alarm, over: false })
     }
@@ -33,7 +33,7 @@ impl Lease {
         self.alarm.as_fd()
     }
 
-    /// Extend the lease to `until_ms`; never shortens it.
+    /// Extends the lease to `until_ms`; never shortens it.
     pub fn extend(&mut self, until_ms: u64) {
         if until_ms <= self.until_ms || self.over {
             return;
@@ -42,18 +42,18 @@ impl Lease {
         self.alarm.set(Some(lease::ends(until_ms).0));
     }
 
-    /// Whether a container may begin to run.
+    /// Returns whether a container may begin to run.
     pub fn may_begin(&self) -> bool {
         !self.over && lease::may_begin(self.until_ms, uptime_ms())
     }
 
-    /// Whether the lease has ended the container.
+    /// Returns whether the lease has exited the container.
     pub fn is_over(&self) -> bool {
         self.over
     }
 
-    /// Once the lease runs out: the grace that a running container still has to end by itself, zero
-    /// when it has to be killed. `None` before that.
+    /// Returns the remaining grace period once the lease is expiring (zero if the container must be
+    /// killed), or `None` before that.
     pub fn due(&mut self) -> Option<Duration> {
         let (ask_ms, kill_ms) = lease::ends(self.until_ms);
         let now = uptime_ms();

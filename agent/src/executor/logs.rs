@@ -23,7 +23,7 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Open `<sandbox>/<name>` for appending; a failure is retried with the next line.
+    /// Opens `<sandbox>/<name>` for appending; a failure is retried with the next line.
     pub fn open(sandbox: &Path, name: &'static str, rotated: &'static str, limit: u64) -> Self {
         let mut log = Self {
             sandbox: File::open(sandbox).ok(),
@@ -37,7 +37,7 @@ impl LogFile {
         log
     }
 
-    /// Append bytes, rotating first when they no longer fit. What cannot be written is dropped.
+    /// Appends bytes, rotating first if they do not fit. Bytes that cannot be written are dropped.
     pub fn append(&mut self, bytes: &[u8]) {
         if self.written.saturating_add(bytes.len() as u64) > self.limit {
             self.rotate();
@@ -64,7 +64,8 @@ impl LogFile {
         }
     }
 
-    /// Whether the task has removed the file: nobody can read what is written to it any more.
+    /// Returns whether the task has removed the file: nobody can read what is written to it
+    /// anymore.
     fn is_unlinked(&self) -> bool {
         let found = self.file.as_ref().and_then(|f| f.metadata().ok());
         found.is_some_and(|meta| meta.nlink() == 0)

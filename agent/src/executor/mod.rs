@@ -43,7 +43,7 @@ const EXIT_FAILED: i32 = 1;
 /// Exit code of a container that never ran, in its exit record.
 const CODE_NEVER_RAN: i32 = 128;
 
-/// Run one container to its end; gives the process's exit code. `task_dir` holds the
+/// Runs one container to its end; returns the process's exit code. `task_dir` holds the
 /// specification and receives socket and exit record (see `bramble_protocol::executor`).
 pub fn main(task_dir: &Path) -> i32 {
     match prepare(task_dir) {
@@ -56,7 +56,7 @@ pub fn main(task_dir: &Path) -> i32 {
     }
 }
 
-/// What an executor has before it creates its container.
+/// State that the executor sets up before it creates its container.
 struct Session {
     signals: SignalFd,
     peers: Peers,
@@ -65,14 +65,14 @@ struct Session {
     usual_nice: Option<i32>,
 }
 
-/// Bind the host's `/dev` to a directory of a container. libcontainer calls this when the container
-/// has its mounts but not yet its root. Gives the exit code.
+/// Binds the host's `/dev` to a directory of a container. libcontainer calls this when the
+/// container has its mounts but not yet its root. Returns the exit code.
 pub fn devices_main(target: &Path) -> i32 {
     let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
     match mount(Some("/dev"), target, None::<&str>, flags, None::<&str>) {
         Ok(()) => 0,
         Err(error) => {
-            eprintln!("binding /dev to {}: {error}", target.display());
+            eprintln!("failed to bind-mount /dev on {}: {error}", target.display());
             EXIT_FAILED
         }
     }
@@ -82,7 +82,7 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     let signals = session::begin()?;
     session::write_pid(task_dir)?;
     let spec = read_spec(task_dir)?;
-    // Hundreds of jobs may be due at once, while somebody waits for an app.
+    // Hundreds of jobs may start at once; lower their priority so that they do not delay apps.
     let name = task_dir.file_name().unwrap_or_default();
     let is_job = name.as_encoded_bytes().starts_with(InstanceId::OF_JOBS.as_bytes());
     let usual_nice = is_job.then(session::lower_priority).flatten();
@@ -144,8 +144,8 @@ fn read_spec(task_dir: &Path) -> Result<ExecutorSpec, ExecutorError> {
     Ok(spec)
 }
 
-/// Remove everything of the container except its sandbox. libcontainer's own delete is not used: it
-/// scans mountinfo a dozen times to find directories that are known here.
+/// Removes everything of the container except its sandbox. libcontainer's own delete is not used:
+/// it scans mountinfo a dozen times to find directories that are known here.
 fn clean(task_dir: &Path, cgroup: &TaskCgroup<'_>, spec: &ExecutorSpec) {
     // The agent retries what cannot be removed here (a process in uninterruptible sleep).
     let killed = cgroup.kill_all();

@@ -1,5 +1,5 @@
-//! The network namespace of another container of the same pod, which this one shares. A pid alone
-//! is not enough to find it: another process, perhaps of the host, may have the pid meanwhile.
+//! Joins the network namespace of another container in the same pod. A pid alone cannot identify
+//! the namespace, because the pid may have been reused, possibly by a host process.
 
 use super::error::ExecutorError;
 use crate::runtime::process;
@@ -14,10 +14,10 @@ pub struct Network {
 }
 
 impl Network {
-    /// Open the network namespace of exactly this process.
+    /// Opens the network namespace of exactly this process.
     ///
     /// # Errors
-    /// The process has ended.
+    /// The process has exited.
     pub fn of(key: ProcessKey) -> Result<Network, ExecutorError> {
         let gone = |_| ExecutorError::NetworkGone { pid: key.pid };
         let namespace = File::open(format!("/proc/{}/ns/net", key.pid)).map_err(gone)?;
@@ -28,7 +28,7 @@ impl Network {
         }
     }
 
-    /// Enter the namespace in an OCI configuration that asks for a network namespace.
+    /// Enters the namespace in an OCI configuration that asks for a network namespace.
     pub fn enter_into(&self, config: &mut Value) {
         let namespaces = config["linux"]["namespaces"].as_array_mut();
         let asked = |kind: &&mut Value| kind["type"] == "network";

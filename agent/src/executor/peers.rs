@@ -12,11 +12,11 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// Most connections at once; an agent needs one, a restarted agent one more.
+/// Maximum number of connections at once; an agent needs one, a restarted agent one more.
 pub const PEERS_MAX: usize = 16;
 /// Largest frame an executor accepts, in bytes; requests are tiny.
 const REQUEST_BYTES_MAX: usize = 4096;
-/// Longest time one write to a peer may take.
+/// Maximum time one write to a peer may take.
 const WRITE_LIMIT: Duration = Duration::from_secs(1);
 
 struct Peer {
@@ -30,7 +30,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Bind `<task dir>/socket`, readable by root only.
+    /// Binds `<task dir>/socket`, readable by root only.
     ///
     /// # Errors
     /// The run directory cannot be written.
@@ -55,7 +55,7 @@ impl Peers {
             .chain(self.connected.iter().map(|p| p.stream.as_fd()))
     }
 
-    /// Accept waiting connections; each gets the current state first.
+    /// Accepts waiting connections; each gets the current state first.
     pub fn accept(&mut self, state: &FromExecutor) {
         while let Ok((stream, _)) = self.listener.accept() {
             if self.connected.len() == PEERS_MAX {
@@ -71,14 +71,14 @@ impl Peers {
         }
     }
 
-    /// Read what peers have sent; peers that closed or sent invalid frames are dropped.
+    /// Reads what peers have sent; peers that closed or sent invalid frames are dropped.
     pub fn requests(&mut self) -> Vec<ToExecutor> {
         let mut requests = Vec::new();
         self.connected.retain_mut(|peer| peer.receive(&mut requests));
         requests
     }
 
-    /// Send the state to every peer.
+    /// Sends the state to every peer.
     pub fn tell(&mut self, state: &FromExecutor) {
         self.connected.retain_mut(|peer| peer.send(state));
     }

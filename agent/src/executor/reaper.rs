@@ -8,7 +8,7 @@ use nix::unistd::{ForkResult, Pid, fork};
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
 
-/// Continue as the program in a child process; the calling process becomes the reaper and never
+/// Continues as the program in a child process; the calling process becomes the reaper and never
 /// returns.
 ///
 /// # Errors
@@ -27,7 +27,7 @@ pub fn stay_behind(leave: fn(i32) -> !) -> nix::Result<()> {
     }
 }
 
-/// Drop all capabilities but one: the reaper only needs to signal processes of any user.
+/// Drops all capabilities but one: the reaper only needs to signal processes of any user.
 fn give_up_rights() {
     const VERSION_3: u32 = 0x2008_0522;
     const KILL: u32 = 1 << 5;
@@ -45,7 +45,7 @@ fn reap(child: Pid, signals: &SigSet) -> i32 {
     loop {
         match signals.wait() {
             Ok(Signal::SIGCHLD) | Err(_) => {}
-            // The child may have ended already; the next loop reports that.
+            // The child may have exited already; the next loop reports that.
             Ok(signal) => drop(kill(child, signal)),
         }
         loop {

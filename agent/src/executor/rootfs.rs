@@ -16,7 +16,7 @@ use std::path::{Component, Path, PathBuf};
 /// Largest `passwd` or `group` file that is read, in bytes.
 const ACCOUNTS_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Mount the root and return its path.
+/// Mounts the root and returns its path.
 ///
 /// # Errors
 /// The kernel refuses the overlay (no overlayfs, or the data disk cannot hold an upper layer).
@@ -30,7 +30,7 @@ pub fn mount_root(rootfs: &RootFs, task_dir: &Path) -> Result<PathBuf, ExecutorE
     }
 }
 
-/// Unmount at once, so that nothing holds the upper layer when the agent removes it.
+/// Unmounts at once, so that nothing holds the upper layer when the agent removes it.
 pub fn unmount_root(rootfs: &RootFs) {
     if let RootFs::Overlay { mountpoint, .. } = rootfs {
         // The end of the namespace would unmount it too, a moment later.
@@ -88,7 +88,7 @@ fn write_error(path: &Path, source: io::Error) -> ExecutorError {
     ExecutorError::Write { path: path.to_path_buf(), source }
 }
 
-/// Read a small text file of the container; empty when it is absent or not a plain file.
+/// Reads a small text file of the container; empty when it is absent or not a plain file.
 pub fn read_account_file(root: &Path, path: &str) -> String {
     let read = || -> io::Result<String> {
         let flags = libc::O_RDONLY | libc::O_CLOEXEC | libc::O_NONBLOCK;
@@ -103,7 +103,7 @@ pub fn read_account_file(root: &Path, path: &str) -> String {
     read().unwrap_or_default()
 }
 
-/// Create a directory and its parents in the container, as Docker does for a missing working
+/// Creates a directory and its parents in the container, as Docker does for a missing working
 /// directory; existing ones stay as they are. New ones belong to `uid`:`gid`.
 ///
 /// # Errors
@@ -128,7 +128,7 @@ pub fn create_dir_in_root(root: &Path, path: &Path, uid: u32, gid: u32) -> io::R
     Ok(())
 }
 
-/// Open a directory as the container would see it.
+/// Opens a directory as the container would see it.
 ///
 /// # Errors
 /// There is no such directory.
@@ -136,7 +136,7 @@ pub fn directory_in_root(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     open_in_root(root, path, libc::O_RDONLY | libc::O_DIRECTORY | libc::O_CLOEXEC)
 }
 
-/// Give directories of the image the owners and modes they have in its lower layers.
+/// Gives directories of the image the owners and modes they have in its lower layers.
 pub fn give_directories(root: &Path, owners: &[(String, u32, u32, u32)]) {
     for (path, mode, uid, gid) in owners {
         // If the directory is missing, or the file system has no owners, nothing changes.
@@ -147,7 +147,7 @@ pub fn give_directories(root: &Path, owners: &[(String, u32, u32, u32)]) {
     }
 }
 
-/// Create missing targets of symlinks in the image where a file of the host is mounted over them:
+/// Creates missing targets of symlinks in the image where a file of the host is mounted over them:
 /// `/etc/localtime` in an image without time zones.
 ///
 /// # Errors
@@ -191,7 +191,7 @@ fn make_dir(parent: &OwnedFd, name: &std::ffi::OsStr, uid: u32, gid: u32) -> io:
     if made { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Open a path as the container would see it: symlinks, also absolute ones, stay inside `root`.
+/// Opens a path as the container would see it: symlinks, also absolute ones, stay inside `root`.
 fn open_in_root(root: &Path, path: &Path, flags: i32) -> io::Result<OwnedFd> {
     let root_dir = File::open(root)?;
     let path = CString::new(path.as_os_str().as_bytes())?;

@@ -25,7 +25,7 @@ const PAGE_BYTES: usize = 64 * 1024;
 /// Owner may read, nobody may do anything else.
 const FILE_MODE: u32 = 0o400;
 
-/// Read the secrets that the agent sends on standard input, if the specification announces them.
+/// Reads the secrets that the agent sends on standard input, if the specification announces them.
 ///
 /// # Errors
 /// The agent ended before it had sent everything.
@@ -42,7 +42,7 @@ pub fn receive(spec: &ExecutorSpec) -> Result<ExecutorSecrets, ExecutorError> {
     secrets.map_err(|source| ExecutorError::Decode { path, source })
 }
 
-/// Write secrets into their tmpfs; gives the mounts that show the files in the container.
+/// Writes secrets into their tmpfs; returns the mounts that show the files in the container.
 ///
 /// # Errors
 /// The kernel refuses the mount or a file.
@@ -75,7 +75,7 @@ pub fn place(
     Ok(mounts)
 }
 
-/// Unmount at once; the end of the namespace would unmount it too, a moment later.
+/// Unmounts at once; the end of the namespace would unmount it too, a moment later.
 pub fn remove(task_dir: &Path) {
     let _not_there_or_gone = umount2(&task_dir.join(DIR), MntFlags::MNT_DETACH);
 }
@@ -83,7 +83,7 @@ pub fn remove(task_dir: &Path) {
 /// The secret environment of a container that runs, as seen from another process.
 ///
 /// # Errors
-/// Its executor has ended.
+/// Its executor has exited.
 pub fn env_of_running(task_dir: &Path) -> Result<Vec<(String, Secret)>, ExecutorError> {
     let pid_file = task_dir.join(PID_FILE);
     let executor: ProcessKey = read(&pid_file)?;
@@ -114,7 +114,7 @@ fn mount_tmpfs(dir: &Path, bytes: usize) -> Result<(), ExecutorError> {
     // Kernels before 6.4 cannot keep a tmpfs out of swap.
     with(&format!("{options},noswap"))
         .or_else(|error| if error == nix::Error::EINVAL { with(&options) } else { Err(error) })
-        .map_err(|source| ExecutorError::Process { step: "mounting a tmpfs for secrets", source })
+        .map_err(|source| ExecutorError::Process { step: "failed to mount a tmpfs for secrets", source })
 }
 
 fn write(path: &Path, content: &Secret, owner: Option<&Identity>) -> Result<(), ExecutorError> {

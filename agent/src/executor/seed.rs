@@ -8,8 +8,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-/// Fill a directory from a path of the container, if it is empty and the container has that path.
-/// Gives false if the container has no such path; otherwise the directory keeps its owner.
+/// Fills a directory from a path of the container, if it is empty and the container has that path.
+/// Returns false if the container has no such path; otherwise the directory keeps its owner.
 ///
 /// # Errors
 /// The disk is full or returns an error.

@@ -1,5 +1,5 @@
-//! The executor's loop while its container exists: one poll for the agent's connections, the
-//! container's output, signals and a running stop. Owns the state that is sent to the agent.
+//! The executor's event loop. A single poll covers agent connections, container output, signals and
+//! a stop in progress. Owns the state that is reported to the agent.
 
 use super::container::Created;
 use super::error::{ExecutorError, chain};
@@ -22,13 +22,14 @@ use std::time::Duration;
 
 /// Bytes read from a log pipe at once.
 const CHUNK_BYTES: usize = 8 * 1024;
-/// Chunks per pipe and turn: a container with much output must not delay answers to the agent.
+/// Maximum chunks read per pipe in one iteration, so that heavy output does not delay responses to
+/// the agent.
 const CHUNKS_PER_TURN: usize = 16;
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
 /// Reported for a container that was to start without a lease.
-const NO_LEASE: &str = "there was no lease to run under";
-/// The process that shuts a machine down.
+const NO_LEASE: &str = "cannot start without a valid lease";
+/// The pid of the host's init process, which signals a shutdown.
 const SYSTEM_INIT: u32 = 1;
 
 /// One output stream, from its pipe to a log file.
@@ -37,7 +38,7 @@ struct Stream {
     log: LogFile,
 }
 
-/// Everything the loop works on.
+/// State of the event loop.
 pub struct Service<'a> {
     spec: &'a ExecutorSpec,
     cgroup: &'a TaskCgroup<'a>,
@@ -55,7 +56,7 @@ pub struct Service<'a> {
     failure: Option<String>,
 }
 
-/// What is left when the container has ended.
+/// The result of the event loop after the container has exited.
 pub struct Ended {
     pub record: ExitRecord,
     pub peers: Peers,
@@ -95,12 +96,12 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Serve until init has ended.
+    /// Serves until init has exited.
     ///
     /// # Errors
     /// poll(2) fails: the caller kills the container.
     pub fn run(mut self) -> Result<Ended, ExecutorError> {
-        // Init may have ended, or the agent connected, before the first poll.
+        // Init may have exited, or the agent connected, before the first poll.
         self.reap();
         while self.exit_code.is_none() {
             let ready = self.wait()?;
@@ -145,7 +146,7 @@ impl<'a> Service<'a> {
         };
         match poll(&mut watched, timeout) {
             Ok(_) | Err(nix::Error::EINTR) => {}
-            Err(source) => return Err(ExecutorError::Process { step: "polling", source }),
+            Err(source) => return Err(ExecutorError::Process { step: "poll failed", source }),
         }
         let mut hit = watched.iter().map(|fd| fd.any().unwrap_or(true));
         let signal = hit.next().unwrap_or(false);
@@ -168,7 +169,7 @@ impl<'a> Service<'a> {
             ToExecutor::Start => self.start(),
             ToExecutor::Stop { grace_ms } => self.begin_stop(Duration::from_millis(grace_ms)),
             ToExecutor::Lease { until_ms } => {
-                // A renewal gets no answer: one comes every other second.
+                // Renewals arrive every two seconds and get no response.
                 return self.lease.iter_mut().for_each(|lease| lease.extend(until_ms));
             }
             ToExecutor::Query => {}
@@ -196,7 +197,7 @@ impl<'a> Service<'a> {
         if let Some(quota) = self.spec.cpu_quota_us
             && let Err(e) = self.cgroup.set_cpu_quota(Some(quota))
         {
-            // Without its CPU limit a task would take time from others, and nobody would notice.
+            // Fail rather than silently run the task without its CPU limit.
             self.failure = Some(chain(&e));
             self.cgroup.kill_once();
         }
@@ -270,7 +271,7 @@ impl<'a> Service<'a> {
             stream.drain(usize::MAX);
         }
         let failure = match (self.failure, self.running, &self.stop) {
-            (None, false, None) => Some("init ended before it was started".to_string()),
+            (None, false, None) => Some("the container's init process exited before it was started".to_string()),
             (failure, ..) => failure,
         };
         let record = ExitRecord {
@@ -304,7 +305,7 @@ impl Stream {
                 Ok(count) if count > 0 => self.log.append(&chunk[..count]),
                 Err(nix::Error::EAGAIN) => return,
                 Err(nix::Error::EINTR) => {}
-                // End of file; a terminal whose last process has ended returns EIO instead.
+                // End of file; a terminal whose last process has exited returns EIO instead.
                 Ok(_) | Err(_) => self.pipe = None,
             }
         }

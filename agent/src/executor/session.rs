@@ -21,16 +21,17 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// Checks for ended children before giving up: about one second.
+/// Checks for exited children before giving up: about one second.
 const REAP_TRIES_MAX: u32 = 500;
-/// Pause between two checks.
+/// Interval between checks.
 const REAP_PAUSE: Duration = Duration::from_millis(2);
 
 fn step(step: &'static str) -> impl Fn(nix::Error) -> ExecutorError {
     move |source| ExecutorError::Process { step, source }
 }
 
-/// Leave the terminal and take over signals; gives the descriptor that reports SIGCHLD and SIGTERM.
+/// Leaves the terminal and takes over signals; returns the descriptor that reports SIGCHLD and
+/// SIGTERM.
 ///
 /// # Errors
 /// The kernel refuses a signal set, which does not happen on a healthy machine.
@@ -51,14 +52,14 @@ pub fn begin() -> Result<SignalFd, ExecutorError> {
     for ignored in IGNORED {
         // SAFETY: ignoring installs no handler; this process has one thread.
         #[allow(unsafe_code)]
-        unsafe { signal(ignored, SigHandler::SigIgn) }.map_err(step("ignoring a signal"))?;
+        unsafe { signal(ignored, SigHandler::SigIgn) }.map_err(step("failed to ignore a signal"))?;
     }
     let mut reported = SigSet::empty();
     reported.add(Signal::SIGCHLD);
     reported.add(Signal::SIGTERM);
-    reported.thread_block().map_err(step("blocking signals"))?;
+    reported.thread_block().map_err(step("failed to block signals"))?;
     let fd = SignalFd::with_flags(&reported, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
-        .map_err(step("opening a signal descriptor"))?;
+        .map_err(step("failed to create a signalfd"))?;
     drop_groups()?;
     Ok(fd)
 }
@@ -81,16 +82,16 @@ pub fn restore_priority(nice: i32, init_pid: i32) {
     }
 }
 
-/// Drop supplementary groups: libcontainer keeps those of the calling process when a container
+/// Drops supplementary groups: libcontainer keeps those of the calling process when a container
 /// names none, and root in a shell is often a member of `docker` or `sudo`.
 ///
 /// # Errors
 /// Not root.
 pub fn drop_groups() -> Result<(), ExecutorError> {
-    nix::unistd::setgroups(&[]).map_err(step("dropping supplementary groups"))
+    nix::unistd::setgroups(&[]).map_err(step("failed to drop supplementary groups"))
 }
 
-/// Write this process's key, before any other file.
+/// Writes this process's key, before any other file.
 ///
 /// # Errors
 /// The run directory cannot be written.
@@ -104,7 +105,7 @@ pub fn write_pid(task_dir: &Path) -> Result<(), ExecutorError> {
     Ok(())
 }
 
-/// Write a file so that readers see all of it or nothing.
+/// Writes a file so that readers see all of it or nothing.
 ///
 /// # Errors
 /// The file system refuses.
@@ -123,7 +124,7 @@ pub fn write_renamed(path: &Path, bytes: &[u8]) -> Result<(), ExecutorError> {
     write().map_err(|source| ExecutorError::Write { path: path.to_path_buf(), source })
 }
 
-/// Point stdin and stdout at `/dev/null` and stderr at the task's own log file. Closing stdout
+/// Points stdin and stdout at `/dev/null` and stderr at the task's own log file. Closing stdout
 /// also tells the agent that the socket is there.
 ///
 /// # Errors
@@ -136,26 +137,26 @@ pub fn quiet(task_dir: &Path) -> Result<(), ExecutorError> {
     let log_path = task_dir.join(LOG_FILE);
     let log = OpenOptions::new().append(true).create(true).mode(0o600).open(&log_path);
     let log = log.map_err(|source| ExecutorError::Write { path: log_path, source })?;
-    let redirect = step("redirecting standard streams");
+    let redirect = step("failed to redirect standard streams");
     nix::unistd::dup2(null.as_raw_fd(), libc::STDIN_FILENO).map_err(&redirect)?;
     nix::unistd::dup2(log.as_raw_fd(), libc::STDERR_FILENO).map_err(&redirect)?;
     nix::unistd::dup2(null.as_raw_fd(), libc::STDOUT_FILENO).map_err(&redirect)?;
     Ok(())
 }
 
-/// Create an own mount namespace. Mounts in it never reach the host; unmounts on the host still
-/// reach it, so that an executor does not keep a USB disk busy after its owner has unmounted it.
+/// Creates a private mount namespace. Its mounts never propagate to the host, but host unmounts
+/// propagate into it, so an executor does not keep an unmounted USB disk busy.
 ///
 /// # Errors
-/// Not root.
+/// Fails if the process is not root.
 pub fn own_mounts() -> Result<(), ExecutorError> {
-    unshare(CloneFlags::CLONE_NEWNS).map_err(step("taking an own mount namespace"))?;
+    unshare(CloneFlags::CLONE_NEWNS).map_err(step("failed to create a mount namespace"))?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_SLAVE, None::<&str>)
-        .map_err(step("detaching mounts from the host"))
+        .map_err(step("failed to disable mount propagation to the host"))
 }
 
-/// Reap processes that a failed creation left as our children. Otherwise they would keep their pid
-/// namespace, and so the container, until the machine's init reaps them.
+/// Reaps processes that a failed creation left as our children. Otherwise they would keep their pid
+/// namespace, and so the container, until the host's init reaps them.
 pub fn reap_children() {
     for _ in 0..REAP_TRIES_MAX {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {

@@ -1,5 +1,5 @@
-//! How a container is ended: a signal, a grace, SIGKILL. Also decides when no process is left that
-//! could use the grace.
+//! Stops a container: sends the stop signal, waits for the grace period, then sends SIGKILL. Skips
+//! the rest of the grace period once no process that handles the signal is left.
 
 use crate::runtime::cgroup::TaskCgroup;
 use crate::runtime::process::{self, Handling};
@@ -14,10 +14,10 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// How often a process that only blocks the signal is checked before it counts as handling it.
 const BLOCKED_LOOKS: u32 = 4;
-/// Pause between two of these checks.
+/// Interval between of these checks.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(3);
 
-/// A stop that has begun.
+/// A stop in progress.
 pub struct Stop {
     deadline: Instant,
     /// Processes that handle the signal; once all are gone, the rest is killed.
@@ -25,7 +25,7 @@ pub struct Stop {
     killed: bool,
 }
 
-/// What is to be stopped, and how.
+/// The container to stop and the signal to send.
 pub struct Target<'a> {
     pub cgroup: &'a TaskCgroup<'a>,
     pub init: ProcessKey,
@@ -35,7 +35,7 @@ pub struct Target<'a> {
 }
 
 impl Stop {
-    /// Ask the container to end within `grace`.
+    /// Sends the stop signal and gives the container `grace` to exit.
     pub fn begin(target: &Target<'_>, grace: Duration) -> Self {
         let asked = match target.all {
             true => target.cgroup.processes(),
@@ -54,13 +54,14 @@ impl Stop {
         stop
     }
 
-    /// Shorten the grace; never lengthen it.
+    /// Shortens the grace period; never lengthens it.
     pub fn shorten(&mut self, target: &Target<'_>, grace: Duration) {
         self.deadline = self.deadline.min(after(grace));
         self.look(target);
     }
 
-    /// Kill when the grace is over or no process uses it.
+    /// Kills the container if the grace period has expired or no process that handles the signal is
+    /// left.
     pub fn look(&mut self, target: &Target<'_>) {
         if self.killed {
             return;
@@ -82,7 +83,7 @@ impl Stop {
 }
 
 /// Those of `pids` that handle `signal`. A process that only blocks it must do so at every check: a
-/// shell blocks all signals for a moment while it forks, and cannot use a grace.
+/// shell blocks all signals for a moment while it forks, and cannot use a grace period.
 fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
     let handled = |pid: &i32| process::handling(*pid, signal);
     let mut found: Vec<i32> =

@@ -31,7 +31,7 @@ struct PasswdLine<'a> {
     home: &'a str,
 }
 
-/// Resolve `user` (`None` = root) as Docker does: an unknown number is allowed, an unknown name is
+/// Resolves `user` (`None` = root) as Docker does: an unknown number is allowed, an unknown name is
 /// not, and a named group replaces the supplementary groups.
 ///
 /// # Errors

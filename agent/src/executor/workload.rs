@@ -42,7 +42,7 @@ impl Workload {
         Self { filter: Rc::new(filter), secrets: Rc::new(secrets), init: false }
     }
 
-    /// Let the first process reap orphans and pass signals on.
+    /// Lets the first process reap orphans and forward signals.
     pub fn with_init(self, init: bool) -> Self {
         Self { init, ..self }
     }
@@ -96,7 +96,7 @@ impl Executor for Workload {
         // execvp runs a script without `#!` through /bin/sh, as shells and Docker do; the path is
         // absolute or relative with a slash, so it searches nothing again.
         let Err(refused) = nix::unistd::execvp(&file, &argv);
-        // Standard error goes to the task's own log, where its owner looks first.
+        // Stderr goes to the task's log, which is the first place its owner checks.
         eprintln!("cannot run {}: {refused}", file.to_string_lossy());
         fail(EXIT_CANNOT_RUN)
     }
@@ -151,7 +151,7 @@ fn die_with_parent() {
     let _unsupported = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL);
 }
 
-/// Reset all signals to default and unblock them: ignored signals survive execve.
+/// Resets all signals to default and unblocks them: ignored signals survive execve.
 fn reset_signals() {
     for signal in 1..=SIGNAL_MAX {
         // SAFETY: SIG_DFL installs no handler; numbers that cannot change are refused by errno.
@@ -186,7 +186,7 @@ fn confine(filter: &[u8]) -> std::io::Result<()> {
     if set == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }
 
-/// Exit without running destructors or flushing buffers, which are copies of the executor's.
+/// Exits without running destructors or flushing buffers, which are copies of the executor's.
 fn fail(code: i32) -> ! {
     // SAFETY: _exit only ends this process.
     #[allow(unsafe_code)]

@@ -1,8 +1,8 @@
-//! Fetched files kept by URI, for tasks that say `cache`.
+//! Cache of fetched files by URI, for tasks that set `cache`.
 //!
-//! Owns one directory with a file for each URI, named by its digest; the least recently used file
-//! is removed first. Each task gets a hard link, so a removed file stays readable for it. As in
-//! Mesos, a cached URI is not requested again: changed content needs a new name.
+//! The directory holds one file per URI, named by the URI's digest, with LRU eviction. Each task
+//! gets a hard link, so it can still read an evicted file. As in Mesos, a cached URI is never
+//! requested again: changed content needs a new URI.
 
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
@@ -51,7 +51,7 @@ impl Cache {
         turn
     }
 
-    /// Link the cached file of a URI to `to`; false when there is none.
+    /// Links the cached file of a URI to `to`; false when there is none.
     pub(super) fn get(&self, uri: &str, to: &Path) -> bool {
         let kept = self.path(uri);
         if std::fs::hard_link(&kept, to).is_err() {
@@ -62,12 +62,12 @@ impl Cache {
         true
     }
 
-    /// Keep a file in the cache. If that fails, the file is fetched again next time.
+    /// Keeps a file in the cache. If that fails, the file is fetched again next time.
     pub(super) fn put(&self, uri: &str, from: &Path) {
         let kept = self.path(uri);
         let _ = std::fs::remove_file(&kept);
         if let Err(error) = std::fs::hard_link(from, &kept) {
-            tracing::warn!(%error, "a fetched file is not cached");
+            tracing::warn!(%error, "failed to cache fetched file");
         }
         self.evict();
     }
@@ -76,7 +76,7 @@ impl Cache {
         self.dir.join(hex::encode(Sha256::digest(uri.as_bytes())))
     }
 
-    /// Remove the least recently used files until the rest is within the limits.
+    /// Removes the least recently used files until the rest is within the limits.
     fn evict(&self) {
         let Ok(entries) = std::fs::read_dir(&self.dir) else { return };
         let mut files: Vec<(SystemTime, u64, PathBuf)> = entries

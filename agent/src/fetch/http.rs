@@ -1,6 +1,4 @@
-//! One file over HTTP into a staging file.
-//!
-//! Owns the limits of a transfer.
+//! Downloads one file over HTTP into a staging file, with time and size limits.
 
 use super::Progress;
 use super::source::{Url, shown};
@@ -22,25 +20,25 @@ const MIB: u64 = 1024 * 1024;
 
 #[derive(Debug, Error)]
 pub enum HttpError {
-    #[error("making an HTTP client")]
+    #[error("failed to create an HTTP client")]
     Client(#[source] reqwest::Error),
-    #[error("asking the server")]
+    #[error("request failed")]
     Request(#[source] reqwest::Error),
-    #[error("the server answered {0}")]
+    #[error("the server returned {0}")]
     Status(StatusCode),
-    #[error("the transfer broke off after {bytes} bytes")]
+    #[error("the download was interrupted after {bytes} bytes")]
     Transfer {
         bytes: u64,
         #[source]
         source: reqwest::Error,
     },
-    #[error("larger than allowed")]
+    #[error("the file exceeds the size limit")]
     TooLarge,
-    #[error("writing to the disk")]
+    #[error("failed to write to disk")]
     Write(#[source] std::io::Error),
 }
 
-/// Download `url` to `path`.
+/// Downloads `url` to `path`.
 pub(super) async fn download(
     url: &Url,
     path: &Path,

@@ -23,7 +23,7 @@ use thiserror::Error;
 
 /// Largest file that is fetched, however much room the disk has, in bytes.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
-/// Longest time one file may take.
+/// Maximum time one file may take.
 const FILE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 const MODE_FILE: u32 = 0o644;
 const MODE_EXECUTABLE: u32 = 0o755;
@@ -34,7 +34,7 @@ pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 /// A file that could not be fetched. The text names it; passwords in URIs are left out.
 #[derive(Debug, Error)]
-#[error("fetching {uri}")]
+#[error("failed to fetch {uri}")]
 pub struct FetchError {
     pub uri: String,
     #[source]
@@ -47,13 +47,13 @@ pub enum Failure {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(
-        "this node gives tasks none of its own files: serve the file over http, or {}",
+        "this node does not allow tasks to fetch host files. Serve the file over HTTP, or {}",
         turn_on("allow-host-volumes")
     )]
     FilesNotAllowed,
-    #[error("{} is no regular file", .0.display())]
+    #[error("{} is not a regular file", .0.display())]
     NotRegular(PathBuf),
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
@@ -61,15 +61,15 @@ pub enum Failure {
     },
     #[error(transparent)]
     Http(#[from] HttpError),
-    #[error("not there after {} minutes", .0.as_secs() / 60)]
+    #[error("timed out after {} minutes", .0.as_secs() / 60)]
     TooSlow(Duration),
-    #[error("larger than the {limit_bytes} bytes that this machine can spare")]
+    #[error("the file is larger than the {limit_bytes} bytes available on this node")]
     TooLarge { limit_bytes: u64 },
     #[error(transparent)]
     Extract(#[from] ExtractError),
-    #[error("{0} of the sandbox is where the output goes, and became no plain file")]
+    #[error("{0} in the sandbox is reserved for the task's output and must be a regular file")]
     OutputTaken(&'static str),
-    #[error("the work was stopped")]
+    #[error("the fetch was cancelled")]
     Stopped,
 }
 
@@ -88,8 +88,8 @@ pub struct Fetcher {
     allow_files: bool,
 }
 
-/// The output of a task goes to two files of its sandbox: with a directory or link of that name it
-/// would be lost.
+/// Checks that `stdout` and `stderr` in the sandbox are regular files, if they exist. A directory
+/// or symlink with either name would lose the task's output.
 fn keeps_output(sandbox: &Path) -> Result<(), Failure> {
     for name in ["stdout", "stderr"] {
         let found = std::fs::symlink_metadata(sandbox.join(name));
@@ -101,7 +101,7 @@ fn keeps_output(sandbox: &Path) -> Result<(), Failure> {
 }
 
 impl Fetcher {
-    /// Open the fetcher below `dir` and remove incomplete files of an earlier process.
+    /// Opens the fetcher below `dir` and removes incomplete files of an earlier process.
     ///
     /// # Errors
     /// The disk returns an error.
@@ -118,7 +118,7 @@ impl Fetcher {
         })
     }
 
-    /// Fetch files into a sandbox, one after the other. The future may be dropped at any point.
+    /// Fetches files into a sandbox, one after the other. The future may be dropped at any point.
     ///
     /// # Errors
     /// For the first file that cannot be fetched; those before it stay in the sandbox.
@@ -177,7 +177,8 @@ impl Fetcher {
         .await
     }
 
-    /// Whether a file of this machine is executable; an error if the node gives tasks no own files.
+    /// Returns whether a host file is executable. Fails if the node does not allow fetching host
+    /// files.
     fn look_at(&self, path: &Path) -> Result<bool, Failure> {
         if !self.allow_files {
             return Err(Failure::FilesNotAllowed);
@@ -203,7 +204,7 @@ impl Fetcher {
         if !wanted.cache {
             return self.transfer(url, progress).await;
         }
-        // Tasks of one app on one machine download a file once.
+        // Tasks of one app on one node download a file once.
         let turn = self.cache.turn(&wanted.uri);
         let _turn = turn.lock().await;
         let staged = self.staging.name();
@@ -232,7 +233,7 @@ impl Fetcher {
     }
 }
 
-/// Where the bytes are.
+/// The location of a fetched file's contents.
 enum Origin {
     Staged(Staged),
     Host(PathBuf),
@@ -247,8 +248,7 @@ impl Origin {
     }
 }
 
-/// Run work that waits for the disk on a thread; the work is told to stop when the caller is
-/// dropped.
+/// Runs blocking disk work on a thread, and signals the work to stop if the caller is dropped.
 async fn blocking(
     work: impl FnOnce(&staging::Stop) -> Result<(), Failure> + Send + 'static,
 ) -> Result<(), Failure> {

@@ -1,6 +1,4 @@
-//! What a URI of `fetch` means: a web address or a file of this machine, and the file's name.
-//!
-//! Only parses URIs. Never uses the network or the disk.
+//! Parses a `fetch` URI into a URL or a host path, and derives the file name. Does no I/O.
 
 use std::path::PathBuf;
 use thiserror::Error;
@@ -15,7 +13,7 @@ pub enum SourceError {
     Scheme(String),
     #[error("a path without a scheme must be absolute")]
     Relative,
-    #[error("the URI ends in no file name: give a destPath")]
+    #[error("the URI has no file name. Set destPath")]
     NoName,
 }
 
@@ -39,7 +37,7 @@ impl Source {
             "file" => {
                 let path = url.to_file_path();
                 path.map(Source::File)
-                    .map_err(|()| SourceError::Invalid("it names another machine".into()))
+                    .map_err(|()| SourceError::Invalid("it refers to another host".into()))
             }
             other => Err(SourceError::Scheme(other.into())),
         }
@@ -88,7 +86,7 @@ mod tests {
             ("/etc/docker.tar.gz", Ok("docker.tar.gz")),
             ("file:///etc/docker.tar.gz", Ok("docker.tar.gz")),
             ("file:/etc/a%20b", Ok("a b")),
-            ("file://elsewhere/x", Err("another machine")),
+            ("file://elsewhere/x", Err("another host")),
             ("x.tgz", Err("absolute")),
             ("hdfs://h/x", Err("'hdfs:' is not supported")),
             ("http://[", Err("not a valid URI")),

@@ -1,4 +1,5 @@
-//! What a node knows of the cluster's services after a start without a master: files in the agent's directory.
+//! Caches the service table and certificates in the agent's directory, so that a node can start
+//! without a master.
 
 use bramble_core::model::Sealed;
 use bramble_core::services::ServiceTable;
@@ -16,7 +17,7 @@ const CERTIFICATES_FILE: &str = "certificates.sealed";
 /// Purpose of the key that encrypts them.
 const PURPOSE: &str = "certificates of the gateway";
 
-/// See the module.
+/// The on-disk cache of the service table and certificates.
 pub(super) struct Kept {
     directory: PathBuf,
     key: SealingKey,
@@ -40,16 +41,16 @@ impl Kept {
         opened.and_then(|bytes| codec::from_bytes(bytes.expose()).ok()).unwrap_or_default()
     }
 
-    /// Write both for the next start.
+    /// Writes both for the next start.
     pub fn save(&self, table: &ServiceTable, certificates: &BTreeMap<String, Secret>) {
         let written = codec::to_bytes(table).map_err(io::Error::other);
         if let Err(error) = written.and_then(|bytes| self.replace(TABLE_FILE, &bytes)) {
-            tracing::warn!(%error, "the service table is not kept");
+            tracing::warn!(%error, "failed to save the service table");
         }
         let bytes = codec::to_bytes(certificates).map_err(io::Error::other);
         let sealed = bytes.and_then(|bytes| self.key.seal(&[], &bytes).map_err(io::Error::other));
         if let Err(error) = sealed.and_then(|sealed| self.replace(CERTIFICATES_FILE, &sealed.0)) {
-            tracing::warn!(%error, "the certificates for HTTPS are not kept");
+            tracing::warn!(%error, "failed to save the HTTPS certificates");
         }
     }
 
@@ -88,7 +89,7 @@ mod tests {
         assert_eq!(known(open()), (table, certificates));
         let on_disk = fs::read(directory.path().join(CERTIFICATES_FILE)).expect("it is written");
         assert!(!on_disk.windows(3).any(|part| part == b"PEM"), "it is encrypted");
-        // What cannot be read is as good as none.
+        // An unreadable file is treated as missing.
         for file in [TABLE_FILE, CERTIFICATES_FILE] {
             fs::write(directory.path().join(file), "?").expect("it is written");
         }

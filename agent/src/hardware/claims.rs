@@ -1,7 +1,8 @@
-//! Which task has which device on this machine: the last check that no two tasks share one.
+//! Tracks which task holds each device on this node, as a final check that no two tasks share an
+//! exclusive device.
 //!
-//! The cluster gives a device to one task at a time; but a task that the cluster has forgotten may
-//! still be ending here.
+//! The cluster assigns a device to one task at a time, but a task that the cluster has forgotten
+//! may still be stopping here.
 
 use bramble_core::model::{HeldDevice, TaskDevice, TaskId};
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ impl Claims {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Claim all of these for a task, or none.
+    /// Claims all of these for a task, or none.
     ///
     /// # Errors
     /// Another task has one of them.
@@ -45,7 +46,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Release the devices of a task.
+    /// Releases the devices of a task.
     pub fn release(&self, task_id: &TaskId) {
         self.tasks().remove(task_id);
     }

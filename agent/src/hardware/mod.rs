@@ -1,5 +1,5 @@
-//! This machine's hardware and its condition, as the kernel's sysfs shows them: devices that tasks
-//! can be given, and readings of voltage, temperature and wear.
+//! This node's hardware and its condition, as the kernel's sysfs shows them: devices that tasks can
+//! be given, and readings of voltage, temperature and wear.
 //!
 //! Owns reading sysfs. Decides nothing: other modules place tasks and end them when a device is
 //! gone.
@@ -20,7 +20,8 @@ use std::time::Duration;
 use sysfs::Sysfs;
 use tokio::sync::watch;
 
-/// Pause between two readings. A stick that was moved to another port can be used after this time.
+/// Interval between readings. A USB device that was moved to another port becomes usable after this
+/// time.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 /// Newly plugged devices are read again after this pause, until two readings agree: the driver may
 /// still be loading, and the port that the task needs appears only with it.
@@ -31,7 +32,7 @@ const SETTLE_LOOKS_MAX: u32 = 5;
 /// the leader.
 const TEMPERATURE_STEP_C: u32 = 3;
 
-/// Bytes written to the disks since the machine started; `root` is `/sys`.
+/// Bytes written to the disks since the host started; `root` is `/sys`.
 pub fn written_bytes(root: &Path) -> Option<u64> {
     vitals::written(&Sysfs::new(root))
 }
@@ -46,7 +47,7 @@ pub struct Hardware {
 }
 
 impl Hardware {
-    /// Read the tree below `root` (`/sys`), and the disk that has `data`.
+    /// Reads the tree below `root` (`/sys`), and the disk that has `data`.
     pub fn read(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let sysfs = Sysfs::new(root);
         Self {
@@ -83,8 +84,8 @@ impl Hardware {
         attributes
     }
 
-    /// Take over from an earlier reading: troubles that were only visible then, and a temperature
-    /// that is nearly the same.
+    /// Merges in an earlier reading: retains conditions that were only visible then, and the old
+    /// temperature if the change is small.
     fn after(mut self, earlier: &Hardware) -> Self {
         let (now, before) = (&mut self.vitals, &earlier.vitals);
         for (now, before) in
@@ -113,7 +114,7 @@ fn is_on_wifi(sysfs: &Sysfs) -> bool {
     !wireless.is_empty() && !wired.iter().any(is_up)
 }
 
-/// Reads the hardware again and again.
+/// Polls the hardware.
 pub struct Watcher {
     root: PathBuf,
     data: PathBuf,
@@ -123,7 +124,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Read the hardware for the first time.
+    /// Reads the hardware for the first time.
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let seen = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
         let alerts = watch::Sender::default();
@@ -139,7 +140,7 @@ impl Watcher {
         self.seen.subscribe()
     }
 
-    /// Read until dropped.
+    /// Reads until dropped.
     pub async fn run(self) {
         loop {
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -153,7 +154,7 @@ impl Watcher {
         tokio::task::spawn_blocking(move || Hardware::read(&root, &data, limits)).await.ok()
     }
 
-    /// Read once, and publish changes.
+    /// Reads once, and publishes changes.
     async fn look(&self) {
         let Some(mut look) = self.read().await else { return };
         let known = self.seen.borrow().clone();
@@ -185,10 +186,10 @@ impl Watcher {
 fn log_changes(before: &Hardware, now: &Hardware) {
     let key = |device: &Device| device.offered.key.clone();
     for device in now.devices.iter().filter(|device| before.device(&key(device)).is_none()) {
-        tracing::info!(device = key(device), ids = ?device.offered.ids, "a device came");
+        tracing::info!(device = key(device), ids = ?device.offered.ids, "device connected");
     }
     for device in before.devices.iter().filter(|device| now.device(&key(device)).is_none()) {
-        tracing::info!(device = key(device), ids = ?device.offered.ids, "a device went");
+        tracing::info!(device = key(device), ids = ?device.offered.ids, "device disconnected");
     }
     let troubles = |vitals: &Vitals| (vitals.undervoltage, vitals.throttled);
     if troubles(&before.vitals) != troubles(&now.vitals) {
@@ -198,7 +199,7 @@ fn log_changes(before: &Hardware, now: &Hardware) {
             undervoltage = word(undervoltage),
             throttled = word(throttled),
             temperature_c = now.vitals.temperature_c,
-            "this machine's supply or cooling"
+            "power supply or thermal status changed"
         );
     }
 }

@@ -13,12 +13,13 @@ const STORAGE: &str = "08";
 const DEPTH_MAX: usize = 8;
 /// Character devices of one device at most.
 const NODES_MAX: usize = 64;
-/// Raw access to a disk or network card, which the machine itself may use: no task gets these.
+/// Device nodes for raw access to a disk or network interface that the host may be using. Tasks
+/// never get these.
 const RAW: [&str; 3] = ["bus/", "bsg/", "sg"];
 /// `type` of an 8250 port that does not exist.
 const NO_UART: &str = "0";
 
-/// A device of this machine.
+/// A device of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Device {
     pub offered: OfferedDevice,
@@ -127,7 +128,7 @@ fn hardware_name(path: &Path) -> Option<String> {
 }
 
 /// The character devices of a USB device and of its drivers, but not of another device that is
-/// plugged into it. Gives whether there is a disk or a network card among them.
+/// plugged into it. Returns whether there is a disk or a network card among them.
 fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<Node>) -> bool {
     nodes.extend(node(directory).filter(|_| nodes.len() < NODES_MAX));
     if depth == 0 {
@@ -136,7 +137,7 @@ fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<Node>) -> bool {
     // The interface's class counts too: its driver is there a moment before the disk.
     let mut machines = text(&directory.join("bInterfaceClass")).as_deref() == Some(STORAGE);
     for child in entries(directory) {
-        // Links are not followed: they lead to drivers, subsystems and the parent.
+        // Symlinks point to drivers, subsystems and the parent, so they are not followed.
         let link = child.symlink_metadata().is_ok_and(|meta| meta.is_symlink());
         if link || child.join("idVendor").exists() {
             continue;
@@ -162,7 +163,7 @@ fn node(directory: &Path) -> Option<Node> {
     Some(Node { name: name.into(), major: major.parse().ok()?, minor: minor.parse().ok()? })
 }
 
-/// Whether this is one of the 64 virtual consoles, which are most of the list: `tty7`.
+/// Returns whether this is one of the 64 virtual consoles, which are most of the list: `tty7`.
 fn is_screen(port: &str) -> bool {
     port.strip_prefix("tty").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
 }
@@ -176,7 +177,7 @@ fn rank(name: &str) -> u8 {
     }
 }
 
-/// Whether the text can be used in a label.
+/// Returns whether the text can be used in a label.
 fn is_plain(text: &str) -> bool {
     let fits = !text.is_empty() && text.len() <= 64;
     fits && text.chars().all(|c| c.is_ascii_graphic() && !",=".contains(c))

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// Most entries that are read in one directory.
+/// Maximum number of entries that are read in one directory.
 const ENTRIES_MAX: usize = 1024;
 
 pub(super) struct Sysfs {
@@ -26,8 +26,8 @@ impl Sysfs {
     }
 }
 
-/// Directories in a directory, and links, in order of their names. Sysfs has links to directories
-/// only, so that none of them needs a look of its own.
+/// Returns the subdirectories and symlinks of a directory, sorted by name. Symlinks in sysfs always
+/// point to directories, so they need no extra stat.
 pub(super) fn entries(directory: &Path) -> Vec<PathBuf> {
     let Ok(found) = std::fs::read_dir(directory) else { return Vec::new() };
     let listed = found.flatten().take(ENTRIES_MAX);

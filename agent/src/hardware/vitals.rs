@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// Raspberry Pi: the firmware reports here, as bits, what it had to do.
 const PI_THROTTLED: &str = "devices/platform/soc/soc:firmware/get_throttled";
-/// Bits for the present; the same bits 16 higher stand for the time since the machine started.
+/// Bits for the present; the same bits 16 higher stand for the time since the host started.
 const PI_UNDERVOLTAGE: u32 = 1 << 0;
 /// Frequency capped, throttled, soft temperature limit.
 const PI_SLOWED: u32 = 1 << 1 | 1 << 2 | 1 << 3;
@@ -89,8 +89,8 @@ fn cpu_throttled(sysfs: &Sysfs) -> Option<Trouble> {
     (!counts.is_empty()).then_some(if any { Trouble::Earlier } else { Trouble::Never })
 }
 
-/// The wear that the most worn memory card reports: an estimate in steps of a tenth of its life, of
-/// which the upper end is used. Plain SD cards report none.
+/// Returns the wear of the most worn MMC device. Devices estimate wear in 10% steps, and the upper
+/// bound is used. Ordinary SD cards do not report wear.
 fn wear(sysfs: &Sysfs) -> Option<u8> {
     let cards = sysfs.list("block").into_iter().filter(|disk| name(disk).starts_with("mmcblk"));
     let estimates = cards.filter_map(|card| text(&card.join("device/life_time")));

@@ -1,8 +1,8 @@
-//! What the session with the leader exchanges about images: which are held here, and which nodes
-//! hold an image that is needed here.
+//! Image information exchanged with the leader: which images this node has, and which nodes have an
+//! image that it needs.
 //!
-//! Owns the questions that wait for an answer. A question is dropped with its caller; a new session
-//! asks all open ones again.
+//! Owns the pending queries. A query is dropped with its caller, and a new session resends all
+//! pending queries.
 
 use bramble_protocol::message::{HeldImage, Sighting};
 use std::collections::BTreeMap;
@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Longest wait for the leader's answer: the leader has it in memory.
+/// Maximum wait for the leader's response. The leader serves it from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// One question to the leader.
+/// A query to the leader for the nodes that have an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inquiry {
     pub number: u64,
@@ -48,7 +48,7 @@ impl Exchange {
         self.held.send_replace(Arc::new(images));
     }
 
-    /// Ask the leader which nodes hold an image; `None` when no leader answers.
+    /// Queries the leader for the nodes that have an image. Returns `None` if no leader responds.
     pub async fn who_holds(
         &self,
         reference: String,
@@ -70,18 +70,18 @@ impl Exchange {
         tokio::time::timeout(ANSWER_MAX, answered).await.ok()?.ok()
     }
 
-    /// Register a session that can ask the leader.
+    /// Registers a session that can ask the leader.
     pub fn attend(&self) -> Attending<'_> {
         self.asked().sessions += 1;
         Attending { exchange: self, told: 0 }
     }
 
-    /// Changes whenever a new question is waiting.
+    /// Returns a receiver that changes whenever a query is added.
     pub fn inquiries(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// Pass on the leader's answer. It is dropped when no caller waits for it any more.
+    /// Delivers the leader's response, or drops it if the caller is gone.
     pub fn answer(&self, number: u64, holders: Vec<Sighting>) {
         let waiting = self.asked().waiting.remove(&number);
         if let Some((_, answer)) = waiting {
@@ -94,7 +94,7 @@ impl Exchange {
     }
 }
 
-/// Removes a question when its caller no longer waits for the answer.
+/// Removes a query when its caller stops waiting.
 struct Forget<'a>(&'a Exchange, u64);
 
 impl Drop for Forget<'_> {
@@ -103,15 +103,15 @@ impl Drop for Forget<'_> {
     }
 }
 
-/// The questions that one session has to ask.
+/// Tracks which queries a session has sent.
 pub struct Attending<'a> {
     exchange: &'a Exchange,
-    /// Number of the last question that this session has asked.
+    /// Number of the last query that this session sent.
     told: u64,
 }
 
 impl Attending<'_> {
-    /// The questions this session has not asked yet.
+    /// Returns the queries that this session has not sent yet.
     pub fn unasked(&mut self) -> Vec<Inquiry> {
         let asked = self.exchange.asked();
         let unasked = asked.waiting.range(self.told + 1..).map(|(_, (inquiry, _))| inquiry.clone());

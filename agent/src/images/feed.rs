@@ -36,7 +36,7 @@ pub(super) struct Notes(mpsc::Sender<String>);
 
 impl Notes {
     pub(super) fn send(&self, line: String) {
-        // The work continues even if nobody reads its progress any more.
+        // The work continues even if nobody reads its progress anymore.
         let _ = self.0.blocking_send(line);
     }
 }
@@ -49,7 +49,7 @@ impl Read for Feed {
                 Some(Piece::End) => self.ended = true,
                 Some(Piece::Failed(error)) => return Err(error),
                 None => {
-                    let text = "the sender went away in the middle";
+                    let text = "the sender disconnected before the end of the stream";
                     return Err(io::Error::new(io::ErrorKind::ConnectionAborted, text));
                 }
             }

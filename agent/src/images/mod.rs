@@ -1,8 +1,8 @@
-//! The images of this machine: finds or fetches the files for a task's image reference.
+//! The node's image store: finds or fetches the files for a task's image reference.
 //!
-//! Decides whether an image comes from this machine, from another node or from a registry, and
-//! fetches each reference only once however many tasks wait for it. `image-tools` unpacks, verifies
-//! and stores; whatever blocks runs on threads made for it. Never starts a container.
+//! Chooses between the local store, another node and a registry, and fetches each reference once no
+//! matter how many tasks wait for it. `image-tools` unpacks, verifies and stores images; blocking
+//! work runs on blocking threads. Never starts a container.
 
 mod exchange;
 mod feed;
@@ -40,10 +40,10 @@ const WORD_EVERY: Duration = Duration::from_secs(60);
 /// Layers given to a caller count as used for this time, even if no container uses them yet.
 const LENT_FOR: Duration = Duration::from_secs(10 * 60);
 
-/// Where images may come from.
+/// Registry settings.
 #[derive(Clone, Debug, Default)]
 pub struct ImagesConfig {
-    /// Registries that are used over http, besides those on this machine: `host:port` or `host`.
+    /// Registries that are used over http, besides those on this node: `host:port` or `host`.
     pub insecure_registries: Vec<String>,
     /// Credentials as `docker login` writes them. `None` = anonymous.
     pub docker_config: Option<PathBuf>,
@@ -63,12 +63,12 @@ pub enum ImageError {
     Digest(#[from] DigestError),
     #[error(transparent)]
     Import(#[from] ImportError),
-    #[error("{}; {others} (`bramble load` brings one without a registry)", registry.reason())]
+    #[error("{}; {others} (use `bramble load` to load an image without a registry)", registry.reason())]
     Nowhere { registry: Box<ImageError>, others: String },
     /// Another task's pull, for which this one waited, failed with this error.
     #[error(transparent)]
     Shared(Arc<ImageError>),
-    #[error("image work was stopped, since the program ends")]
+    #[error("the image operation was cancelled because bramble is shutting down")]
     Stopped,
 }
 
@@ -110,7 +110,7 @@ pub struct ImageOnDisk {
     pub owners: Vec<DirectoryOwner>,
 }
 
-/// All images of this machine. One per data directory.
+/// All images of this node. One per data directory.
 pub struct Images {
     store: Arc<Store>,
     index_copy: Arc<Mutex<SpareCopy>>,
@@ -162,7 +162,7 @@ impl Images {
         let _ = self.neighbours.set(Neighbours::new(links, own, Arc::clone(&self.exchange)));
     }
 
-    /// What the session with the leader exchanges about images.
+    /// Returns the image information that is exchanged with the leader.
     pub fn exchange(&self) -> &Arc<Exchange> {
         &self.exchange
     }
@@ -210,8 +210,8 @@ impl Images {
                 return self.local(&reference).await.map(|now| now.unwrap_or(image));
             }
             progress(format!(
-                "warning: a later image was loaded as {reference}, and no node gives it: the one that \
-                 is here is used"
+                "warning: a newer image was loaded as {reference}, but no node can provide \
+                 it; using the local image"
             ));
             return Ok(image);
         }
@@ -232,8 +232,8 @@ impl Images {
             (Ok(()), Some(image)) => Ok(image),
             (Err(error), Some(image)) => {
                 let reason = error.reason();
-                tracing::warn!(image = %reference, %reason, "pull failed: the image here is used");
-                progress(format!("warning: {reason}; the image that is here is used"));
+                tracing::warn!(image = %reference, %reason, "pull failed, using the local image");
+                progress(format!("warning: {reason}; using the local image"));
                 Ok(image)
             }
             (Err(error), None) => Err(error),
@@ -255,8 +255,8 @@ impl Images {
         }
     }
 
-    /// Replaces an older image of this name by the one that the cluster means, loaded while this
-    /// machine was off. Gives whether a node had it.
+    /// Replaces an outdated local image with the version that the cluster expects, which was loaded
+    /// while this node was offline. Returns whether any node had it.
     async fn renew(
         &self,
         reference: &ImageReference,
@@ -283,7 +283,7 @@ impl Images {
         self.renew(&reference.parse()?, digests, &drop::<String>).await
     }
 
-    /// Removes images by name. Gives the names that existed.
+    /// Removes images by name. Returns the names that existed.
     ///
     /// # Errors
     /// A name is invalid, or the index cannot be written.
@@ -309,10 +309,10 @@ impl Images {
         in_use.extend(self.lent().iter().flat_map(|(_, layers)| layers.iter().cloned()));
         match self.store.sweep(&in_use) {
             Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "image content that nothing names was removed"),
+            Ok(removed) => tracing::info!(removed, "garbage-collected unreferenced image content"),
             Err(error) => {
                 let error: &dyn Error = &error;
-                tracing::warn!(error, "unused image content stays");
+                tracing::warn!(error, "failed to remove unused image content");
             }
         }
     }
@@ -323,12 +323,13 @@ impl Images {
         lent
     }
 
-    /// Loads all images of an archive (`docker save` or OCI layout, packed or not), or none.
+    /// Atomically loads all images from an archive (`docker save` or OCI layout, optionally
+    /// compressed).
     ///
     /// Leaves nothing behind if the future is dropped.
     ///
     /// # Errors
-    /// [`ImageError::Archive`] names what is wrong with the archive.
+    /// [`ImageError::Archive`] describes what is wrong with the archive.
     pub async fn load<R: AsyncRead>(
         &self,
         reader: R,
@@ -356,7 +357,7 @@ impl Images {
         Ok(parts.map(|parts| source::told(parts, own)))
     }
 
-    /// Opens a blob of this machine; gives its size too.
+    /// Opens a blob of this node; returns its size too.
     ///
     /// # Errors
     /// When the digest is invalid, or the blob exists and cannot be read.
@@ -401,7 +402,7 @@ impl Images {
         if fetched {
             if force_pull {
                 let reason = error.reason();
-                progress(format!("warning: {reason}; the image of another node is used"));
+                progress(format!("warning: {reason}; using the image from another node"));
             }
             return Ok(());
         }
@@ -446,7 +447,7 @@ impl Images {
     }
 }
 
-/// Whether an image is the one that the cluster means by its name.
+/// Returns whether an image has one of the digests that the cluster expects, if it expects any.
 fn is_meant(image: &ImageOnDisk, digests: &[String]) -> bool {
     digests.is_empty() || digests.iter().any(|digest| image.digests.contains(digest))
 }

@@ -1,8 +1,8 @@
-//! Images from other nodes of the cluster.
+//! Fetches images from other nodes of the cluster.
 //!
-//! Decides which nodes to ask, in which order, and which not to ask again for a while. The leader
-//! knows which nodes hold an image; without a leader, the known nodes are asked directly. One node
-//! at a time sends blobs; if it fails, the next one sends only what is still missing.
+//! Decides which nodes to query, in which order, and which to ban temporarily. The leader knows
+//! which nodes have an image; without a leader, the known nodes are queried directly. Blobs come
+//! from one node at a time. If that node fails, the next node sends only what is still missing.
 
 use super::exchange::Exchange;
 use super::source::{Offered, PeerSource, ask};
@@ -19,18 +19,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Most nodes that are asked when no leader says which of them hold an image.
+/// Maximum number of nodes that are asked when no leader says which of them hold an image.
 const ASKED_MAX: usize = 64;
 /// Nodes asked at the same time.
 const ASKED_AT_ONCE: usize = 16;
-/// How often all holders may be busy before the fetch fails, and the pause between two tries.
+/// Maximum attempts while all holders are busy.
 const TURNS_MAX: u32 = 30;
 const TURN_PAUSE: Duration = Duration::from_secs(2);
 /// Time for which a node is not asked again for an image that it sent with wrong content.
 const SHUN_FOR: Duration = Duration::from_secs(10 * 60);
 /// Remembered pairs of node and wrong image; the oldest are forgotten.
 const SHUNNED_MAX: usize = 256;
-/// Most nodes named in an error.
+/// Maximum number of nodes named in an error.
 const NAMED_MAX: usize = 4;
 
 /// The other nodes as sources of images.
@@ -47,7 +47,7 @@ pub(super) struct Tried {
     /// Whether anything could be asked, if only the leader.
     pub asked: bool,
     nodes: BTreeSet<NodeId>,
-    /// How many of the nodes did not say whether they hold the image.
+    /// Number of nodes that did not respond.
     mute: usize,
     failures: Vec<String>,
 }
@@ -57,10 +57,10 @@ impl Tried {
     pub(super) fn line(&self) -> Option<String> {
         let mute = match self.mute {
             0 => String::new(),
-            mute => format!(" ({mute} did not answer)"),
+            mute => format!(" ({mute} did not respond)"),
         };
         if self.failures.is_empty() {
-            return self.asked.then(|| format!("no other node gives the image{mute}"));
+            return self.asked.then(|| format!("no other node can provide the image{mute}"));
         }
         let named = self.failures.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join("; ");
         let more = match self.failures.len().saturating_sub(NAMED_MAX) {
@@ -89,12 +89,12 @@ impl Neighbours {
         Self { links, own, exchange, shunned: Mutex::default() }
     }
 
-    /// Fetch an image from a node that holds it, found through the leader or, without one, by
-    /// asking the nodes themselves; with `digests`, only an image with one of these. Gives whether
-    /// it is here now.
+    /// Fetches an image from a node that holds it, found through the leader or, without one, by
+    /// asking the nodes themselves; with `digests`, only an image with one of these. Returns
+    /// whether it is here now.
     ///
     /// # Errors
-    /// Only for faults of this machine; failures of other nodes are recorded in `tried`.
+    /// Only for faults of this node; failures of other nodes are recorded in `tried`.
     pub(super) async fn fetch(
         &self,
         store: &Arc<Store>,
@@ -106,8 +106,8 @@ impl Neighbours {
         self.from(Whom::Told, store, (reference, digests), tried, progress).await
     }
 
-    /// Fetch an image from any known node that was not tried yet: the leader's list may be a moment
-    /// old.
+    /// Fetches an image from any known node that was not tried yet: the leader's list may be a
+    /// moment old.
     ///
     /// # Errors
     /// As [`Neighbours::fetch`].
@@ -177,10 +177,10 @@ impl Neighbours {
             }
             let Some(name) = busy else { break };
             if turn == TURNS_MAX {
-                tried.failures.push(format!("{name}: is busy with others"));
+                tried.failures.push(format!("{name}: busy serving other nodes"));
                 break;
             }
-            progress(format!("{reference}: waiting for a turn at {name}"));
+            progress(format!("{reference}: waiting for {name}, which is busy"));
             tokio::time::sleep(TURN_PAUSE).await;
         }
         Ok(false)
@@ -198,17 +198,17 @@ impl Neighbours {
         match &brought {
             Ok(image) => {
                 let image = &image.reference;
-                tracing::info!(image, node = %name, "an image was fetched from a node");
+                tracing::info!(image, node = %name, "fetched image from peer");
             }
             Err(error) => {
                 let error: &dyn Error = error;
-                tracing::info!(node = %name, error, "an image was not to be had from a node");
+                tracing::info!(node = %name, error, "failed to fetch image from peer");
             }
         }
         brought.map(drop)
     }
 
-    /// The holders that the leader names; if no leader answers, all known nodes.
+    /// Returns the holders that the leader lists, or all known nodes if no leader responds.
     async fn told(&self, reference: &ImageReference, tried: &mut Tried) -> Vec<NodeId> {
         let digest = reference.digest().map(ToString::to_string);
         let Some(holders) = self.exchange.who_holds(reference.to_string(), digest).await else {
@@ -225,7 +225,7 @@ impl Neighbours {
         seen.into_iter().map(|seen| seen.node_id).take(ASKED_MAX).collect()
     }
 
-    /// Ask nodes for the parts of their image; the node with the newest image comes first, nodes
+    /// Asks nodes for the parts of their image; the node with the newest image comes first, nodes
     /// with equally old ones stay in the order of `candidates`.
     async fn offers(
         &self,
@@ -250,7 +250,7 @@ impl Neighbours {
                 Ok(offered) => offers.extend(offered),
                 Err(error) => {
                     let error: &dyn Error = &error;
-                    tracing::debug!(%node, error, "a node was not asked for an image");
+                    tracing::debug!(%node, error, "failed to query peer for image");
                     tried.mute += 1;
                 }
             }

@@ -40,7 +40,7 @@ impl Pulls {
         let mut last = match slot.last.try_lock() {
             Ok(last) => last,
             Err(_) => {
-                progress(format!("{reference}: waiting for a pull under way"));
+                progress(format!("{reference}: waiting for a pull in progress"));
                 slot.last.lock().await
             }
         };

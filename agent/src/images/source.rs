@@ -1,4 +1,4 @@
-//! One other node as the source of an image: its answers, and streams of its blobs.
+//! Client for fetching an image's metadata and blobs from one peer node.
 
 use bramble_core::model::NodeId;
 use bramble_net::{Alpn, FrameError, LinkError, Links, read_frame_within, write_frame};
@@ -12,22 +12,22 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::timeout;
 
-/// Longest wait for an answer. A busy node answers that it is busy after a quarter of this time.
+/// Maximum wait for a response. A busy node reports that it is busy after a quarter of this time.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// Longest time to reach a node and get its list of parts.
+/// Maximum time to reach a node and get its list of parts.
 const ASK_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub(super) enum AskError {
     #[error(transparent)]
     Link(#[from] LinkError),
-    #[error("a frame")]
+    #[error("failed to exchange a frame")]
     Frame(#[from] FrameError),
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     Late,
-    #[error("answers {0}")]
+    #[error("the peer responded: {0}")]
     Answer(String),
-    #[error("names a digest that is none")]
+    #[error("the peer sent an invalid digest")]
     Digest(#[from] DigestError),
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Offered {
     pub parts: Parts,
 }
 
-/// Ask a node for the parts of an image; `None` when the node does not hold it.
+/// Asks a node for the parts of an image; `None` when the node does not hold it.
 pub(super) async fn ask(
     links: &Links,
     node: &NodeId,
@@ -53,9 +53,9 @@ pub(super) async fn ask(
             Ok(Some(Offered { node: node.clone(), name, parts: parts(image)? }))
         }
         PeerReply::NotHeld | PeerReply::NotUnderstood => Ok(None),
-        PeerReply::Busy => Err(AskError::Answer("that it is busy".into())),
+        PeerReply::Busy => Err(AskError::Answer("busy".into())),
         PeerReply::Failed(reason) => Err(AskError::Answer(reason)),
-        PeerReply::Blob { .. } => Err(AskError::Answer("something else than asked".into())),
+        PeerReply::Blob { .. } => Err(AskError::Answer("unexpected response type".into())),
     }
 }
 
@@ -66,7 +66,7 @@ async fn request_of(
 ) -> Result<(PeerReply, RecvStream), AskError> {
     let (mut send, mut receive) = links.open(node, Alpn::Peer).await?;
     write_frame(&mut send, request).await?;
-    // If this fails, the missing answer gives the better error.
+    // If this fails, the missing response produces a more useful error below.
     let _ = send.finish();
     let reply = read_frame_within(&mut receive, PEER_REPLY_BYTES_MAX).await?;
     let reply = reply.ok_or_else(|| LinkError::NoAnswer(node.clone()))?;

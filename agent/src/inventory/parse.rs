@@ -18,11 +18,11 @@ pub struct ResourceOverrides {
 pub enum ParseError {
     #[error("'{0}' is not of the form name:value")]
     NotAPair(String),
-    #[error("'{0}' is given twice")]
+    #[error("'{0}' is specified more than once")]
     Twice(String),
-    #[error("resource '{0}' is not known; there are cpus, mem, disk, gpus and ports")]
+    #[error("unknown resource '{0}'. Use cpus, mem, disk, gpus or ports")]
     UnknownResource(String),
-    #[error("{name} '{value}' is not a number of at least 0 with at most 3 decimals")]
+    #[error("{name} '{value}' must be a non-negative number with at most 3 decimals")]
     BadAmount { name: String, value: String },
     #[error("gpus '{0}' is not a whole number")]
     BadGpus(String),
@@ -32,7 +32,7 @@ pub enum ParseError {
     EmptyRange { begin: u16, end: u16 },
 }
 
-/// Read `cpus:2;mem:1024;disk:10240;ports:[31000-32000]`; mem and disk in MiB.
+/// Reads `cpus:2;mem:1024;disk:10240;ports:[31000-32000]`; mem and disk in MiB.
 ///
 /// # Errors
 /// Names the wrong part and the expected form.
@@ -58,7 +58,7 @@ pub fn parse_resources(text: &str) -> Result<ResourceOverrides, ParseError> {
     Ok(said)
 }
 
-/// Read `rack:1;zone:a`.
+/// Reads `rack:1;zone:a`.
 ///
 /// # Errors
 /// Names the wrong part.
@@ -166,13 +166,14 @@ mod tests {
         let cases = [
             ("cpus", "'cpus' is not of the form name:value"),
             ("cpus:", "'cpus:' is not of the form name:value"),
-            ("cpus:1;cpus:2", "'cpus' is given twice"),
-            ("ram:4", "resource 'ram' is not known; there are cpus, mem, disk, gpus and ports"),
-            ("cpus:-1", "cpus '-1' is not a number of at least 0 with at most 3 decimals"),
-            ("cpus:1e3", "cpus '1e3' is not a number of at least 0 with at most 3 decimals"),
-            ("mem:1.0001", "mem '1.0001' is not a number of at least 0 with at most 3 decimals"),
+            ("cpus:1;cpus:2", "'cpus' is specified more than once"),
+            ("ram:4", "unknown resource 'ram'. Use cpus, mem, disk, gpus or ports"),
+            ("cpus:-1", "cpus '-1' must be a non-negative number with at most 3 decimals"),
+            ("cpus:1e3", "cpus '1e3' must be a non-negative number with at most 3 decimals"),
+            ("mem:1.0001", "mem '1.0001' must be a non-negative number with at most 3 decimals"),
             ("mem:18446744073709551615", {
-                "mem '18446744073709551615' is not a number of at least 0 with at most 3 decimals"
+                "mem '18446744073709551615' must be a non-negative number with at most 3 \
+                 decimals"
             }),
             ("gpus:0.5", "gpus '0.5' is not a whole number"),
             ("ports:1-2", "ports '1-2' are not of the form [31000-32000,33000-33010]"),

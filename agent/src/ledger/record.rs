@@ -25,7 +25,7 @@ pub(super) const KEY_GENERATION: &[u8] = b"g";
 const PART_BYTES: usize = 2;
 const SEQUENCE_BYTES: usize = 4;
 
-/// What the agent must know about a task after a restart.
+/// Per-task state that must survive an agent restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskFacts {
     /// Sequence of the task's last report; numbers are never used twice.
@@ -37,9 +37,9 @@ pub struct TaskFacts {
     pub running_since_ms: Option<u64>,
     /// Id of the boot in which the task was started.
     pub boot_id: String,
-    /// Why it was told to stop, where that is worth telling.
+    /// Why the agent stopped the task, if that is worth reporting.
     pub stop_reason: Option<StopReason>,
-    /// Where its probes stood when that was last told.
+    /// Probe state as of the last report.
     #[serde(default)]
     pub probes: Option<ProbeReport>,
     /// For a pod: state of its containers when last reported.
@@ -48,13 +48,13 @@ pub struct TaskFacts {
     /// The size that the task was given last, or could not be given.
     #[serde(default)]
     pub size: Option<SizeReport>,
-    /// The task has run at least once: its image and files are on this machine.
+    /// The task has run at least once: its image and files are on this node.
     #[serde(default)]
     pub ran: bool,
-    /// How often this agent has started the task again by itself.
+    /// Number of times that this agent has restarted the task locally.
     #[serde(default)]
     pub restarts: u32,
-    /// The end that was reported last, also if the task was started again after it.
+    /// The last reported exit, even if the task has been restarted since.
     #[serde(default)]
     pub last_end: String,
 }

@@ -18,7 +18,7 @@ const SYNC_MS_MAX: u64 = 12;
 pub struct Paper(Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>);
 
 impl Paper {
-    /// Open the ledger, as [`Ledger::open`] does in a directory. Needs a runtime.
+    /// Opens the ledger, as [`Ledger::open`] does in a directory. Needs a runtime.
     ///
     /// # Errors
     /// The content is one that this version does not understand.
@@ -29,7 +29,7 @@ impl Paper {
         Ok((Ledger { requests: Some(Requests::Task(sender)), thread: None }, contents))
     }
 
-    /// Read the whole content.
+    /// Reads the whole content.
     ///
     /// # Errors
     /// As [`Paper::open`].

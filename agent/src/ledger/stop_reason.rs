@@ -1,16 +1,16 @@
-//! Why an agent stopped a task by itself.
+//! Reasons for which the agent stops a task on its own initiative.
 
 use serde::{Deserialize, Serialize};
 
-/// What users read of a task that `bramble down` stopped.
+/// User-facing message for a task stopped by `bramble down`.
 pub const WENT_DOWN: &str = "node went down";
-/// What users read of a task whose app does not want to run without a master.
+/// User-facing message for a task whose app does not allow running while disconnected.
 pub const CUT_OFF: &str = "stopped: no master could be reached for longer than the app bears";
 
-/// Why an agent stopped a task, where users are told more than the exit code.
+/// Why the agent stopped a task, for cases in which the exit code is not enough.
 ///
-/// The ledger holds the text that users read, as its first format does: a later change of these
-/// texts has to go on reading the ones above.
+/// The ledger stores the user-facing text, as its first format did. If these texts change, the ones
+/// above must still be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum StopReason {
@@ -23,7 +23,7 @@ pub enum StopReason {
 }
 
 impl StopReason {
-    /// What users read.
+    /// Returns the user-facing message.
     pub fn text(&self) -> &str {
         match self {
             StopReason::WentDown => WENT_DOWN,

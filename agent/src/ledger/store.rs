@@ -165,7 +165,7 @@ impl Store {
         Ok(gathered)
     }
 
-    /// Remove every part of a record, on disk and among the writes collected so far.
+    /// Removes every part of a record, on disk and among the writes collected so far.
     fn remove(&self, gathered: &mut Gathered, prefix: &[u8]) -> Result<(), LedgerError> {
         let here = gathered.range_mut(prefix.to_vec()..);
         for (_, value) in here.take_while(|(key, _)| key.starts_with(prefix)) {
@@ -215,7 +215,7 @@ fn rebuild(
             return Ok(opened);
         }
     }
-    let source = if mirrored.is_some() { "its copy in memory" } else { "the leader" };
+    let source = if mirrored.is_some() { "its in-memory mirror" } else { "the leader" };
     tracing::error!(error = cause, kept_in = %aside.display(), "the ledger is damaged; rebuilding it from {source}");
     let _absent = std::fs::remove_dir_all(&aside);
     set_aside(&directory, &aside).map_err(io_error(&directory))?;

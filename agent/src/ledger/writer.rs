@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Most requests that share one fsync.
+/// Maximum number of requests that share one fsync.
 const GROUP_MAX: usize = 256;
 /// Pause before writes that must not be lost are tried again after a failure.
 const RETRY: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ impl Writer {
         Ok((Self { location, store: Some(store), kept: Vec::new() }, contents))
     }
 
-    /// Serve requests until every handle is dropped.
+    /// Serves requests until every handle is dropped.
     pub(super) fn serve(mut self, requests: &Receiver<Request>) {
         loop {
             let first = if self.kept.is_empty() {
@@ -59,7 +59,7 @@ impl Writer {
         }
     }
 
-    /// Write the kept changes, and `tried`.
+    /// Writes the pending changes together with `tried`.
     fn write(&mut self, tried: &[Change]) -> Result<(), LedgerError> {
         let mut store = match self.store.take() {
             Some(store) => store,

@@ -50,15 +50,15 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Write a check into the task's run directory.
+/// Writes a check into the task's run directory.
 pub(super) fn keep(task_dir: &Path, check: &HealthCheck) {
     let written = serde_json::to_vec(check).map_err(std::io::Error::other);
     if let Err(error) = written.and_then(|text| std::fs::write(place(task_dir), text)) {
-        tracing::warn!(%error, "an image's health check is not known after a restart");
+        tracing::warn!(%error, "failed to save the image's health check; it will be lost if the agent restarts");
     }
 }
 
-/// Read the check from the task's run directory, if there is one.
+/// Reads the check from the task's run directory, if there is one.
 pub(super) fn kept(task_dir: &Path) -> Option<HealthCheck> {
     serde_json::from_slice(&std::fs::read(place(task_dir)).ok()?).ok()
 }

@@ -10,7 +10,7 @@ use bramble_core::model::{Assignment, PodTask, TaskNetwork};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Fetch the files and images of each container, in the order of their definition.
+/// Fetches the files and images of each container, in the order of their definition.
 pub(super) async fn fetch(
     machine: &Machine,
     pod: &Assignment,
@@ -24,7 +24,7 @@ pub(super) async fn fetch(
     Ok(images)
 }
 
-/// Create every container of a pod; none runs yet. If one fails, all are removed.
+/// Creates every container of a pod; none runs yet. If one fails, all are removed.
 pub(super) async fn create(
     machine: &Machine,
     pod: &Assignment,
@@ -72,7 +72,7 @@ async fn create_all(
     Ok(())
 }
 
-/// Create the directories that containers of the pod share.
+/// Creates the directories that containers of the pod share.
 fn share<'a>(
     machine: &Machine,
     pod: &'a Assignment,

@@ -1,5 +1,4 @@
-//! Finds what an earlier agent process left on the machine: first each container, then the
-//! containers of a pod together.
+//! Recovers the containers left by a previous agent process, then groups them into pods.
 
 use super::{Machine, Made, bridge_ports, chain, clean_runtime};
 use crate::network::NetworkError;
@@ -22,14 +21,14 @@ enum Left {
 /// Addresses by task; `None`: the task could not be connected.
 type Addresses = BTreeMap<TaskId, Option<Ipv4Addr>>;
 
-/// Read every run directory; take over networks, and remove those that belong to no task.
+/// Reads every run directory; takes over networks, and removes those that belong to no task.
 pub(super) async fn recover(
     machine: &Machine,
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
 ) -> BTreeMap<TaskId, Found<Whole<Made>>> {
     let ids = machine.runtime.list().unwrap_or_else(|error| {
         let error: &dyn std::error::Error = &error;
-        tracing::error!(error, "the run directory cannot be read: running tasks are not adopted");
+        tracing::error!(error, "failed to read the run directory, cannot adopt running tasks");
         Vec::new()
     });
     let looks = ids.into_iter().map(|id| async {
@@ -60,13 +59,13 @@ async fn look(machine: &Machine, id: &str) -> Left {
         Ok(Adopted::Live(handle)) => Left::Live(handle),
         Ok(Adopted::Ended(record)) => Left::Ended(record),
         Ok(Adopted::Dead) => {
-            // Processes of the container may still run although its executor has ended.
+            // Processes of the container may still run although its executor has exited.
             clean_runtime(&machine.runtime, &TaskId::new(id)).await;
             Left::Dead
         }
         Err(error) => {
             let error: &dyn std::error::Error = &error;
-            tracing::warn!(task_id = id, error, "a run directory cannot be adopted");
+            tracing::warn!(task_id = id, error, "failed to adopt task from its run directory");
             Left::Dead
         }
     }
@@ -88,13 +87,13 @@ async fn adopt_networks<'a>(
         }
         match machine.network.adopt(&owner.task_id, handle.init().pid, ports).await {
             Ok(attached) => drop(addresses.insert(owner.task_id.clone(), Some(attached.ip))),
-            Err(error) => tell(task_id, &error, "a task's network was not found"),
+            Err(error) => tell(task_id, &error, "failed to adopt the task's network"),
         }
     }
     let connected: Vec<TaskId> = addresses.keys().cloned().collect();
     if let Err(error) = machine.network.prune(&connected).await {
         let error: &dyn std::error::Error = &error;
-        tracing::warn!(error, "networks of ended tasks stay");
+        tracing::warn!(error, "failed to remove the networks of exited tasks");
     }
     addresses
 }
@@ -110,7 +109,7 @@ async fn live(
     // This cannot collide with other claims: no task has claimed devices since the agent started.
     let held = owner.map_or(&[][..], |owner| &owner.spec.devices);
     if let Err(error) = machine.claims.claim(task_id, held) {
-        tracing::error!(%task_id, %error, "two tasks have one device");
+        tracing::error!(%task_id, %error, "device is claimed by two tasks");
     }
     let host_ports = owner.map(|owner| owner.spec.host_ports.clone()).unwrap_or_default();
     let mut made = machine.made(task_id, handle, host_ports);
@@ -122,7 +121,7 @@ async fn live(
             None => machine.connect(owner, &made.handle, ports).await.map_or_else(
                 |refusal| {
                     let message = refusal.message;
-                    tracing::error!(%task_id, message, "a task without network is given up");
+                    tracing::error!(%task_id, message, "failed to reconnect task to the network, stopping it");
                     None
                 },
                 Some,

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 /// Ranges that are divided among the agents of a cluster: each agent has the subnet with its
 /// number, in the first range that overlaps with no network of its host. So containers on different
-/// machines have different addresses.
+/// nodes have different addresses.
 const SHARED: [Subnet; 4] = [
     Subnet::literal([10, 228, 0, 0], 14),
     Subnet::literal([10, 156, 0, 0], 14),
@@ -41,13 +41,13 @@ const PREFIX_MIN: u8 = 8;
 
 #[derive(Debug, Error)]
 pub enum AddressError {
-    #[error("{0:?} is no IPv4 subnet of the form 172.31.240.0/20")]
+    #[error("{0:?} is not an IPv4 subnet of the form 172.31.240.0/20")]
     Syntax(String),
-    #[error("a subnet of prefix length {0} is not between {PREFIX_MIN} and {PREFIX_MAX}")]
+    #[error("prefix length {0} is not between {PREFIX_MIN} and {PREFIX_MAX}")]
     Prefix(u8),
     #[error("all {0} addresses of the bridge's subnet are in use")]
     Exhausted(u32),
-    #[error("every candidate subnet collides with a route of this host; give one explicitly")]
+    #[error("every candidate subnet overlaps a route of this host. Specify a subnet explicitly")]
     NoneFree,
 }
 
@@ -86,13 +86,13 @@ impl Subnet {
         Ipv4Addr::from(self.base + 1)
     }
 
-    /// Whether the two subnets have an address in common.
+    /// Returns whether the two subnets have an address in common.
     pub fn overlaps(&self, other: &Subnet) -> bool {
         let shorter = mask(self.prefix.min(other.prefix));
         self.base & shorter == other.base & shorter
     }
 
-    /// Whether the subnet contains `address`.
+    /// Returns whether the subnet contains `address`.
     pub fn contains(&self, address: Ipv4Addr) -> bool {
         u32::from(address) & mask(self.prefix) == self.base
     }
@@ -186,7 +186,7 @@ impl Addresses {
         Addresses { subnet, used, next }
     }
 
-    /// Take a free address.
+    /// Takes a free address.
     ///
     /// # Errors
     /// When all are in use.
@@ -202,12 +202,12 @@ impl Addresses {
         Err(AddressError::Exhausted(hosts))
     }
 
-    /// Mark an address that was found in use.
+    /// Marks an address that was found in use.
     pub fn mark(&mut self, address: Ipv4Addr) {
         self.used.insert(address);
     }
 
-    /// Release an address.
+    /// Releases an address.
     pub fn release(&mut self, address: Ipv4Addr) {
         self.used.remove(&address);
     }

@@ -24,21 +24,21 @@ const SUBNET_FILE: &str = "subnet";
 
 #[derive(Debug, Error)]
 pub enum BridgeError {
-    #[error("asking the kernel for the bridge")]
+    #[error("netlink request for the bridge failed")]
     Link(#[source] LinkError),
-    #[error("choosing a subnet")]
+    #[error("failed to choose a subnet")]
     Choose(#[source] AddressError),
-    #[error("the subnet {subnet} collides with {other}, which this host already reaches")]
+    #[error("subnet {subnet} overlaps {other}, which this host already uses")]
     Collides { subnet: Subnet, other: Subnet },
-    #[error("remembering the subnet in {}", path.display())]
+    #[error("failed to save the subnet to {}", path.display())]
     Remember {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("letting packets pass through this machine")]
+    #[error("failed to enable IP forwarding")]
     Forwarding(#[source] io::Error),
-    #[error("removing published ports")]
+    #[error("failed to remove published ports")]
     Unpublish(#[source] PublishError),
 }
 
@@ -61,7 +61,7 @@ impl Bridge {
         Ok(Links::open()?.index_of(name).await?.is_some())
     }
 
-    /// Find the bridge or create it, with the cluster's share of addresses if there is one.
+    /// Finds the bridge or creates it, with the cluster's share of addresses if there is one.
     ///
     /// # Errors
     /// When no subnet is free or the kernel refuses.
@@ -98,7 +98,7 @@ impl Bridge {
         self.addresses.lock().expect("no holder of this lock panics")
     }
 
-    /// Take a free address.
+    /// Takes a free address.
     ///
     /// # Errors
     /// When all are in use.
@@ -106,20 +106,20 @@ impl Bridge {
         self.addresses().take()
     }
 
-    /// Mark an address as used.
+    /// Marks an address as used.
     pub fn mark_address(&self, address: Ipv4Addr) {
         self.addresses().mark(address);
     }
 
-    /// Release an address.
+    /// Releases an address.
     pub fn release_address(&self, address: Ipv4Addr) {
         self.addresses().release(address);
     }
 
-    /// Connect a container's namespace; its interface has no address yet.
+    /// Connects a container's namespace; its interface has no address yet.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn connect(
         &self,
         task_id: &TaskId,
@@ -132,24 +132,24 @@ impl Bridge {
         self.links.finish_veth(veth, address).await
     }
 
-    /// Remove a task's veth, if it has one.
+    /// Removes a task's veth, if it has one.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn disconnect(&self, task_id: &TaskId) -> Result<(), LinkError> {
         self.links.remove(&veth_name(&self.name, task_id)).await
     }
 
-    /// Remove the veths of all tasks but these.
+    /// Removes the veths of all tasks but these.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn keep_veths(&self, live: &BTreeSet<&TaskId>) -> Result<(), LinkError> {
         let keep: BTreeSet<String> =
             live.iter().map(|task_id| veth_name(&self.name, task_id)).collect();
         for Veth { name, address, .. } in self.links.veths(self.index).await? {
             if !keep.contains(&name) {
-                tracing::info!(interface = name, ?address, "removing what a task left");
+                tracing::info!(interface = name, ?address, "removing stale veth interface");
                 self.links.remove(&name).await?;
                 if let Some(address) = address {
                     self.release_address(address);
@@ -159,10 +159,10 @@ impl Bridge {
         Ok(())
     }
 
-    /// Remove published ports and the bridge, unless a task is connected to it.
+    /// Removes published ports and the bridge, unless a task is connected to it.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn remove_if_empty(&self) -> Result<bool, BridgeError> {
         if !self.links.veths(self.index).await.map_err(BridgeError::Link)?.is_empty() {
             return Ok(false);
@@ -173,7 +173,8 @@ impl Bridge {
     }
 }
 
-/// Whether a bridge may keep its subnet: any subnet, if neither the user nor the cluster sets one.
+/// Returns whether a bridge may keep its subnet: any subnet, if neither the user nor the cluster
+/// sets one.
 pub(super) fn suits(subnet: Subnet, config: &NetworkConfig, share: Option<SubnetShare>) -> bool {
     match (config.subnet, share) {
         (Some(wish), _) => wish == subnet,
@@ -200,12 +201,12 @@ async fn find_or_make(
             let busy = !links.veths(index).await.map_err(BridgeError::Link)?.is_empty();
             if suits || busy {
                 if !suits {
-                    tracing::warn!(%subnet, "tasks hold the bridge to a subnet that it should change");
+                    tracing::warn!(%subnet, "cannot change the bridge's subnet while tasks are attached");
                 }
                 links.take_up(index).await.map_err(BridgeError::Link)?;
                 return Ok((index, subnet));
             }
-            tracing::info!(from = %subnet, "the bridge changes its subnet");
+            tracing::info!(from = %subnet, "changing the bridge's subnet");
             links.remove(name).await.map_err(BridgeError::Link)?;
             existing = None;
         }
@@ -222,7 +223,7 @@ async fn find_or_make(
     disable_ipv6(name);
     let configured = links.configure(index, subnet.gateway(), subnet.prefix()).await;
     configured.map_err(BridgeError::Link)?;
-    tracing::info!(bridge = name, %subnet, "the bridge is up");
+    tracing::info!(bridge = name, %subnet, "bridge is up");
     Ok((index, subnet))
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-/// Longest wait. A child process holds copies of all sockets of this one until it calls execve, so
+/// Maximum wait. A child process holds copies of all sockets of this one until it calls execve, so
 /// a port that was released just now may be in use a little longer.
 const FREE_MAX: Duration = Duration::from_secs(5);
 const TRY_AGAIN: Duration = Duration::from_millis(10);
 
-/// Repeat `attempt` while it fails because a port is `taken`, at most for that time.
+/// Retries `attempt` while `taken` says that the port is in use, for at most `FREE_MAX`.
 pub(super) async fn when_free<T, E, F>(
     taken: impl Fn(&E) -> bool,
     attempt: impl Fn() -> F,

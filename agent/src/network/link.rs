@@ -37,9 +37,9 @@ pub const INTERFACE_NAME_MAX: usize = 15;
 
 #[derive(Debug, Error)]
 pub enum LinkError {
-    #[error("opening a netlink socket")]
+    #[error("failed to open a netlink socket")]
     Socket(#[source] io::Error),
-    #[error("{operation} {name}")]
+    #[error("failed to {operation} {name}")]
     Netlink {
         operation: &'static str,
         name: String,
@@ -86,13 +86,12 @@ pub struct Veth {
 #[derive(Clone, Debug)]
 pub struct Links {
     handle: Handle,
-    /// Held while the kernel lists something: it answers EBUSY to a second listing on the same
-    /// socket.
+    /// Held during a netlink dump, because a second dump on the same socket fails with EBUSY.
     listing: Arc<Mutex<()>>,
 }
 
 impl Links {
-    /// Open a socket. Must be called inside a tokio runtime.
+    /// Opens a socket. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// When the kernel refuses the socket.
@@ -113,7 +112,7 @@ impl Links {
             Err(rtnetlink::Error::NetlinkError(e)) if e.raw_code() == -nix::libc::ENODEV => {
                 Ok(None)
             }
-            Err(error) => Err(netlink("looking for", name)(error)),
+            Err(error) => Err(netlink("look up", name)(error)),
             Ok(link) => Ok(link.map(|link| link.header.index)),
         }
     }
@@ -121,26 +120,26 @@ impl Links {
     async fn links(&self) -> Result<Vec<LinkMessage>, LinkError> {
         let _turn = self.listing.lock().await;
         let links = self.handle.link().get().execute().try_collect();
-        links.await.map_err(netlink("listing", "interfaces"))
+        links.await.map_err(netlink("list", "interfaces"))
     }
 
-    /// Create the bridge, without an address and down.
+    /// Creates the bridge, without an address and down.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn create_bridge(&self, name: &str, address: Ipv4Addr) -> Result<u32, LinkError> {
         // Without a hardware address of its own the bridge would use the lowest one of its ports.
         let bridge =
             LinkMessageBuilder::<LinkBridge>::new(name).address(hardware_address(address)).build();
         let added = self.handle.link().add(bridge).execute().await;
-        added.map_err(netlink("creating the bridge", name))?;
+        added.map_err(netlink("create the bridge", name))?;
         self.index_of(name).await?.ok_or_else(|| LinkError::NoBridge(name.to_string()))
     }
 
-    /// Give an interface an address (replacing the same one) and set it up.
+    /// Gives an interface an address (replacing the same one) and sets it up.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn configure(
         &self,
         index: u32,
@@ -148,27 +147,27 @@ impl Links {
         prefix: u8,
     ) -> Result<(), LinkError> {
         let add = self.handle.address().add(index, IpAddr::V4(address), prefix);
-        add.replace().execute().await.map_err(netlink("setting the address", address))?;
+        add.replace().execute().await.map_err(netlink("set the address", address))?;
         self.take_up(index).await
     }
 
-    /// Set an interface up.
+    /// Sets an interface up.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn take_up(&self, index: u32) -> Result<(), LinkError> {
         let up = LinkUnspec::new_with_index(index).up().build();
-        self.handle.link().change(up).execute().await.map_err(netlink("taking up", index))
+        self.handle.link().change(up).execute().await.map_err(netlink("bring up interface", index))
     }
 
-    /// Make `gateway` the default route.
+    /// Makes `gateway` the default route.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn route_by(&self, gateway: Ipv4Addr) -> Result<(), LinkError> {
         let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build();
         let add = self.handle.route().add(route).replace().execute().await;
-        add.map_err(netlink("routing by", gateway))
+        add.map_err(netlink("add a default route via", gateway))
     }
 
     /// The IPv4 address of an interface, if it has one.
@@ -192,7 +191,7 @@ impl Links {
             .execute()
             .try_collect()
             .await
-            .map_err(netlink("listing", "addresses"))?;
+            .map_err(netlink("list", "addresses"))?;
         let of = |attributes: &[AddressAttribute]| {
             attributes.iter().find_map(|attribute| match attribute {
                 AddressAttribute::Local(IpAddr::V4(address)) => Some(*address),
@@ -228,12 +227,12 @@ impl Links {
             .execute()
             .try_collect()
             .await
-            .map_err(netlink("listing", "routes"))?;
+            .map_err(netlink("list", "routes"))?;
         networks.extend(routes.iter().filter_map(|route| destination(route, except)));
         Ok(networks)
     }
 
-    /// Create a veth pair: one end is a port of the bridge, the other is `eth0` in the network
+    /// Creates a veth pair: one end is a port of the bridge, the other is `eth0` in the network
     /// namespace `namespace`; the host's end is down.
     ///
     /// # Errors
@@ -256,27 +255,27 @@ impl Links {
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
             .build();
         let added = self.handle.link().add(veth).execute().await;
-        added.map_err(netlink("creating the veth", name))?;
+        added.map_err(netlink("create the veth", name))?;
         self.index_of(name).await?.ok_or_else(|| LinkError::NoBridge(name.to_string()))
     }
 
-    /// Store the container's address in the alias of its host end (a port of the bridge) and set it
-    /// up.
+    /// Stores the container's address in the alias of its host end (a port of the bridge) and sets
+    /// it up.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn finish_veth(&self, index: u32, address: Ipv4Addr) -> Result<(), LinkError> {
         let change = LinkUnspec::new_with_index(index)
             .alias(format!("{ALIAS_PREFIX}{address}"))
             .up()
             .build();
         let changed = self.handle.link().change(change).execute().await;
-        changed.map_err(netlink("taking up the veth of", address))?;
-        // With br_netfilter (Docker loads it), a container that connects to its own published port
-        // gets the answer through the bridge port on which the request came.
+        changed.map_err(netlink("bring up the veth of", address))?;
+        // With br_netfilter (which Docker loads), a container that connects to its own published
+        // port receives the response on the same bridge port that carried the request.
         let reflect = LinkBridgePort::new(index).hairpin(true).build();
         let reflected = self.handle.link().set_port(reflect).execute().await;
-        reflected.map_err(netlink("setting hairpin mode on the veth of", address))
+        reflected.map_err(netlink("set hairpin mode on the veth of", address))
     }
 
     /// The tasks' veth ends among the bridge's ports.
@@ -288,21 +287,21 @@ impl Links {
         Ok(links.iter().filter_map(|link| veth_on(link, bridge)).collect())
     }
 
-    /// Remove an interface; one that does not exist is fine.
+    /// Removes an interface; one that does not exist is fine.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn remove(&self, name: &str) -> Result<(), LinkError> {
         // The interface may disappear in between, with its namespace or with the other end.
         let Some(index) = self.index_of(name).await? else { return Ok(()) };
         match self.handle.link().del(index).execute().await {
             Err(rtnetlink::Error::NetlinkError(e)) if e.raw_code() == -nix::libc::ENODEV => Ok(()),
-            other => other.map_err(netlink("removing", name)),
+            other => other.map_err(netlink("remove", name)),
         }
     }
 }
 
-/// Turn IPv6 off on an interface of the host: a link-local address there would only cause traffic
+/// Turns IPv6 off on an interface of the host: a link-local address there would only cause traffic
 /// (router solicitations, multicast DNS) and make containers reachable past the published ports.
 pub fn disable_ipv6(name: &str) {
     let path = Path::new("/proc/sys/net/ipv6/conf").join(name).join("disable_ipv6");
@@ -310,7 +309,7 @@ pub fn disable_ipv6(name: &str) {
         Ok(()) => {}
         // A kernel without IPv6 has nothing to turn off.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(interface = name, %error, "IPv6 stays on"),
+        Err(error) => tracing::warn!(interface = name, %error, "failed to disable IPv6"),
     }
 }
 

@@ -42,21 +42,21 @@ const NAMESPACES_MAX: usize = 8;
 #[derive(Debug, Error)]
 pub enum NetworkError {
     #[error(
-        "{0:?} cannot name a bridge: 1 to {max} letters, digits, '-', '_' or '.'",
+        "invalid bridge name {0:?}: use 1 to {max} letters, digits, '-', '_' or '.'",
         max = link::INTERFACE_NAME_MAX
     )]
     BridgeName(String),
-    #[error("setting up the bridge")]
+    #[error("failed to set up the bridge")]
     Bridge(#[source] BridgeError),
-    #[error("handing out an address")]
+    #[error("failed to allocate an IP address")]
     Address(#[source] AddressError),
-    #[error("connecting the container to the bridge")]
+    #[error("failed to connect the container to the bridge")]
     Link(#[source] LinkError),
-    #[error("setting up the container's network")]
+    #[error("failed to set up the container's network")]
     Namespace(#[source] NamespaceError),
-    #[error("publishing ports")]
+    #[error("failed to publish ports")]
     Publish(#[source] PublishError),
-    #[error("looking for ports in use")]
+    #[error("failed to list ports in use")]
     PortsInUse(#[source] std::io::Error),
     #[error("{transport} port {port} of this host is already published by task {by}")]
     PortPublished { transport: Transport, port: u16, by: TaskId },
@@ -112,7 +112,7 @@ struct Place {
 }
 
 impl Network {
-    /// Prepare the network; changes nothing on the host yet.
+    /// Prepares the network; changes nothing on the host yet.
     ///
     /// # Errors
     /// When the bridge's name is invalid.
@@ -144,8 +144,9 @@ impl Network {
         })
     }
 
-    /// Connect the container whose first process is `init_pid` and publish its ports. The process
-    /// must not run the user's program yet. `share` says which addresses containers get here.
+    /// Connects the container whose first process is `init_pid` and publishes its ports. The
+    /// process must not run the user's program yet. `share` says which addresses containers get
+    /// here.
     ///
     /// # Errors
     /// When a port is taken, or any step fails; then nothing of the task is left.
@@ -166,18 +167,18 @@ impl Network {
             Err(error) => {
                 if let Err(second) = self.leave(&bridge, task_id).await {
                     let second: &dyn std::error::Error = &second;
-                    tracing::warn!(%task_id, error = second, "a half-made connection is left");
+                    tracing::warn!(%task_id, error = second, "failed to clean up a partial network attachment");
                 }
                 Err(error)
             }
         }
     }
 
-    /// Disconnect a task: its interface is removed, its ports are free. A task that is not
+    /// Disconnects a task: its interface is removed, its ports are free. A task that is not
     /// connected is fine.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn detach(&self, task_id: &TaskId) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
         let address = self.tasks().get(task_id).and_then(|place| place.address);
@@ -189,11 +190,11 @@ impl Network {
         Ok(())
     }
 
-    /// Close a task's ports while it still runs: new connections are refused at once, existing ones
-    /// can finish.
+    /// Closes a task's ports while it still runs: new connections are refused at once, existing
+    /// ones can finish.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn unpublish(&self, task_id: &TaskId) -> Result<(), NetworkError> {
         let ports = self.tasks().get(task_id).map(|place| place.ports.clone()).unwrap_or_default();
         let bridge = self.bridge.lock().await.clone();
@@ -202,12 +203,12 @@ impl Network {
         bridge.publishing.apply().await.map_err(NetworkError::Publish)
     }
 
-    /// Take over a task that an earlier process of this agent attached. Its ports are published
+    /// Takes over a task that an earlier process of this agent attached. Its ports are published
     /// with the next [`Network::prune`]. Until then nftables keeps the rules of the earlier
     /// process, because a table with only the tasks adopted so far would interrupt the others.
     ///
     /// # Errors
-    /// When the process has ended or its namespace has no interface of this bridge.
+    /// When the process has exited or its namespace has no interface of this bridge.
     pub async fn adopt(
         &self,
         task_id: &TaskId,
@@ -227,11 +228,11 @@ impl Network {
         Ok(Attached { ip })
     }
 
-    /// Remove the interfaces and published ports of all tasks except `live`, and publish the ports
-    /// of those. Call it once after the last [`Network::adopt`], before the first attach.
+    /// Removes the interfaces and published ports of all tasks except `live`, and publishes the
+    /// ports of those. Call it once after the last [`Network::adopt`], before the first attach.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn prune(&self, live: &[TaskId]) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
         let live: BTreeSet<&TaskId> = live.iter().collect();
@@ -245,10 +246,10 @@ impl Network {
         bridge.publishing.apply().await.map_err(NetworkError::Publish)
     }
 
-    /// Remove table and bridge unless a task is connected; gives whether nothing is left.
+    /// Removes table and bridge unless a task is connected; returns whether nothing is left.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn close(&self) -> Result<bool, NetworkError> {
         if let Some(bridge) = self.existing_bridge().await?
             && !bridge.remove_if_empty().await.map_err(NetworkError::Bridge)?
@@ -268,7 +269,7 @@ impl Network {
     /// Adapts the published ports to changes in the host's firewall.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// The kernel rejects the request.
     pub async fn repair(&self) -> Result<(), NetworkError> {
         let bridge = self.bridge.lock().await.clone();
         match bridge {
@@ -286,7 +287,7 @@ impl Network {
         }
     }
 
-    /// The host ports that lead to containers.
+    /// Returns the host ports that are forwarded to containers.
     pub fn published(&self) -> watch::Receiver<PortMaps> {
         self.published.subscribe()
     }
@@ -331,7 +332,7 @@ impl Network {
         self.tasks.lock().expect("no holder of this lock panics")
     }
 
-    /// Record the ports of a task, unless another task or program has one of them.
+    /// Records the ports of a task, unless another task or program has one of them.
     fn reserve(
         &self,
         task_id: &TaskId,
@@ -387,7 +388,7 @@ impl Network {
         bridge.publishing.change(|maps| maps.extend(targets(ports, ip)));
     }
 
-    /// Remove everything that a task has on the bridge; the next `apply` closes its ports.
+    /// Removes everything that a task has on the bridge; the next `apply` closes its ports.
     async fn leave(&self, bridge: &Bridge, task_id: &TaskId) -> Result<(), NetworkError> {
         bridge.disconnect(task_id).await.map_err(NetworkError::Link)?;
         self.forget(bridge, task_id);
@@ -405,12 +406,12 @@ impl Network {
     }
 }
 
-/// Remove recorded connections, so that clients notice at once that a container is gone.
+/// Flushes conntrack entries, so that clients notice immediately that a container is gone.
 async fn end_flows(address: Ipv4Addr) {
     match tokio::task::spawn_blocking(move || bramble_net::forget_flows(address)).await {
-        Ok(Ok(count)) => tracing::debug!(%address, count, "flows to a container are forgotten"),
-        Ok(Err(error)) => tracing::debug!(%address, %error, "flows to a container stay"),
-        Err(error) => tracing::error!(%error, "flows to a container stay"),
+        Ok(Ok(count)) => tracing::debug!(%address, count, "flushed conntrack entries for container"),
+        Ok(Err(error)) => tracing::debug!(%address, %error, "failed to flush conntrack entries for container"),
+        Err(error) => tracing::error!(%error, "failed to flush conntrack entries for container"),
     }
 }
 

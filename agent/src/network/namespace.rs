@@ -29,23 +29,23 @@ const SWITCHES: [(&str, &str); 3] = [
 
 #[derive(Debug, Error)]
 pub enum NamespaceError {
-    #[error("process {pid} has no network namespace to enter (is it gone?)")]
+    #[error("failed to open the network namespace of process {pid}, which may have exited")]
     Open {
         pid: i32,
         #[source]
         source: io::Error,
     },
-    #[error("process {pid} is in the host's own network namespace")]
+    #[error("process {pid} is in the host's network namespace")]
     HostsOwn { pid: i32 },
-    #[error("starting a thread for the namespace")]
+    #[error("failed to start a thread for the network namespace")]
     Thread(#[source] io::Error),
-    #[error("entering the network namespace")]
+    #[error("failed to enter the network namespace")]
     Enter(#[source] nix::Error),
-    #[error("starting a runtime in the namespace")]
+    #[error("failed to start a runtime in the network namespace")]
     Runtime(#[source] io::Error),
-    #[error("the thread in the namespace ended without an answer")]
+    #[error("the network namespace thread exited without a result")]
     Lost,
-    #[error("in the container's network namespace")]
+    #[error("failed to configure the container's network namespace")]
     Link(#[source] LinkError),
     #[error("there is no interface {0} in the network namespace")]
     NoInterface(&'static str),
@@ -58,10 +58,10 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Open the namespace that process `pid` is in.
+    /// Opens the namespace that process `pid` is in.
     ///
     /// # Errors
-    /// When the process has ended, or uses the host's network (then its pid was used again, or it
+    /// When the process has exited, or uses the host's network (then its pid was used again, or it
     /// is not a bridge container).
     pub fn of_process(pid: i32) -> Result<Namespace, NamespaceError> {
         let open = |source| NamespaceError::Open { pid, source };
@@ -74,7 +74,7 @@ impl Namespace {
         Ok(Namespace { file })
     }
 
-    /// Give the container's `eth0` its address and route, and set `eth0` and `lo` up.
+    /// Gives the container's `eth0` its address and route, and sets `eth0` and `lo` up.
     ///
     /// # Errors
     /// When the namespace cannot be entered or the kernel refuses.
@@ -97,7 +97,7 @@ impl Namespace {
         .await
     }
 
-    /// Read the address of the container's `eth0`.
+    /// Reads the address of the container's `eth0`.
     ///
     /// # Errors
     /// When the namespace cannot be entered or has no such interface with an address.
@@ -140,13 +140,13 @@ impl AsFd for Namespace {
     }
 }
 
-/// Set a value in this thread's namespace: `/proc/sys/net` shows that of the thread that opens it.
+/// Sets a value in this thread's namespace: `/proc/sys/net` shows that of the thread that opens it.
 fn set_switch(switch: &str, value: &str) {
     match fs::write(Path::new("/proc/sys/net").join(switch), value) {
         Ok(()) => {}
         // A kernel without IPv6 has nothing to turn off.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(switch, %error, "a container keeps a setting"),
+        Err(error) => tracing::warn!(switch, %error, "failed to set sysctl in container"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Connections to a task that are still open.
+//! Drains a task's open connections before the task is stopped.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,21 +6,22 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long it goes on in any case: requests may be on their way, and datagrams leave no trace.
+/// Minimum drain time. Requests may be in flight, and UDP traffic has no connections to observe.
 const LAST_PACKETS: Duration = Duration::from_millis(200);
-/// How long a task that is to be stopped goes on for the sake of its open connections.
+/// Maximum time that open connections can delay a stop.
 const LAST_REQUESTS_MAX: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// States of a connection as the kernel writes them (include/net/tcp_states.h).
 const ESTABLISHED: &str = "01";
 const LISTEN: &str = "0A";
 
-/// Wait until no client of a task is connected, or for so long. `pid` is its first process. `ports` are the ports
-/// at which it listens; `None`: all of its network, which is its own.
+/// Waits until a task has no client connections or the timeout expires. `pid` is the task's init
+/// process. `ports` are its listening ports; `None` means every port in the task's own network
+/// namespace.
 pub async fn last_requests(pid: i32, ports: Option<&[u16]>) {
     let until = Instant::now() + LAST_REQUESTS_MAX;
     sleep(LAST_PACKETS).await;
-    // A task that has ended has no network to look at.
+    // An exited task has no network namespace to inspect.
     while open(pid, ports).is_ok_and(|open| open) && Instant::now() < until {
         sleep(LOOK_EVERY).await;
     }
@@ -44,7 +45,7 @@ fn open(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
     Ok(!at(ESTABLISHED).is_disjoint(&served))
 }
 
-/// Own port and state of a line.
+/// Parses the local port and the state from a line of `/proc/net/tcp`.
 fn socket(line: &str) -> Option<(u16, String)> {
     let mut words = line.split_whitespace().skip(1);
     let (_, port) = words.next()?.rsplit_once(':')?;

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 /// Bytes read from the disk and sent at once.
 const PIECE_BYTES: usize = 128 * 1024;
-/// Longest time the other node may take for one piece; then another node gets its place.
+/// Maximum time for the peer to accept one chunk. After that, its slot goes to another peer.
 const PIECE_MAX: Duration = Duration::from_secs(20);
 
 /// The parts of an image, if all of them are here.
@@ -24,7 +24,7 @@ pub(super) async fn describe(images: &Images, name: &str, reference: &str) -> Pe
     }
 }
 
-/// Send a blob from `offset` to its end.
+/// Sends a blob from `offset` to its end.
 pub(super) async fn send(
     images: &Images,
     digest: &str,
@@ -37,7 +37,7 @@ pub(super) async fn send(
         Err(error) => return Ok(write_frame(send, &PeerReply::Failed(error.reason())).await?),
     };
     if offset > size {
-        let reason = format!("the blob has {size} bytes, it was asked for from byte {offset} on");
+        let reason = format!("offset {offset} is beyond the end of the blob ({size} bytes)");
         return Ok(write_frame(send, &PeerReply::Failed(reason)).await?);
     }
     write_frame(send, &PeerReply::Blob { size }).await?;

@@ -5,15 +5,15 @@ use super::performer::Found;
 use crate::ledger::{StopReason, TaskFacts};
 use bramble_core::model::{Assignment, TaskState};
 
-/// What to do with one task after a restart.
+/// The action to take for one task after an agent restart.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Recovery<C> {
     /// The container exists: continue with it.
     AdoptCreated(C),
     AdoptRunning(C),
-    /// It ended without being told.
+    /// The task exited, and the exit has not been reported.
     Report(TaskEnd),
-    /// Its end was told before; only traces are left to remove.
+    /// The exit was already reported; only cleanup remains.
     Ended,
     /// The task has never run: start it from the beginning.
     Anew,
@@ -23,7 +23,7 @@ pub(super) enum Recovery<C> {
     Clean,
 }
 
-/// Decide by the assignment, the ledger's facts, and what is on the machine.
+/// Decides by the assignment, the ledger's facts, and what is on the host.
 pub(super) fn recovery<C>(
     assignment: Option<&Assignment>,
     facts: Option<&TaskFacts>,
@@ -140,7 +140,7 @@ mod tests {
             ("was starting", Some(facts(Starting, "now", None)), None, Recovery::Anew),
             ("half made", Some(facts(Starting, "now", None)), Some(Found::Dead), Recovery::Anew),
             ("starting when the power went", Some(facts(Starting, "before", None)), None, {
-                killed("the machine was restarted")
+                killed("the node rebooted")
             }),
             ("created", Some(facts(Starting, "now", None)), Some(Found::Created(CONTAINER)), {
                 Recovery::AdoptCreated(CONTAINER)
@@ -155,11 +155,11 @@ mod tests {
                 failed("Command exited with status 3", Some(3))
             }),
             ("executor died", running(), Some(Found::Dead), failed("executor died", None)),
-            ("run directory cleared", running(), None, killed("the machine was restarted")),
+            ("run directory cleared", running(), None, killed("the node rebooted")),
             ("went down and was not told", down(), None, killed("node went down")),
-            ("rebooted", before(), None, killed("the machine was restarted")),
+            ("rebooted", before(), None, killed("the node rebooted")),
             ("rebooted, run dir on disk", before(), Some(Found::Dead), {
-                killed("the machine was restarted")
+                killed("the node rebooted")
             }),
             ("told already", Some(facts(Finished, "now", None)), None, Recovery::Ended),
             (

@@ -1,10 +1,10 @@
-//! What the reconciler does while no master can be reached: it starts ended tasks again, and stops
-//! tasks whose apps must not run without a master. `core::alone` has the rules; this module applies
-//! them.
+//! Disconnected operation. While no master is reachable, the reconciler restarts exited tasks and
+//! stops tasks whose apps must not run without a master. `core::alone` defines the rules; this
+//! module applies them.
 //!
-//! A task keeps its id: an end that no master has acknowledged is withdrawn, and the next report
-//! says that the task starts. If a master did receive the end, it removes the task from the agent's
-//! assignments, which stops the task.
+//! A restarted task keeps its ID: an unacknowledged terminal status is withdrawn, and the next
+//! report says that the task is starting. If a master did receive the terminal status, it unassigns
+//! the task, which stops it.
 
 use super::task_runner::{Order, Origin};
 use super::{Performer, Reconciler};
@@ -17,14 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Longest pause between two looks, so that a machine that slept does what became due meanwhile.
+/// Maximum interval between checks, so that a host that was suspended catches up on overdue
+/// actions.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The agent's connection to the masters, and what depends on it.
 pub(super) struct Standing {
     /// When the last session with a leader ended; `None` while there is one.
     without_ms: Option<u64>,
-    /// How long failing tasks wait before they are started again here.
+    /// Backoff before each failing task is restarted locally.
     delays: BTreeMap<TaskId, LaunchDelay>,
     /// Time until which tasks that need a lease may run; 0 = none yet.
     pub(super) lease: watch::Sender<u64>,
@@ -61,7 +62,7 @@ impl<P: Performer> Reconciler<P> {
         });
     }
 
-    /// Set how long a task that has just ended waits before it is started again here.
+    /// Sets how long a task that has just ended waits before it is started again here.
     pub(super) fn note_end(&mut self, id: &TaskId) {
         let (Some(task), Some(facts)) = (self.book.assignments.get(id), self.book.facts.get(id))
         else {
@@ -81,7 +82,7 @@ impl<P: Performer> Reconciler<P> {
         Some(Duration::from_millis(left).min(LOOK_PAUSE))
     }
 
-    /// Start and stop the tasks for which it is time.
+    /// Starts and stops the tasks that are due.
     pub(super) fn act_alone(&mut self) {
         let Some(without_ms) = self.standing.without_ms.filter(|_| !self.down) else { return };
         let now = crate::clock::uptime_ms();
@@ -130,14 +131,14 @@ impl<P: Performer> Reconciler<P> {
     fn restart(&mut self, id: &TaskId) {
         let Some(task) = self.book.assignments.get(id).cloned() else { return };
         let Some(report) = self.book.take_back(id) else { return };
-        tracing::info!(task_id = %id, why = report.status.message, "starting a task again");
+        tracing::info!(task_id = %id, why = report.status.message, "restarting task while disconnected");
         self.write(report, || {});
         self.begin(task, Origin::Fresh, Seen::Starting);
     }
 }
 
 /// The assignment for another start of a task that has run before: its files are in the sandbox and
-/// its image is on this machine, so nothing is fetched over a network that may be down.
+/// its image is on this node, so nothing is fetched over a network that may be down.
 pub(super) fn at_hand(task: Arc<Assignment>) -> Arc<Assignment> {
     let mut again = (*task).clone();
     let containers = again.spec.pod.iter_mut().map(|container| &mut container.spec);

@@ -1,5 +1,5 @@
-//! The reconciler's state: the content of the ledger, and how each news of a task becomes a
-//! numbered report. Every change returns the ledger changes that make it durable.
+//! The reconciler's in-memory copy of the ledger. Turns each status update into a numbered report.
+//! Every mutation returns the ledger changes that persist it.
 
 use super::pod::{self, carried};
 use crate::ledger::{Change, Contents, StopReason, TaskFacts};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Longest message of a report, in bytes: registries and kernels can send long texts.
 const MESSAGE_BYTES_MAX: usize = 2048;
 
-/// News of a task that has no number yet.
+/// A status update that has no sequence number yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct News {
     pub message: String,
@@ -24,7 +24,7 @@ pub(super) struct News {
     pub ip: Option<String>,
     pub probes: Option<ProbeReport>,
     pub running_since_ms: Option<u64>,
-    /// Of a pod: the containers whose state changed.
+    /// For a pod, the containers whose state changed.
     pub containers: Vec<ContainerStatus>,
     pub size: Option<SizeReport>,
     pub last_words: String,
@@ -79,7 +79,7 @@ impl Book {
         &self.boot_id
     }
 
-    /// Resources that the assignments take. A task that has ended counts until the cluster removes
+    /// Resources that the assignments take. A task that has exited counts until the cluster removes
     /// its assignment, because the master counts the same way.
     pub(super) fn held(&self) -> Held {
         let taken = self
@@ -109,7 +109,7 @@ impl Book {
         changes
     }
 
-    /// Use a new assignment set that is on disk.
+    /// Uses a new assignment set that is on disk.
     pub(super) fn take(&mut self, generation: u64, put: Vec<Arc<Assignment>>, remove: &[TaskId]) {
         self.generation = generation;
         for assignment in put {
@@ -146,7 +146,7 @@ impl Book {
         }
     }
 
-    /// Number a report. `None` if the task's end was already reported: no report may follow that.
+    /// Numbers a report. `None` if the task's end was already reported: no report may follow that.
     pub(super) fn report(&mut self, id: &TaskId, state: TaskState, news: News) -> Option<Report> {
         let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
         if facts.state.is_terminal() {
@@ -194,13 +194,14 @@ impl Book {
         Some(Report { status, superseded, changes })
     }
 
-    /// Whether the end of a task still waits for a master's acknowledgement.
+    /// Returns whether the end of a task still waits for a master's acknowledgement.
     pub(super) fn has_unheard_end(&self, id: &TaskId) -> bool {
         let of_task = self.unacknowledged.get(id);
         of_task.is_some_and(|all| all.iter().any(|(_, state)| state.is_terminal()))
     }
 
-    /// Withdraw the end of a task because it starts again. `None` if it has not ended.
+    /// Withdraws a task's terminal status because the task is restarting. Returns `None` if the
+    /// task has not exited.
     pub(super) fn take_back(&mut self, id: &TaskId) -> Option<Report> {
         let facts = self.facts.get_mut(id).filter(|facts| facts.state.is_terminal())?;
         facts.state = TaskState::Staging;
@@ -235,8 +236,7 @@ impl Book {
         })
     }
 
-    /// The ids under which a task has files on this machine: for a pod, those of its containers
-    /// too.
+    /// The ids under which a task has files on this node: for a pod, those of its containers too.
     pub(super) fn traces_of(&self, id: &TaskId) -> Vec<TaskId> {
         let assignment = self.assignments.get(id);
         assignment.map_or(vec![id.clone()], |task| pod::task_ids(task).cloned().collect())
@@ -247,7 +247,7 @@ impl Book {
         self.assignments.values().flat_map(|task| pod::task_ids(task)).cloned().collect()
     }
 
-    /// Drop reports that a newer one replaces, so that their number stays small while masters are
+    /// Drops reports that a newer one replaces, so that their number stays small while masters are
     /// absent for long. "Running" is kept beside the end: the cluster shows users both.
     fn supersede(&mut self, status: &TaskStatus) -> Vec<StatusKey> {
         let of_task = self.unacknowledged.entry(status.task_id.clone()).or_default();
@@ -260,7 +260,7 @@ impl Book {
         gone.into_iter().map(key).collect()
     }
 
-    /// Drop reports that the master has committed; gives those that were still kept.
+    /// Drops reports that the master has committed; returns those that were still kept.
     pub(super) fn acknowledge(&mut self, keys: Vec<StatusKey>) -> Vec<StatusKey> {
         let held = |key: &StatusKey| {
             let of_task = self.unacknowledged.get_mut(&key.task_id)?;
@@ -275,7 +275,7 @@ impl Book {
         keys.into_iter().filter(|key| held(key).is_some()).collect()
     }
 
-    /// Remember why a task is being stopped.
+    /// Remembers why a task is being stopped.
     pub(super) fn note_stop(&mut self, id: &TaskId, reason: &StopReason) -> Vec<Change> {
         let Some(facts) = self.facts.get_mut(id) else {
             return Vec::new();
@@ -284,7 +284,7 @@ impl Book {
         vec![Change::PutFacts(id.clone(), facts.clone())]
     }
 
-    /// Drop everything known of a task; gives its reports, which are not needed any more.
+    /// Drops everything known of a task; returns its reports, which are not needed anymore.
     pub(super) fn forget(&mut self, id: &TaskId) -> (Vec<StatusKey>, Vec<Change>) {
         self.facts.remove(id);
         let keys: Vec<StatusKey> = self
@@ -305,7 +305,7 @@ fn restarted(facts: &TaskFacts) -> String {
     match facts.restarts {
         0 => String::new(),
         times => bounded(format!(
-            "started again here, {times}x, while no master could be reached; it had ended: {}",
+            "restarted locally {times}x while no master was reachable; last exit: {}",
             facts.last_end
         )),
     }

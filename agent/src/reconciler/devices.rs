@@ -1,5 +1,5 @@
-//! Ends tasks whose device was unplugged: it may be plugged into another machine a moment later,
-//! and the app then runs there.
+//! Stops tasks whose device was unplugged: it may be plugged into another node a moment later, and
+//! the app then runs there.
 
 use super::task_runner::Order;
 use super::{Performer, Reconciler};
@@ -9,10 +9,10 @@ use bramble_core::model::TaskId;
 use std::collections::BTreeSet;
 
 /// Message for a device that is not plugged in.
-pub const UNPLUGGED: &str = "it is not plugged in here any more";
+pub const UNPLUGGED: &str = "no longer connected to this node";
 
 impl<P: Performer> Reconciler<P> {
-    /// End tasks that have a device which is not in `here`. They are reported as killed: the app
+    /// Stops tasks that have a device which is not in `here`. They are reported as killed: the app
     /// did not fail, so its next launch need not wait.
     pub(super) fn end_unplugged(&mut self, here: &BTreeSet<String>) {
         let living = self.roster.snapshot().into_iter();

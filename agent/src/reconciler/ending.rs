@@ -1,4 +1,5 @@
-//! How the end of a task is reported: state and message, with the texts of Mesos' command executor.
+//! Maps a task's exit to a terminal state and message, using the wording of Mesos' command
+//! executor.
 
 use super::performer::Ending;
 use super::pod::judge_pod;
@@ -9,9 +10,9 @@ const SIGNAL_BASE: i32 = 128;
 const SIGNAL_MAX: i32 = 64;
 
 /// Message for tasks that must not run twice, once their lease has run out.
-pub const LEASE_OVER: &str = "stopped: no master could be reached to renew its lease";
+pub const LEASE_OVER: &str = "stopped: the lease expired because no master was reachable";
 
-/// How a task ended, or why it could not be started: what users are told of it.
+/// How a task exited, or why it could not start, as reported to users.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEnd {
     pub state: TaskState,
@@ -24,22 +25,22 @@ pub struct TaskEnd {
 }
 
 impl TaskEnd {
-    /// It was stopped on purpose; its app does not wait before the next launch.
+    /// The task was stopped on purpose, so no launch backoff applies.
     pub fn killed(message: impl Into<String>) -> Self {
         Self::new(TaskState::Killed, message.into(), None)
     }
 
-    /// The task failed; its app waits as after any failure.
+    /// The task failed, so the launch backoff applies.
     pub fn failed(message: impl Into<String>) -> Self {
         Self::new(TaskState::Failed, message.into(), None)
     }
 
-    /// The task asks for what this node does not give: another try would fail, too.
+    /// The task requests something that this node does not allow, so a retry would fail too.
     pub fn error(message: impl Into<String>) -> Self {
         Self::new(TaskState::Error, message.into(), None)
     }
 
-    /// The same of a whole pod, whose container it was about.
+    /// Prefixes the message with the name of the pod container that it concerns.
     pub fn of_container(self, name: &str) -> Self {
         Self { message: format!("container {name}: {}", self.message), ..self }
     }
@@ -49,10 +50,11 @@ impl TaskEnd {
     }
 }
 
-/// Judge an ending. `stop_reason` is why it was told to stop, where that is worth telling.
+/// Converts an exit into a terminal status. `stop_reason` is why the agent stopped the task, if
+/// that is worth reporting.
 ///
-/// A dead executor is a failure, not a loss (Mesos: "executor terminated" is TASK_FAILED): the
-/// agent is there and knows that the container is gone.
+/// A dead executor is a failure, not a loss (in Mesos, "executor terminated" is TASK_FAILED),
+/// because the agent is running and knows that the container is gone.
 pub fn judge(ending: &Ending, spec: &TaskSpec, stop_reason: Option<&str>) -> TaskEnd {
     let exit = match ending {
         Ending::ExecutorDied => return executor_died(stop_reason),
@@ -87,9 +89,9 @@ pub fn executor_died(stop_reason: Option<&str>) -> TaskEnd {
     }
 }
 
-/// The end of a task that ran when the machine went down.
+/// The end of a task that ran when the host went down.
 pub fn machine_restarted() -> TaskEnd {
-    TaskEnd::killed("the machine was restarted")
+    TaskEnd::killed("the node rebooted")
 }
 
 fn oom_text(limit: Option<u64>) -> String {
@@ -98,7 +100,7 @@ fn oom_text(limit: Option<u64>) -> String {
             format!("Memory limit exceeded: Requested: {}MB", bytes / BYTES_PER_MIB)
         }
         Some(bytes) => format!("Memory limit exceeded: Requested: {}KB", bytes / 1024),
-        None => "Memory limit exceeded: the machine ran out of memory".into(),
+        None => "Memory limit exceeded: the node ran out of memory".into(),
     }
 }
 

@@ -1,4 +1,5 @@
-//! A machine and an agent for tests: the machine does what a test sets, and records all calls.
+//! A fake host and an agent for tests. The host behaves as the test configures it and records every
+//! call.
 
 use super::*;
 use crate::checks::RunsCommands;
@@ -9,10 +10,10 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Longest wait for something that must happen; no result depends on it.
+/// Maximum wait for something that must happen; no result depends on it.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A machine that does what a test tells it to.
+/// A fake host that tests control.
 #[derive(Default)]
 pub(crate) struct Machine {
     pub(crate) state: Mutex<MachineState>,
@@ -270,7 +271,7 @@ impl Agent {
         assert_eq!(self.handle.follow(set).await.unwrap(), Followed::Taken);
     }
 
-    /// Wait until all earlier events were handled: they are handled in order.
+    /// Waits until all earlier events were handled: they are handled in order.
     pub(crate) async fn settle(&self) {
         let set = AssignmentSet::default();
         assert_eq!(self.handle.follow(set).await.unwrap(), Followed::Older);

@@ -1,11 +1,12 @@
-//! Decides by generation whether an assignment set can follow the one that the agent has.
+//! Uses generations to decide whether an assignment set can be applied on top of the agent's
+//! current set.
 
 use bramble_core::model::{Assignment, TaskId};
 use bramble_protocol::message::AssignmentSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What an assignment set means for the agent.
+/// The result of comparing an assignment set with the current assignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Follow {
     /// The set is older than the agent's: the leader that sent it has an older state.
@@ -16,7 +17,7 @@ pub enum Follow {
     Change { put: Vec<Arc<Assignment>>, remove: Vec<TaskId> },
 }
 
-/// Compare a set with the assignments of `generation`.
+/// Compares a set with the assignments of `generation`.
 ///
 /// A set of the same generation is accepted again: each session begins with a complete one.
 pub fn follow(

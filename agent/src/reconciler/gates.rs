@@ -1,4 +1,4 @@
-//! How much the tasks of a machine do at the same time before they run.
+//! Concurrency limits for image fetches, container starts and probes on this node.
 
 use bramble_core::model::{InstanceId, TaskId};
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 /// Tasks whose container is being created at the same time. More would only share the same cores:
 /// one start takes about 30 ms of CPU.
 pub(super) const STARTS_MAX: usize = 8;
-/// Of these, at most as many are runs of jobs, and one for every two processors: reports and the ends
-/// of earlier runs keep the other one busy.
+/// Maximum concurrent starts of job runs. They are also limited to one per two CPUs, because status
+/// reports and the cleanup of earlier runs keep the other CPU busy.
 const RUNS_STARTED_MAX: usize = 6;
 /// Tasks whose image is being fetched at the same time: they share bandwidth and disk anyway.
 const FETCHES_MAX: usize = 8;
-/// Most probes that run at the same time.
+/// Maximum number of probes that run at the same time.
 const PROBES_MAX: usize = 64;
 
 pub(super) struct Gates {
@@ -24,8 +24,8 @@ pub(super) struct Gates {
     pub(super) probes: Arc<Semaphore>,
 }
 
-/// A place among the containers that are being created. It is for the start only: kept for a
-/// container's life, it would keep others from ever starting.
+/// A permit to create and start one container. It must be released after the start, or other
+/// containers could never start.
 pub(super) struct Turn<'a> {
     _among_runs: Option<SemaphorePermit<'a>>,
     /// `None` only if the gates were closed, which they never are.
@@ -60,8 +60,8 @@ impl Gates {
         }
     }
 
-    /// Wait until a task may start. Apps go first: hundreds of runs of jobs may be due at once,
-    /// while somebody waits for an app.
+    /// Waits until a task may start. Apps take priority, because hundreds of job runs may be due at
+    /// once.
     pub(super) async fn turn(&self, task: &TaskId) -> Turn<'_> {
         if !task.as_str().starts_with(InstanceId::OF_JOBS) {
             let app = AppStart::begin(&self.apps);
@@ -95,7 +95,7 @@ mod tests {
         }
         assert!(runs.len() <= RUNS_STARTED_MAX);
         assert!(gates.turn(&app).now_or_never().is_some());
-        // One that gave up while it waited keeps nobody.
+        // A cancelled waiter does not block others.
         let all: Vec<Turn<'_>> = std::iter::from_fn(|| gates.turn(&app).now_or_never()).collect();
         assert_eq!(all.len(), STARTS_MAX - runs.len());
         drop((all, runs));

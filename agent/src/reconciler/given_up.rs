@@ -1,8 +1,7 @@
-//! Removes volumes that the cluster has given up, and reports those that are gone.
+//! Removes volumes that the cluster has released, and reports which ones are gone.
 //!
-//! Only volumes that an order names are removed, and none that an assignment here still names. The
-//! order is a complete list, sent again with every session, so that failed removals and volumes in
-//! use are tried again.
+//! A volume is removed only if the leader lists it and no local assignment uses it. The leader
+//! sends the full list in every session, so failed removals and volumes in use are retried.
 
 use super::{Event, Performer, Reconciler};
 use bramble_core::model::VolumeId;
@@ -36,7 +35,7 @@ impl<P: Performer> Reconciler<P> {
         self.remove_volumes();
     }
 
-    /// Remove the volumes that no assignment uses, one removal at a time.
+    /// Removes the volumes that no assignment uses, one removal at a time.
     pub(super) fn remove_volumes(&mut self) {
         if self.given_up.busy {
             self.given_up.again = true;

@@ -1,4 +1,4 @@
-//! What other parts of the agent use of a reconciler: its handle, and the state of each task.
+//! The reconciler's interface to the rest of the agent: its handle and the state of each task.
 
 use super::book::Held;
 use super::outbox::Outbox;
@@ -24,7 +24,7 @@ struct Sight {
 struct OfPod {
     pod: TaskId,
     name: String,
-    /// The container has ended, although the pod as a whole may run.
+    /// The container has exited, although the pod as a whole may run.
     ended: bool,
 }
 
@@ -44,7 +44,7 @@ impl Roster {
         self.read().seen(id)
     }
 
-    /// Count the tasks that have not ended.
+    /// Counts the tasks that have not ended.
     pub fn living(&self) -> usize {
         self.snapshot().values().filter(|seen| **seen != Seen::Ended).count()
     }
@@ -65,7 +65,7 @@ impl Roster {
         self.write().tasks.insert(id.clone(), seen);
     }
 
-    /// Register the containers of a pod; an app has none.
+    /// Registers the containers of a pod; an app has none.
     pub(super) fn set_containers(&self, pod: &Assignment) {
         if pod.spec.pod.is_empty() {
             return;
@@ -77,7 +77,7 @@ impl Roster {
         self.write().containers.extend(containers);
     }
 
-    /// Record that these containers of a pod have ended.
+    /// Records that these containers of a pod have exited.
     pub(super) fn end_containers<'a>(&self, pod: &TaskId, names: impl Iterator<Item = &'a str>) {
         let mut sight = self.write();
         for name in names {
@@ -111,12 +111,12 @@ pub struct Reconciling {
     pub outbox: Arc<Outbox>,
     pub held: watch::Receiver<Held>,
     pub roster: Arc<Roster>,
-    /// Given up volumes whose data has been removed.
+    /// Released volumes whose data has been removed.
     pub removed: watch::Receiver<BTreeSet<VolumeId>>,
 }
 
 impl Reconciling {
-    /// Use an assignment set; resolves once it is on disk (or refused).
+    /// Uses an assignment set; resolves once it is on disk (or refused).
     ///
     /// # Errors
     /// When the disk does not accept the set: then nothing changed.
@@ -127,13 +127,13 @@ impl Reconciling {
         result.await.map_err(|_| ReconcileError::Gone)?
     }
 
-    /// Report that the master has committed these reports.
+    /// Reports that the master has committed these reports.
     pub async fn acknowledge(&self, keys: Vec<StatusKey>) {
         // Without a reconciler the next agent process sends the reports again.
         let _ = self.events.send(Event::Acknowledged(keys)).await;
     }
 
-    /// Report that a session with a leader began or ended.
+    /// Reports that a session with a leader began or ended.
     pub async fn led(&self, led: bool) {
         // Without a reconciler nothing depends on it.
         let _ = self.events.send(Event::Led(led)).await;
@@ -145,7 +145,7 @@ impl Reconciling {
         let _ = self.events.send(Event::Lease(until_ms)).await;
     }
 
-    /// The cluster has given up these volumes, and no others.
+    /// Sets the complete list of volumes that the cluster has released.
     pub async fn give_up(&self, ids: BTreeSet<VolumeId>) {
         // Without a reconciler the order comes again in the next session.
         let _ = self.events.send(Event::GivenUp(ids)).await;
@@ -160,18 +160,18 @@ impl Reconciling {
     /// Everything assigned to this agent, in the order of the task ids.
     ///
     /// # Errors
-    /// When the reconciler has ended.
+    /// When the reconciler has exited.
     pub async fn tasks(&self) -> Result<Vec<OwnTask>, ReconcileError> {
         let (reply, told) = oneshot::channel();
         self.events.send(Event::Tell(reply)).await.map_err(|_| ReconcileError::Gone)?;
         told.await.map_err(|_| ReconcileError::Gone)
     }
 
-    /// Stop every task with its grace and start no more; resolves when all have ended and this is
-    /// on disk. The assignments stay: the cluster replaces the tasks.
+    /// Stops every task with its grace period and starts no more; resolves when all have exited and
+    /// this is on disk. The assignments stay: the cluster replaces the tasks.
     ///
     /// # Errors
-    /// When the reconciler has ended.
+    /// When the reconciler has exited.
     pub async fn stop_all(&self) -> Result<(), ReconcileError> {
         let (done, all_ended) = oneshot::channel();
         self.events.send(Event::StopAll { done }).await.map_err(|_| ReconcileError::Gone)?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Most statuses in one frame.
+/// Maximum number of statuses in one frame.
 const FRAME_STATUSES_MAX: usize = 256;
 
 /// The reconciler adds a status once the ledger has it on disk; the session reads them.
@@ -16,7 +16,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Start with the statuses that the ledger still has.
+    /// Starts with the statuses that the ledger still has.
     pub fn new(statuses: BTreeMap<StatusKey, TaskStatus>) -> Self {
         Self { statuses: Mutex::new(statuses), changed: watch::Sender::new(()) }
     }
@@ -40,7 +40,7 @@ impl Outbox {
         unsent
     }
 
-    /// Whether no status waits for a master.
+    /// Returns whether no status waits for a master.
     pub fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }

@@ -1,5 +1,5 @@
-//! What the reconciler does to the machine, as traits: the agent implements them with libcontainer,
-//! images and networks, tests with a simulated machine.
+//! The driver traits through which the reconciler manages containers. The agent implements them
+//! with libcontainer, images and networks; tests use a fake host.
 
 use super::ending::TaskEnd;
 use super::pod::Ends;
@@ -13,17 +13,17 @@ use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// How a container ended.
+/// The outcome of a container's exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     Exited(ExitRecord),
-    /// Its executor died without a report; no process of the container runs any more.
+    /// Its executor died without a report; no process of the container runs anymore.
     ExecutorDied,
-    /// Every container of a pod has ended.
+    /// Every container of a pod has exited.
     Pod(Ends),
 }
 
-/// What an earlier agent process left of one task.
+/// The state in which a previous agent process left a task.
 #[derive(Debug)]
 pub enum Found<C> {
     /// Created, but not started yet.
@@ -39,21 +39,21 @@ pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 /// One container, from its creation to its end.
 pub trait Container: Send + Sync + 'static {
-    /// Let it run.
+    /// Starts the container's process.
     fn start(&self) -> impl Future<Output = Result<(), TaskEnd>> + Send;
 
-    /// Give it the limits of `spec` while it runs; those that hold already are no work.
+    /// Applies the limits of `spec` to the running container. Unchanged limits are a no-op.
     fn resize(&self, spec: &TaskSpec) -> impl Future<Output = Result<(), TaskEnd>> + Send;
 
-    /// Let the container run until this time (CLOCK_BOOTTIME, milliseconds) if it needs a lease; it
-    /// then ends by itself, also without an agent.
+    /// Lets the container run until this time (CLOCK_BOOTTIME, milliseconds) if it needs a lease;
+    /// it then ends by itself, also without an agent.
     fn renew(&self, until_ms: u64) -> impl Future<Output = ()> + Send;
 
-    /// SIGTERM, then SIGKILL after the grace. A shorter grace replaces a longer one. Only
-    /// [`Container::wait`] reports the end.
+    /// SIGTERM, then SIGKILL after the grace period. A shorter grace period replaces a longer one.
+    /// Only [`Container::wait`] reports the end.
     fn stop(&self, grace_ms: u64) -> impl Future<Output = ()> + Send;
 
-    /// Resolve when the container has ended. The future may be dropped and called again.
+    /// Resolves when the container has exited. The future may be dropped and called again.
     fn wait(&self) -> impl Future<Output = Ending> + Send;
 
     /// The container's own address, on networks that have one.
@@ -70,12 +70,12 @@ pub trait Container: Send + Sync + 'static {
     }
 }
 
-/// Everything the reconciler does to the machine.
+/// The operations that the reconciler performs on the host.
 pub trait Performer: RunsCommands {
     type Image: Send;
     type Container: Container;
 
-    /// Encrypt the secrets of a new set before any of it is written. Tasks in `held` keep the
+    /// Encrypts the secrets of a new set before any of it is written. Tasks in `held` keep the
     /// values they have.
     fn seal(
         &self,
@@ -83,15 +83,14 @@ pub trait Performer: RunsCommands {
         held: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError>;
 
-    /// Fetch what the task needs from elsewhere (image, files). The future may be dropped at any
-    /// point.
+    /// Fetches the image and files that the task needs. The future may be dropped at any point.
     fn fetch(
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
     ) -> impl Future<Output = Result<Self::Image, TaskEnd>> + Send;
 
-    /// Create sandbox, container and network; the program does not run yet. Leaves nothing behind
+    /// Creates sandbox, container and network; the program does not run yet. Leaves nothing behind
     /// if that fails. The future is never dropped before it resolves.
     fn create(
         &self,
@@ -99,15 +98,15 @@ pub trait Performer: RunsCommands {
         image: Self::Image,
     ) -> impl Future<Output = Result<Self::Container, TaskEnd>> + Send;
 
-    /// Release what an ended task no longer needs (its network, its ports).
+    /// Releases what an exited task no longer needs (its network, its ports).
     fn release(&self, task_id: &TaskId) -> impl Future<Output = ()> + Send;
 
-    /// Remove everything except the sandbox, also the exit record, which is in the ledger by then.
+    /// Removes everything except the sandbox, also the exit record, which is in the ledger by then.
     /// For a pod it is called once for each container, and last for the pod itself.
     fn clean(&self, task_id: &TaskId) -> impl Future<Output = ()> + Send;
 
-    /// Find containers that run or have ended since the last agent process, those of a pod as one;
-    /// remove networks that belong to none of them.
+    /// Finds containers that run or have exited since the last agent process, those of a pod as
+    /// one; removes networks that belong to none of them.
     fn recover(
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
@@ -118,10 +117,10 @@ pub trait Performer: RunsCommands {
         std::future::ready(String::new())
     }
 
-    /// Remove sandboxes of ended tasks that are old, many or large; never those in `keep`.
+    /// Removes sandboxes of exited tasks that are old, many or large; never those in `keep`.
     fn sweep(&self, keep: BTreeSet<TaskId>) -> impl Future<Output = ()> + Send;
 
-    /// Remove volumes with their data; gives those that were removed.
+    /// Removes volumes with their data; returns those that were removed.
     fn remove_volumes(
         &self,
         ids: BTreeSet<VolumeId>,

@@ -34,14 +34,13 @@ pub fn member(pod: &Assignment, task: &PodTask) -> Assignment {
     Assignment { task_id: task.task_id.clone(), spec, ..pod.clone() }
 }
 
-/// The ids under which a task has files on its machine: those of a pod's containers, and last its
-/// own.
+/// The ids under which a task has files on its node: those of a pod's containers, and last its own.
 pub fn task_ids(assignment: &Assignment) -> impl Iterator<Item = &TaskId> {
     let containers = assignment.spec.pod.iter().map(|task| &task.task_id);
     containers.chain([&assignment.task_id])
 }
 
-/// What was created for an assignment: an app's container, or the containers of a pod.
+/// The containers of one assignment: a single container for an app, or several for a pod.
 #[derive(Debug)]
 pub enum Whole<C> {
     One(C),
@@ -52,11 +51,11 @@ pub enum Whole<C> {
 #[derive(Debug)]
 pub enum Part<C> {
     Live(C),
-    /// The container had ended before the agent started.
+    /// The container had exited before the agent started.
     Ended(Ending),
 }
 
-/// How the containers of a pod ended so far, in definition order.
+/// The exits of a pod's containers so far, in definition order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
     pub endings: Vec<Option<Ending>>,
@@ -70,7 +69,7 @@ pub struct Pod<C> {
     members: Vec<Member<C>>,
     ip: Option<String>,
     ends: watch::Sender<Ends>,
-    /// All containers were told to stop.
+    /// Whether a stop has been requested for all containers.
     stopping: AtomicBool,
 }
 
@@ -78,7 +77,7 @@ pub struct Pod<C> {
 struct Member<C> {
     name: String,
     kill_grace_ms: u64,
-    /// `None`: the container had ended before the agent started.
+    /// `None`: the container had exited before the agent started.
     container: Option<C>,
 }
 
@@ -91,7 +90,7 @@ impl Ends {
     }
 }
 
-/// Whether a container ended with success.
+/// Returns whether a container ended with success.
 fn is_finish(ending: &Ending) -> bool {
     match ending {
         Ending::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
@@ -101,7 +100,7 @@ fn is_finish(ending: &Ending) -> bool {
 }
 
 impl<C: Container> Pod<C> {
-    /// Treat the containers of `pod` as one; `parts` are in the order of their definition.
+    /// Treats the containers of `pod` as one; `parts` are in the order of their definition.
     pub fn new(pod: &Assignment, parts: Vec<Part<C>>) -> Self {
         let mut ends = Ends { endings: vec![None; parts.len()], culprit: None };
         let mut members = Vec::with_capacity(parts.len());
@@ -120,7 +119,8 @@ impl<C: Container> Pod<C> {
         Self { members, ip, ends: watch::Sender::new(ends), stopping: AtomicBool::new(false) }
     }
 
-    /// Stop all running containers: each within `grace_ms`, and no later than its own grace.
+    /// Stops all running containers: each within `grace_ms`, and no later than its own grace
+    /// period.
     async fn stop_all(&self, grace_ms: u64) {
         self.stopping.store(true, Ordering::Relaxed);
         let ended: Vec<bool> = self.ends.borrow().endings.iter().map(Option::is_some).collect();
@@ -141,7 +141,7 @@ impl<C: Container> Pod<C> {
         let culprit = self.ends.borrow().culprit;
         if let Some(at) = culprit {
             let name = &self.members[at].name;
-            return Err(TaskEnd::failed(format!("container {name} ended before all were started")));
+            return Err(TaskEnd::failed(format!("container {name} exited before all containers had started")));
         }
         for member in &self.members {
             let Some(container) = &member.container else { continue };
@@ -150,7 +150,7 @@ impl<C: Container> Pod<C> {
         Ok(())
     }
 
-    /// Give each container that runs the limits of its own specification.
+    /// Gives each container that runs the limits of its own specification.
     async fn resize(&self, spec: &TaskSpec) -> Result<(), TaskEnd> {
         let ended: Vec<bool> = self.ends.borrow().endings.iter().map(Option::is_some).collect();
         for ((member, task), ended) in self.members.iter().zip(&spec.pod).zip(ended) {
@@ -162,7 +162,7 @@ impl<C: Container> Pod<C> {
         Ok(())
     }
 
-    /// Wait for the end of all containers. When one fails, this stops the others.
+    /// Waits for the end of all containers. When one fails, this stops the others.
     async fn wait(&self) -> Ends {
         let waits = self.members.iter().enumerate().filter_map(|(at, member)| {
             let container = member.container.as_ref()?;

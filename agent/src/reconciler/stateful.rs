@@ -20,7 +20,7 @@ impl<P: Performer> Reconciler<P> {
         }
     }
 
-    /// Whether another task may still be using one of this task's volumes. The volumes of a
+    /// Returns whether another task may still be using one of this task's volumes. The volumes of a
     /// container without an assignment are unknown, so it counts as using all of them.
     pub(super) fn volume_is_busy(&self, task: &Assignment) -> bool {
         task.spec.volume_ids().next().is_some()
@@ -31,8 +31,9 @@ impl<P: Performer> Reconciler<P> {
                 }))
     }
 
-    /// Whether to keep an assignment that the leader has removed. A node that is shutting down keeps
-    /// a stopped stateful task until its successor arrives, so that it can start one at boot.
+    /// Returns whether to keep an assignment that the leader has removed. A node that is shutting
+    /// down keeps a stopped stateful task until its successor arrives, so that it can start one at
+    /// boot.
     pub(super) fn keeps_for_boot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
         let Some(task) = self.book.assignments.get(id).filter(|_| self.down) else { return false };
         task.run

@@ -73,7 +73,7 @@ impl<P: Performer> Reconciler<P> {
         }
     }
 
-    /// Tell the end of a task that ended unwatched, then remove what it left.
+    /// Reports a task that exited while no agent was running, then cleans it up.
     async fn report_unwatched(&mut self, id: &TaskId, terminal: TaskEnd) {
         self.performer.release(id).await;
         let (durable, told) = oneshot::channel();
@@ -94,9 +94,9 @@ impl<P: Performer> Reconciler<P> {
         }
     }
 
-    /// Stop a container that belongs to no assignment.
+    /// Stops a container that belongs to no assignment.
     fn discard(&mut self, id: &TaskId, container: P::Container) {
-        tracing::warn!(task_id = %id, "stopping a container nobody assigned");
+        tracing::warn!(task_id = %id, "stopping unassigned container");
         let (performer, id) = (Arc::clone(&self.performer), id.clone());
         let traces = self.book.traces_of(&id);
         self.forget(&id);

@@ -27,15 +27,15 @@ use tokio::time::Instant;
 /// Shortest time between two progress reports of a fetch; each report is a Raft entry.
 const PROGRESS_PAUSE: Duration = Duration::from_secs(5);
 
-/// The order to stop, which is the only kind of order.
+/// A request to stop the task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Order {
     pub grace_ms: u64,
-    /// Told at the end instead of the exit code, where it is worth telling.
+    /// Reported instead of the exit code, if set.
     pub reason: Option<StopReason>,
 }
 
-/// What the reconciler keeps of a runner.
+/// The reconciler's channels to a runner.
 pub(super) struct TaskControls {
     pub orders: watch::Sender<Option<Order>>,
     /// The present assignment. For a running task only the size ever changes.
@@ -62,7 +62,7 @@ pub(super) struct TaskRunner<P: Performer> {
 }
 
 impl<P: Performer> TaskRunner<P> {
-    /// Run the task until it has ended and its end is on disk.
+    /// Runs the task until it has exited and its end is on disk.
     pub(super) async fn live(self, origin: Origin<P::Container>) {
         let mut terminal = self.to_the_end(origin).await;
         let id = self.id();
@@ -123,8 +123,8 @@ impl<P: Performer> TaskRunner<P> {
             }
         };
         let work = async {
-            // `acquire` fails only for closed gates, which these never are. A command task has no
-            // image and does not wait behind pulls from a registry that does not answer.
+            // `acquire` fails only on a closed semaphore, and this one is never closed. A command
+            // task has no image, so it does not queue behind pulls from an unresponsive registry.
             let _permit = match has_image(&self.assignment.spec) {
                 true => Some(self.gates.fetches.acquire().await),
                 false => None,
@@ -138,7 +138,7 @@ impl<P: Performer> TaskRunner<P> {
         }
     }
 
-    /// Wait until the task may start, which is at once unless it needs a lease; false if it has to
+    /// Waits until the task may start, which is at once unless it needs a lease; false if it has to
     /// stop instead.
     async fn may_begin(&self) -> bool {
         if !self.assignment.spec.alone.needs_lease() {
@@ -151,7 +151,7 @@ impl<P: Performer> TaskRunner<P> {
         tokio::select! {
             biased;
             () = self.ordered() => false,
-            // Fails only if the reconciler has ended, which owns the sender.
+            // Fails only if the reconciler has exited, which owns the sender.
             held = lease.wait_for(holds) => held.is_ok(),
         }
     }
@@ -192,7 +192,7 @@ impl<P: Performer> TaskRunner<P> {
         self.running(container).await
     }
 
-    /// Start a container that an earlier life of the agent had created.
+    /// Starts a container that a previous agent process created.
     async fn start(&self, container: P::Container, turn: Turn<'_>) -> TaskEnd {
         let started = self.let_run(&container).await;
         drop(turn);
@@ -218,7 +218,7 @@ impl<P: Performer> TaskRunner<P> {
         self.run(container, resumed, Some(version), false).await
     }
 
-    /// Watch a running container until its end. `sized` is the version of the size that was
+    /// Watches a running container until its end. `sized` is the version of the size that was
     /// reported last; `resize` sets the size again in any case.
     async fn run(
         &self,
@@ -267,8 +267,8 @@ impl<P: Performer> TaskRunner<P> {
         judge(&ending, &in_force.spec, reason.as_ref().map(StopReason::text))
     }
 
-    /// Give a running container its assigned size, and report the result for a version not reported
-    /// yet. Gives whether the container has that size.
+    /// Gives a running container its assigned size, and reports the result for a version not
+    /// reported yet. Returns whether the container has that size.
     async fn resize(
         &self,
         container: &P::Container,
@@ -281,7 +281,7 @@ impl<P: Performer> TaskRunner<P> {
         let refused = container.resize(&wanted.spec).await.err().map(|refusal| refusal.message);
         let (version, done) = (wanted.app_version, refused.is_none());
         if let Some(why) = &refused {
-            tracing::warn!(task_id = %self.id(), why, "a task keeps its earlier size");
+            tracing::warn!(task_id = %self.id(), why, "failed to resize task, keeping its previous size");
         }
         if sized.replace(version) != Some(version) {
             self.tell(TaskNews::Resized(SizeReport { version, refused })).await;
@@ -302,7 +302,7 @@ impl<P: Performer> TaskRunner<P> {
         self.orders.borrow().clone()
     }
 
-    /// Resolve when the task has to stop.
+    /// Resolves when the task has to stop.
     async fn ordered(&self) {
         let mut orders = self.orders.clone();
         if orders.wait_for(Option::is_some).await.is_err() {
@@ -312,12 +312,12 @@ impl<P: Performer> TaskRunner<P> {
     }
 
     async fn tell(&self, news: TaskNews) {
-        // Fails only when the reconciler has ended; then the report is not needed.
+        // Fails only when the reconciler has exited; then the report is not needed.
         let _ = self.events.send(Event::Task(self.id().clone(), news)).await;
     }
 }
 
-/// Whether a task, or a container of it, has an image.
+/// Returns whether a task, or a container of it, has an image.
 fn has_image(spec: &TaskSpec) -> bool {
     spec.image.is_some() || spec.pod.iter().any(|task| task.spec.image.is_some())
 }

@@ -1,4 +1,4 @@
-//! What the agent knows of its tasks without asking a master.
+//! Lists the agent's tasks from local state, without contacting a master.
 
 use super::{Performer, Reconciler};
 use crate::clock;

@@ -15,7 +15,7 @@ pub(super) enum Watch {
 }
 
 impl Watch {
-    /// Start all checks of a running task.
+    /// Starts all checks of a running task.
     pub(super) fn begin<P: Performer>(
         performer: &Arc<P>,
         assignment: &Arc<Assignment>,
@@ -38,7 +38,7 @@ impl Watch {
         }
     }
 
-    /// Stop probing: a task that is being stopped fails its checks, which is not reported.
+    /// Stops probing: a task that is being stopped fails its checks, which is not reported.
     pub(super) fn end(&mut self) {
         match self {
             Watch::App(checks) => checks.end(),
@@ -46,8 +46,8 @@ impl Watch {
         }
     }
 
-    /// Wait for the next news; for ever if there is nothing to watch. The future may be dropped and
-    /// called again.
+    /// Waits for the next event; forever if there is nothing to watch. The future may be dropped
+    /// and called again.
     pub(super) async fn next(&mut self) -> TaskNews {
         match self {
             Watch::App(checks) => match checks.next().await {

@@ -1,6 +1,6 @@
-//! The cgroup hierarchies of this machine and one task's directories in them. Owns reading
-//! counters, killing and removing; `limits` and libcontainer set limits. Must never touch a
-//! directory outside the task's own path.
+//! The cgroup hierarchies of this node and one task's directories in them. Owns reading counters,
+//! killing and removing; `limits` and libcontainer set limits. Must never touch a directory outside
+//! the task's own path.
 
 use std::fs;
 use std::io;
@@ -9,47 +9,47 @@ use std::thread::sleep;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Where every distribution mounts its hierarchies, or the unified one.
+/// The standard mount point of the v1 hierarchies or the unified hierarchy.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// Period of CPU quotas in microseconds.
 pub const CPU_PERIOD_US: u64 = 100_000;
 /// Longest pause between two checks of killed processes.
 const KILL_PAUSE_MAX: Duration = Duration::from_millis(50);
-/// How often a cgroup is checked before emptying it fails: about ten seconds.
+/// Maximum checks (about ten seconds) before emptying a cgroup fails.
 const KILL_ROUNDS_MAX: u32 = 200;
-/// Tries of one rmdir: the kernel answers "busy" while it removes the last process.
+/// Maximum rmdir attempts. The kernel returns EBUSY while it removes the last process.
 const REMOVE_TRIES_MAX: u32 = 200;
-/// Pause between two tries of rmdir.
+/// Interval between tries of rmdir.
 const REMOVE_PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Error)]
 pub enum CgroupError {
-    #[error("reading {path}")]
+    #[error("failed to read {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("writing {value} to {path}")]
+    #[error("failed to write {value} to {path}")]
     Write {
         path: PathBuf,
         value: String,
         #[source]
         source: io::Error,
     },
-    #[error("making cgroup {path}")]
+    #[error("failed to create cgroup {path}")]
     Create {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("removing cgroup {path}")]
+    #[error("failed to remove cgroup {path}")]
     Remove {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("processes {pids:?} in cgroup {cgroup} outlive SIGKILL")]
+    #[error("processes {pids:?} in cgroup {cgroup} survived SIGKILL")]
     Unkillable { cgroup: String, pids: Vec<i32> },
     #[error(
         "{} KiB of memory are in use, which is more than the new limit of {} KiB",
@@ -70,7 +70,7 @@ pub struct V1Mount {
     pub mount: PathBuf,
 }
 
-/// The mounted cgroup file systems of this machine.
+/// The mounted cgroup file systems of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hierarchies {
     pub v1: Vec<V1Mount>,
@@ -96,7 +96,7 @@ const V1_CONTROLLERS: [&str; 12] = [
 ];
 
 impl Hierarchies {
-    /// Find the hierarchies by reading mountinfo once.
+    /// Finds the hierarchies by reading mountinfo once.
     ///
     /// # Errors
     /// mountinfo cannot be read, or no cgroup file system is mounted.
@@ -142,14 +142,14 @@ impl Hierarchies {
         found
     }
 
-    /// Whether limits are set in the unified hierarchy. As in libcontainer, this depends on what is
-    /// mounted at [`CGROUP_ROOT`]: a v1 hierarchy elsewhere (VPN programs mount `net_cls`) does not
-    /// make a v2 machine a hybrid one.
+    /// Returns whether limits are set in the unified hierarchy. As in libcontainer, this depends on
+    /// what is mounted at [`CGROUP_ROOT`]: a v1 hierarchy elsewhere (VPN programs mount `net_cls`)
+    /// does not make a v2 machine a hybrid one.
     pub fn is_unified(&self) -> bool {
         self.v1.is_empty() || self.unified.as_deref() == Some(Path::new(CGROUP_ROOT))
     }
 
-    /// Whether the machine has a controller (Raspberry Pi OS boots without `memory`).
+    /// Returns whether the host has a controller (Raspberry Pi OS boots without `memory`).
     pub fn has(&self, controller: &str) -> bool {
         match self.is_unified() {
             true => self.unified_controllers.iter().any(|c| c == controller),
@@ -157,14 +157,15 @@ impl Hierarchies {
         }
     }
 
-    /// Whether the kernel offers the memory controller at the root of the unified hierarchy.
+    /// Returns whether the kernel offers the memory controller at the root of the unified
+    /// hierarchy.
     pub fn root_has_memory(&self) -> bool {
         let list = self.unified.as_ref().map(|root| root.join("cgroup.controllers"));
         let list = list.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
         list.split_whitespace().any(|controller| controller == "memory")
     }
 
-    /// Where a v1 controller is mounted.
+    /// Returns the mount point of a v1 controller.
     pub fn v1_mount(&self, controller: &str) -> Option<&Path> {
         self.v1
             .iter()
@@ -203,7 +204,7 @@ impl TaskCgroup<'_> {
         Some(self.hierarchies.v1_mount(controller)?.join(&self.path).join(v1))
     }
 
-    /// Create the task's directory on a unified machine. libcontainer would do it too, but would
+    /// Creates the task's directory on a unified machine. libcontainer would do it too, but would
     /// first enable every controller on each level above, which is the work of
     /// [`Hierarchies::delegate`]; it leaves those levels alone if the directory exists.
     ///
@@ -237,7 +238,7 @@ impl TaskCgroup<'_> {
         pids
     }
 
-    /// Kill all processes in the cgroup and wait until they have ended.
+    /// Kills all processes in the cgroup and waits until they have exited.
     ///
     /// # Errors
     /// Processes that do not end (uninterruptible sleep).
@@ -255,7 +256,7 @@ impl TaskCgroup<'_> {
         Err(CgroupError::Unkillable { cgroup: self.path.clone(), pids: self.processes() })
     }
 
-    /// Send SIGKILL to all processes in the cgroup without waiting.
+    /// Sends SIGKILL to all processes in the cgroup without waiting.
     pub fn kill_once(&self) {
         self.kill_now(&self.processes());
     }
@@ -274,14 +275,14 @@ impl TaskCgroup<'_> {
         }
     }
 
-    /// How many processes the kernel killed for memory; 0 if it does not count them.
+    /// Returns the number of OOM kills, or 0 if the kernel does not count them.
     pub fn oom_kills(&self) -> u64 {
         self.controller_file("memory", "memory.oom_control", "memory.events")
             .and_then(|file| fs::read_to_string(file).ok())
             .map_or(0, |text| flat_keyed(&text, "oom_kill"))
     }
 
-    /// Set the CPU limit in microseconds per [`CPU_PERIOD_US`]; `None` removes it.
+    /// Sets the CPU limit in microseconds per [`CPU_PERIOD_US`]; `None` removes it.
     ///
     /// # Errors
     /// The kernel refuses the value. A machine without the controller is not an error.
@@ -312,7 +313,7 @@ impl TaskCgroup<'_> {
         Ok(())
     }
 
-    /// Forbid swap in a unified hierarchy, where libcontainer allows it. Kernels without swap
+    /// Forbids swap in a unified hierarchy, where libcontainer allows it. Kernels without swap
     /// accounting do not have the file; then there is nothing to forbid.
     pub fn forbid_swap(&self) {
         if let (true, Some(unified)) = (self.hierarchies.is_unified(), &self.hierarchies.unified) {
@@ -326,7 +327,7 @@ impl TaskCgroup<'_> {
         fs::read_to_string(file).ok()?.trim().parse().ok()
     }
 
-    /// Remove the task's directories, deepest first. Missing ones are fine.
+    /// Removes the task's directories, deepest first. Missing ones are fine.
     ///
     /// # Errors
     /// A directory that stays busy.
@@ -338,7 +339,7 @@ impl TaskCgroup<'_> {
         self.dirs().iter().try_for_each(|dir| remove_tree(dir))
     }
 
-    /// Remove only the directories themselves, if they are empty: for an agent's parent, which may
+    /// Removes only the directories themselves, if they are empty: for an agent's parent, which may
     /// hold cgroups of others.
     pub fn remove_where_empty(&self) {
         if self.path.is_empty() {

@@ -1,5 +1,5 @@
 //! Creates an OCI runtime configuration for a launch. Pure: the result depends only on launch and
-//! host, and nothing on the machine is changed.
+//! host, and nothing on the host is changed.
 
 use super::devices;
 use super::files::OVERLAY_ROOT;
@@ -15,12 +15,12 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use thiserror::Error;
 
-/// Most processes and threads of one container: enough for a large JVM, too few for a fork bomb to
-/// disable a Raspberry Pi.
+/// Maximum number of processes and threads of one container: enough for a large JVM, too few for a
+/// fork bomb to disable a Raspberry Pi.
 pub const PIDS_MAX: i64 = 2048;
 /// `umask` of a container's first process.
 const UMASK: u32 = 0o022;
-/// The verb of this program that binds the host's `/dev` to a given directory.
+/// The subcommand that bind-mounts the host's `/dev` on a given directory.
 pub const DEVICES_VERB: &str = "bind-dev";
 /// Environment variable with the path of the first device; the names of the others have numbers.
 const DEVICE_VARIABLE: &str = "BRAMBLE_DEVICE_";
@@ -30,40 +30,40 @@ const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin
 pub enum ConfigError {
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    #[error("this node does not let apps mount {path}: {}", turn_on("allow-host-volumes"))]
+    #[error("this node does not allow apps to mount {path}: {}", turn_on("allow-host-volumes"))]
     HostVolume { path: String },
     #[error(
-        "the app asks for {asked} open files (ulimit nofile), this machine gives {most}: ask for fewer, \
-         or raise it there (sysctl -w fs.nr_open={asked})"
+        "the app requests {asked} open files (ulimit nofile), but this node allows {most}. \
+         Request fewer, or raise the node's limit (sysctl -w fs.nr_open={asked})"
     )]
     OpenFiles { asked: u64, most: u64 },
     #[error("host path {path:?} of a volume must be absolute")]
     VolumePath { path: String },
-    #[error("container path {path:?} of a volume must not be the root itself")]
+    #[error("container path {path:?} of a volume must not be the root directory")]
     VolumeTarget { path: String },
-    #[error("{path} of a volume does not exist on this node")]
+    #[error("volume path {path} does not exist on this node")]
     VolumeAbsent { path: String },
     #[error("{0} volumes are not supported")]
     VolumeKind(&'static str),
     #[error(
-        "this node gives apps no devices by their path ({path}): {way}, or name the device in \
-             the label BRAMBLE_DEVICES"
+        "this node does not allow apps to access devices by path ({path}): {way}, or \
+         request the device with the label BRAMBLE_DEVICES"
     )]
     HostDevice { path: String, way: String },
     #[error(
-        "device {path} does not exist on this node; the label BRAMBLE_DEVICES starts an app where its \
-         device is"
+        "device {path} does not exist on this node. Use the label BRAMBLE_DEVICES to \
+         schedule the app on the node that has the device"
     )]
     DeviceAbsent { path: String },
-    #[error("this node runs no privileged containers: {}", turn_on("allow-privileged"))]
+    #[error("this node does not allow privileged containers: {}", turn_on("allow-privileged"))]
     Privileged,
-    #[error("the app has no command: give cmd or args, or an image with its own")]
+    #[error("the app has no command. Set cmd or args, or use an image with a default command")]
     NoCommand,
     #[error(
-        "{path} lies below {root}, which command tasks can read; choose another data directory"
+        "{path} is under {root}, which command tasks can read. Choose another data directory"
     )]
     DataDirVisible { path: String, root: String },
-    #[error("environment variable {0:?} has a name or value that no process can have")]
+    #[error("environment variable {0:?} has an invalid name or value")]
     Environment(String),
     #[error("the OCI configuration is malformed")]
     Malformed(#[source] serde_json::Error),
@@ -84,7 +84,7 @@ pub struct Configured {
     pub parameters: Parameters,
 }
 
-/// Create the configuration of a task whose run directory is `task_dir` and whose cgroup path is
+/// Creates the configuration of a task whose run directory is `task_dir` and whose cgroup path is
 /// `cgroup`.
 ///
 /// # Errors
@@ -116,8 +116,8 @@ pub fn oci_config(
     };
     let granted = capabilities(&parameters, privileged, launch, host)?;
     let confined = !privileged && !parameters.unconfined;
-    // As in Docker, programs may gain the rights that their files give (sudo, ping). Not in a
-    // command task: it has the host's programs and needs none of that.
+    // As in Docker, programs may gain privileges through setuid bits or file capabilities (sudo,
+    // ping). Command tasks may not, because they run the host's binaries and do not need to.
     let gains = launch.image.is_some() && !parameters.no_new_privileges;
     let (devices, device_rules) = devices::of(launch, &parameters, privileged)?;
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
@@ -294,9 +294,9 @@ fn capabilities(
     Ok(set)
 }
 
-/// No inheritable and no ambient capabilities: a task that changes its user keeps none. A task that
-/// may gain rights needs CAP_SYS_ADMIN to load the filter of system calls; execve then removes it,
-/// because it is not in the bounding set.
+/// Builds capability sets with no inheritable or ambient capabilities, so a task that changes its
+/// user retains none. A task that may gain privileges needs CAP_SYS_ADMIN to load the seccomp
+/// filter; execve then drops it, because it is not in the bounding set.
 fn capability_sets(granted: &[&str], loads_filter: bool) -> Value {
     const FILTERS: &str = "CAP_SYS_ADMIN";
     let mut before = granted.to_vec();
@@ -330,7 +330,7 @@ fn namespaces(launch: &Launch) -> Vec<Value> {
 fn sysctls(launch: &Launch, parameters: &Parameters) -> Value {
     let mut all = serde_json::Map::new();
     if view::own_network(launch) {
-        // As in Docker: in an own network any user may bind port 80 and use ping.
+        // As in Docker, any user may bind port 80 and use ping in a private network namespace.
         all.insert("net.ipv4.ip_unprivileged_port_start".into(), "0".into());
         all.insert("net.ipv4.ping_group_range".into(), "0 2147483647".into());
     }

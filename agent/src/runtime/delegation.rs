@@ -8,8 +8,8 @@ use std::io;
 use std::path::{Component, Path};
 
 impl Hierarchies {
-    /// Enable every controller for the children of `parent` (an absolute cgroup path, created if
-    /// missing), and from then on use only those for which that worked. A level that has processes
+    /// Enables every controller for the children of `parent` (an absolute cgroup path, created if
+    /// missing), and from then on uses only those for which that worked. A level that has processes
     /// of its own cannot enable them (cgroup v2's "no internal processes", for example inside a
     /// container); every limit below would then fail instead of being left out. Does nothing if
     /// limits are set through v1.
@@ -36,14 +36,15 @@ impl Hierarchies {
     }
 }
 
-/// Enable as many of `wanted` as possible for the children of `dir`; gives those that are enabled.
+/// Enables as many of `wanted` as possible for the children of `dir`; returns those that are
+/// enabled.
 fn enable(dir: &Path, wanted: &[String]) -> Vec<String> {
     let file = dir.join("cgroup.subtree_control");
     let missing: &[String] = if is_occupied(dir) { &[] } else { wanted };
     for controller in missing {
         // One by one: the kernel refuses a write of several if it refuses one of them.
         if let Err(error) = fs::write(&file, format!("+{controller}")) {
-            tracing::debug!(controller, dir = %dir.display(), %error, "not handed down");
+            tracing::debug!(controller, dir = %dir.display(), %error, "failed to delegate cgroup controller");
         }
     }
     let enabled = fs::read_to_string(&file).unwrap_or_default();
@@ -51,11 +52,11 @@ fn enable(dir: &Path, wanted: &[String]) -> Vec<String> {
     wanted.iter().filter(|c| has(c)).cloned().collect()
 }
 
-/// Whether a level has processes of its own; not for the root, which may have them. For such a
-/// level the kernel would refuse `memory`, but accept `cpu` and `pids` and make it a threaded
-/// domain, into whose children no process can be put any more.
+/// Returns whether a level has processes of its own; not for the root, which may have them. For
+/// such a level the kernel would refuse `memory`, but accept `cpu` and `pids` and make it a
+/// threaded domain, into whose children no process can be put anymore.
 fn is_occupied(dir: &Path) -> bool {
-    // Of these files, only this one is missing in a root.
+    // The root cgroup has no `cgroup.type` file.
     dir.join("cgroup.type").exists()
         && fs::read_to_string(dir.join("cgroup.procs")).is_ok_and(|text| !text.is_empty())
 }

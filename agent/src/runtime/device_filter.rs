@@ -186,7 +186,7 @@ impl TaskCgroup<'_> {
         if container.parameters.devices.iter().any(|device| !device.access.contains('w')) {
             return Err(CgroupError::DeviceFilter(error));
         }
-        WARNED.call_once(|| tracing::warn!(%error, "device rules of containers are not enforced"));
+        WARNED.call_once(|| tracing::warn!(%error, "failed to load the device filter, container device rules are not enforced"));
         Ok(())
     }
 }

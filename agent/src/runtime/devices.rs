@@ -16,14 +16,14 @@ const OWN: [&str; 8] = ["pts", "shm", "mqueue", "fd", "console", "ptmx", "hugepa
 /// Depth to which directories of devices are searched; `/dev/bus/usb/001/004` has four levels.
 const DEPTH_MAX: usize = 5;
 
-/// A device of this machine and its place in a container.
+/// A device of this node and its place in a container.
 struct Placed {
     path: String,
     kind: &'static str,
     major: u32,
     minor: u32,
     mode: u32,
-    /// Its owner, the same as on the machine.
+    /// Its owner, the same as on the host.
     uid: u32,
     gid: u32,
     access: String,

@@ -16,15 +16,16 @@ pub enum RuntimeError {
         #[source]
         source: io::Error,
     },
-    #[error("task id {0:?} cannot name a directory")]
+    #[error("task ID {0:?} is not a valid directory name")]
     TaskId(String),
     #[error("task {0} already has a run directory")]
     Exists(String),
     #[error(
-        "the kernel of this machine is {release}, and containers need Linux 5.12 or newer: update it"
+        "containers need Linux 5.12 or newer, but this node runs {release}. Upgrade the \
+         kernel"
     )]
     OldKernel { release: String },
-    #[error("no task {0} runs here")]
+    #[error("task {0} is not running on this node")]
     NoTask(String),
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -32,21 +33,21 @@ pub enum RuntimeError {
     Seccomp(#[from] SeccompProfileError),
     #[error("cgroup")]
     Cgroup(#[from] CgroupError),
-    #[error("starting {executable}")]
+    #[error("failed to start {executable}")]
     Spawn {
         executable: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("connecting to an executor")]
+    #[error("failed to connect to the executor")]
     Connect(#[source] io::Error),
-    #[error("reading from an executor")]
+    #[error("failed to read from the executor")]
     Receive(#[source] io::Error),
-    #[error("writing to an executor")]
+    #[error("failed to write to the executor")]
     Send(#[source] io::Error),
-    #[error("a frame of an executor")]
+    #[error("invalid executor frame")]
     Frame(#[source] CodecError),
-    #[error("the executor said nothing for {0} seconds")]
+    #[error("the executor did not respond within {0} seconds")]
     Silent(u64),
     #[error("the container could not be created: {0}")]
     NotCreated(String),
@@ -54,13 +55,13 @@ pub enum RuntimeError {
     NotStarted(String),
     #[error("the executor died")]
     ExecutorDied,
-    #[error("executor {pid} outlives SIGKILL")]
+    #[error("executor {pid} survived SIGKILL")]
     ExecutorStuck { pid: i32 },
     #[error("a background step was cancelled")]
     Cancelled,
     #[error("the command has no arguments")]
     NoCommand,
-    #[error("setting up the terminal")]
+    #[error("failed to set up the terminal")]
     Terminal(#[source] io::Error),
     #[error("the command could not be run: {0}")]
     NotExecuted(String),

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 
-/// Most bytes of the error message of a failed command that are read.
+/// Maximum number of bytes of the error message of a failed command that are read.
 const MESSAGE_BYTES_MAX: u64 = 4096;
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -54,12 +54,12 @@ pub struct ExecSession {
 }
 
 impl ExecSession {
-    /// Take the streams; a second call gets none.
+    /// Takes the streams; a second call gets none.
     pub fn take_streams(&mut self) -> Option<ExecStreams> {
         self.streams.take()
     }
 
-    /// Set the size of the terminal; without a terminal nothing happens.
+    /// Sets the size of the terminal; without a terminal nothing happens.
     ///
     /// # Errors
     /// The terminal is closed.
@@ -77,7 +77,7 @@ impl ExecSession {
         Some(last_words(&self.dir.path.join(LOG_FILE))).filter(|words| !words.is_empty())
     }
 
-    /// Wait for the command's end; gives its exit code, or 128 + signal.
+    /// Waits for the command's end; returns its exit code, or 128 + signal.
     ///
     /// # Errors
     /// The child cannot be waited for.
@@ -89,7 +89,7 @@ impl ExecSession {
 }
 
 impl Runtime {
-    /// Run a command in a running container, under its user, limits and filter.
+    /// Runs a command in a running container, under its user, limits and filter.
     ///
     /// # Errors
     /// The task does not run, or the command cannot be started.
@@ -311,7 +311,7 @@ impl AsyncWrite for Terminal {
     }
 }
 
-/// Read a stream to its end, for callers that only want the text.
+/// Reads a stream to its end, for callers that only want the text.
 ///
 /// # Errors
 /// The stream fails.

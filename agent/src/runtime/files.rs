@@ -26,12 +26,12 @@ const ETC_COPIED: [&str; 8] = [
     "os-release",
     "mime.types",
 ];
-/// Files in the container's `/etc` about host names and name servers.
+/// The name resolution files in the container's `/etc`.
 pub const NAMES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 /// Largest host file that is copied, in bytes.
 const COPY_BYTES_MAX: u64 = 128 * 1024;
 
-/// Write `hosts`, `hostname` and `resolv.conf` into `dir`.
+/// Writes `hosts`, `hostname` and `resolv.conf` into `dir`.
 ///
 /// # Errors
 /// The run directory cannot be written.
@@ -78,7 +78,7 @@ fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     text
 }
 
-/// Create the root of a command task: symlinks as on the host, a minimal `/etc`, and its `/tmp` in
+/// Creates the root of a command task: symlinks as on the host, a minimal `/etc`, and its `/tmp` in
 /// `work_dir`. libcontainer creates the mount points; the root is read-only afterwards.
 ///
 /// # Errors

@@ -20,17 +20,17 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Mutex, watch};
 
-/// How long an executor whose connection closed may take to end, before the agent connects again.
+/// Time to wait for an executor to exit after its connection closes, before reconnecting.
 const DEATH_LIMIT: Duration = Duration::from_secs(2);
-/// Pause between two checks whether an executor that has not answered yet still lives.
+/// Interval between checks whether an executor that has not answered yet still lives.
 const ALIVE_PAUSE: Duration = Duration::from_millis(50);
-/// How long an executor may take, after the grace, to confirm that it stops its container: a
-/// suspended one (SIGSTOP, a debugger) never would.
+/// Time after the grace period for an executor to acknowledge a stop. A suspended executor
+/// (SIGSTOP, a debugger) never would.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// Largest frame an executor sends, in bytes.
 const STATE_BYTES_MAX: usize = 64 * 1024;
 
-/// How a task ended.
+/// The outcome of a task, as observed through its executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
     Exited(ExitRecord),
@@ -71,7 +71,7 @@ impl TaskHandle {
         self.init
     }
 
-    /// The last state that the executor sent; `None` once the task has ended.
+    /// The last state that the executor sent; `None` once the task has exited.
     pub fn phase(&self) -> Option<Phase> {
         match &*self.seen.borrow() {
             Seen::Alive(phase) => Some(*phase),
@@ -79,7 +79,7 @@ impl TaskHandle {
         }
     }
 
-    /// Start the container's program; returns when it runs. A second call does nothing.
+    /// Starts the container's program; returns when it runs. A second call does nothing.
     ///
     /// # Errors
     /// The task ended instead; [`TaskHandle::wait`] gives the reason.
@@ -90,7 +90,7 @@ impl TaskHandle {
         match settled.as_deref() {
             Ok(Seen::Alive(_)) => Ok(()),
             Ok(Seen::Ended(Ended::Exited(record))) => match &record.failure {
-                // The program ran and has ended already: it was started.
+                // The program ran and has exited already: it was started.
                 None => Ok(()),
                 Some(reason) => Err(RuntimeError::NotStarted(reason.clone())),
             },
@@ -98,7 +98,7 @@ impl TaskHandle {
         }
     }
 
-    /// Let a task that needs a lease run until this time of CLOCK_BOOTTIME. Executors without a
+    /// Lets a task that needs a lease run until this time of CLOCK_BOOTTIME. Executors without a
     /// lease get no message.
     ///
     /// # Errors
@@ -110,8 +110,8 @@ impl TaskHandle {
         if *leased { self.send(&ToExecutor::Lease { until_ms }).await } else { Ok(()) }
     }
 
-    /// Ask the task to end within `grace_ms`; a shorter grace replaces a longer one. Does nothing
-    /// for a task that has ended.
+    /// Asks the task to end within `grace_ms`; a shorter grace period replaces a longer one. Does
+    /// nothing for a task that has exited.
     ///
     /// # Errors
     /// The executor cannot be written to although it lives.
@@ -121,7 +121,7 @@ impl TaskHandle {
         if sent.is_err() && self.seen.has_changed().is_err() { Ok(()) } else { sent }
     }
 
-    /// Kill an executor that does not confirm within `limit` that it stops its container; the
+    /// Kills an executor that does not confirm within `limit` that it stops its container; the
     /// container ends with it.
     fn expect_answer(&self, limit: Duration) {
         let (mut seen, executor) = (self.seen.clone(), self.executor);
@@ -133,13 +133,13 @@ impl TaskHandle {
             if let (Err(_elapsed), Some(key)) =
                 (tokio::time::timeout(limit, answered).await, executor)
             {
-                tracing::warn!(pid = key.pid, "killing an executor that does not answer");
+                tracing::warn!(pid = key.pid, "killing unresponsive executor");
                 let _refused = process::kill(key);
             }
         });
     }
 
-    /// Wait until the task has ended.
+    /// Waits until the task has exited.
     pub async fn wait(&self) -> Ended {
         let mut seen = self.seen.clone();
         match seen.wait_for(|s| matches!(s, Seen::Ended(_))).await.as_deref() {
@@ -163,10 +163,10 @@ pub(super) enum Greeting {
     Failed(String),
 }
 
-/// Connect to the executor of the task in `dir` and read its messages.
+/// Connects to the executor of the task in `dir` and reads its messages.
 ///
 /// # Errors
-/// The executor has ended, or sends something invalid. Its exit record may say more.
+/// The executor has exited, or sends something invalid. Its exit record may say more.
 pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
     let (mut reader, writer) = open(dir).await.map_err(RuntimeError::Connect)?;
@@ -192,7 +192,7 @@ pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
     Ok(Greeting::Alive(TaskHandle { init, executor: key, writer, seen, dir, leased }))
 }
 
-/// Resolve when the process has ended; without a key, never.
+/// Resolves when the process has exited; without a key, never.
 async fn death(key: Option<ProcessKey>) {
     let Some(key) = key else { return std::future::pending().await };
     while process::is_alive(key) {
@@ -254,7 +254,7 @@ enum Closed {
     Reconnected(OwnedReadHalf, OwnedWriteHalf),
 }
 
-/// Find out why a connection closed: the task ended, the executor died, or it dropped a slow peer.
+/// Finds out why a connection closed: the task ended, the executor died, or it dropped a slow peer.
 async fn after_close(dir: &Path) -> Closed {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
     // A process that is ending closes its sockets a moment before it is gone.
@@ -271,8 +271,7 @@ async fn after_close(dir: &Path) -> Closed {
         if let Ok((reader, writer)) = open(dir).await {
             return Closed::Reconnected(reader, writer);
         }
-        // The executor lives but does not answer: its container must not continue without
-        // supervision.
+        // The executor is alive but unresponsive. Its container must not run unsupervised.
         if let Some(key) = key {
             let _refused = process::kill(key);
         }
@@ -280,7 +279,7 @@ async fn after_close(dir: &Path) -> Closed {
     Closed::Ended(Ended::ExecutorDied)
 }
 
-/// Read a CBOR file; `None` if it is missing or incomplete.
+/// Reads a CBOR file; `None` if it is missing or incomplete.
 pub(super) fn read_file<T: DeserializeOwned>(path: &Path) -> Option<T> {
     codec::from_bytes(&std::fs::read(path).ok()?).ok()
 }
@@ -290,7 +289,7 @@ mod tests {
     use super::*;
     use std::os::unix::net::UnixListener;
 
-    /// Longest wait for something that must happen; after it the test fails.
+    /// Maximum wait for something that must happen; after it the test fails.
     const LIMIT: Duration = Duration::from_secs(30);
 
     #[tokio::test]

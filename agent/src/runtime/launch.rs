@@ -1,4 +1,4 @@
-//! What the runtime has to run, and what it knows about this machine. Plain data.
+//! Plain data that describes the task to launch and the host it runs on.
 
 use super::cgroup::Hierarchies;
 use crate::hardware::Node;
@@ -32,7 +32,7 @@ pub struct Launch {
     pub pod: PodPlace,
 }
 
-/// What a container shares with the others of its pod; for an app nothing.
+/// Resources that a container shares with the rest of its pod. Empty for an app.
 #[derive(Clone, Debug, Default)]
 pub struct PodPlace {
     /// First process of the container whose network this one joins; `None` = a network of its own,
@@ -49,12 +49,12 @@ pub struct SharedDirectory {
     pub mode: VolumeMode,
 }
 
-/// A device of this machine for one task.
+/// A device of this node for one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaunchDevice {
     /// The device's nodes, the one that most programs need first.
     pub nodes: Vec<Node>,
-    /// Path of the first node in the container; `None`: the same as on the machine.
+    /// Path of the first node in the container; `None`: the same as on the host.
     pub path: Option<String>,
 }
 
@@ -87,7 +87,7 @@ pub struct LaunchImage {
     pub owners: Vec<DirectoryOwner>,
 }
 
-/// What a container's configuration depends on besides its launch.
+/// Host properties that affect a container's configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Host {
     pub hierarchies: Hierarchies,
@@ -102,8 +102,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Read the properties of this machine, and prepare its cgroups for tasks below
-    /// `cgroup_parent`.
+    /// Reads the properties of this node, and prepares its cgroups for tasks below `cgroup_parent`.
     ///
     /// # Errors
     /// No cgroup file system is mounted, or the parent cannot be created there.

@@ -43,7 +43,7 @@ fn weight(shares: u64) -> u64 {
 }
 
 impl TaskCgroup<'_> {
-    /// Set the limits for a task of this size. Memory is first, because the kernel may refuse it;
+    /// Sets the limits for a task of this size. Memory is first, because the kernel may refuse it;
     /// then nothing is changed. Missing controllers are skipped, as when the container was started.
     ///
     /// # Errors
@@ -142,11 +142,11 @@ fn put(path: PathBuf, value: String) -> Result<(), CgroupError> {
     written.map_err(|source| CgroupError::Write { path, value, source })
 }
 
-/// Refuse a limit of open files above the kernel's own, for which the kernel would only answer that
-/// the operation is not permitted.
+/// Rejects an open-file limit above the kernel's maximum, for which the kernel would only return
+/// EPERM.
 ///
 /// # Errors
-/// The error names the limit, and the setting that raises the kernel's.
+/// The error names the limit and the sysctl that raises the maximum.
 pub fn check_files(limits: &[Ulimit]) -> Result<(), ConfigError> {
     let most = fs::read_to_string(OPEN_FILES_MAX).ok();
     let Some(most) = most.and_then(|text| text.trim().parse::<u64>().ok()) else { return Ok(()) };

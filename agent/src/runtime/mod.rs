@@ -51,9 +51,9 @@ use tokio::time::timeout;
 /// and exceed [`start::CREATE_LIMIT_S`]; further ones wait, and their time counts from when they
 /// begin.
 const CREATIONS_MAX: usize = 8;
-/// Longest time an executor may take to answer a restarted agent, in seconds.
+/// Timeout in seconds for an executor to respond to a restarted agent.
 const ADOPT_LIMIT_S: u64 = 10;
-/// Longest time a killed executor may take to end.
+/// Maximum time a killed executor may take to end.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 /// Longest task id that is used as a directory name, in bytes; file names end at 255.
 const NAME_BYTES_MAX: usize = 200;
@@ -65,12 +65,13 @@ const NAME_HASH_MARK: char = '~';
 /// Directory in the run directory that has one directory for each task.
 const TASKS_DIR: &str = "tasks";
 
-/// What the runtime needs to know of its node.
+/// Node settings for the runtime.
 #[derive(Clone, Debug)]
 pub struct RuntimeConfig {
     /// On tmpfs: state with pids in it must not survive a reboot.
     pub run_dir: PathBuf,
-    /// The binary with the verbs `executor DIR` and `exec-in DIR` of [`crate::executor`].
+    /// The binary that provides the `executor DIR` and `exec-in DIR` subcommands of
+    /// [`crate::executor`].
     pub executable: PathBuf,
     /// Absolute cgroup path below which every task gets its own.
     pub cgroup_parent: String,
@@ -80,7 +81,7 @@ pub struct RuntimeConfig {
     pub log_bytes_max: u64,
 }
 
-/// What a restarted agent finds of a task.
+/// The state in which a restarted agent finds a task.
 #[derive(Debug)]
 pub enum Adopted {
     /// The container exists; [`TaskHandle::phase`] gives whether it was started.
@@ -107,7 +108,7 @@ struct Shared {
 }
 
 impl Runtime {
-    /// Prepare the run directory, read the machine's properties and compile the seccomp profile.
+    /// Prepares the run directory, reads the host's properties and compiles the seccomp profile.
     ///
     /// # Errors
     /// The run directory cannot be written, no cgroups are mounted, libseccomp fails.
@@ -128,19 +129,19 @@ impl Runtime {
         if let Some(release) = &old_kernel {
             tracing::error!(
                 release,
-                "this kernel runs no containers: they need Linux 5.12 or newer"
+                "cannot run containers on this kernel: Linux 5.12 or newer is required"
             );
         }
         let creations = Semaphore::new(CREATIONS_MAX);
         Ok(Self { shared: Arc::new(Shared { config, host, old_kernel, tasks, creations }) })
     }
 
-    /// Whether memory limits are enforced on this machine.
+    /// Returns whether memory limits are enforced on this node.
     pub fn limits_memory(&self) -> bool {
         self.shared.host.hierarchies.has("memory")
     }
 
-    /// Create a container whose init waits for the start. On failure nothing is left.
+    /// Creates a container whose init waits for the start. On failure nothing is left.
     ///
     /// # Errors
     /// The configuration is not allowed, or the container cannot be created.
@@ -171,15 +172,15 @@ impl Runtime {
             self.detach_from_service(executor.pid);
         }
         if let Err(error) = &created {
-            tracing::debug!(task_id, %error, "creation failed, cleaning");
+            tracing::debug!(task_id, %error, "container creation failed, cleaning up");
             if let Err(error) = self.clean(&task_id).await {
-                tracing::error!(task_id, %error, "a failed creation could not be cleaned");
+                tracing::error!(task_id, %error, "failed to clean up after failed container creation");
             }
         }
         created
     }
 
-    /// Find out what happened to a task while no agent ran.
+    /// Finds out what happened to a task while no agent ran.
     ///
     /// # Errors
     /// The id cannot be a directory name.
@@ -209,12 +210,12 @@ impl Runtime {
         }
         match read_file(&dir.join(EXIT_FILE)) {
             Some(record) => Ok(Adopted::Ended(record)),
-            // A running executor that does not answer counts as dead; `clean` kills it.
+            // An unresponsive executor counts as dead; `clean` kills it.
             None => Ok(Adopted::Dead),
         }
     }
 
-    /// Set the limits of a running container to those of `spec`, without affecting its processes.
+    /// Sets the limits of a running container to those of `spec`, without affecting its processes.
     /// Limits that are set already do not change.
     ///
     /// # Errors
@@ -222,11 +223,11 @@ impl Runtime {
     pub async fn resize(&self, task_id: &str, spec: &TaskSpec) -> Result<(), RuntimeError> {
         let cgroup = self.cgroup_of(task_id)?;
         let (shared, spec) = (self.shared.clone(), spec.clone());
-        // The kernel may free memory for a while before it answers.
+        // The kernel may spend a while reclaiming memory before the write returns.
         run_blocking(move || Ok(shared.host.hierarchies.task(&cgroup).resize(&spec)?)).await
     }
 
-    /// Remove everything of a task except its sandbox: executor, processes, cgroups, overlay and
+    /// Removes everything of a task except its sandbox: executor, processes, cgroups, overlay and
     /// run directory. What does not exist is skipped.
     ///
     /// # Errors
@@ -245,7 +246,7 @@ impl Runtime {
         tasks_in(&self.shared.config.run_dir)
     }
 
-    /// Directories of image layers that containers use, also containers that have ended but were
+    /// Directories of image layers that containers use, also containers that have exited but were
     /// not removed yet.
     pub fn layers_in_use(&self) -> BTreeSet<PathBuf> {
         let tasks = self.list().unwrap_or_default();
@@ -276,12 +277,12 @@ impl Runtime {
         Ok(self.shared.cgroup_of(&self.task_dir(task_id)?))
     }
 
-    /// The machine's cgroup hierarchies, as found when the runtime was opened.
+    /// The host's cgroup hierarchies, as found when the runtime was opened.
     pub fn hierarchies(&self) -> &cgroup::Hierarchies {
         &self.shared.host.hierarchies
     }
 
-    /// Remove the cgroup above those of the tasks, if it is empty. The next task creates it again.
+    /// Removes the cgroup above those of the tasks, if it is empty. The next task creates it again.
     pub fn remove_parent(&self) {
         let Shared { host, config, .. } = &*self.shared;
         host.hierarchies.task(&config.cgroup_parent).remove_where_empty();
@@ -308,7 +309,7 @@ fn old_kernel() -> Option<String> {
     is_older(&release, (5, 12)).then_some(release)
 }
 
-/// Whether a release such as `5.10.0-21-arm64` is older than a version.
+/// Returns whether a release such as `5.10.0-21-arm64` is older than a version.
 fn is_older(release: &str, version: (u32, u32)) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|n| n.parse().ok());
     match (numbers.next(), numbers.next()) {
@@ -326,7 +327,7 @@ impl Shared {
     fn prepare(&self, launch: &Launch, dir: &Path) -> Result<(), RuntimeError> {
         let cgroup = self.cgroup_of(dir);
         let mut launch = launch.clone();
-        // What the node does not allow, a launch cannot allow.
+        // A launch cannot enable anything that the node forbids.
         launch.allow_host_volumes &= self.config.allow_host_volumes;
         launch.allow_privileged &= self.config.allow_privileged;
         let configured = config::oci_config(&launch, &self.host, dir, &cgroup)?;
@@ -418,7 +419,7 @@ impl Shared {
     }
 }
 
-/// Remove the files that a container wrote outside its sandbox.
+/// Removes the files that a container wrote outside its sandbox.
 fn remove_written(spec: &ExecutorSpec) -> Result<(), RuntimeError> {
     let (dirs, parent) = match &spec.rootfs {
         RootFs::Overlay { upper, work, .. } => {

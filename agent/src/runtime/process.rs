@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 /// the start time the twentieth (field 22 of proc(5)).
 const START_TICKS_AFTER_NAME: usize = 19;
 
-/// Read a process's key; `None` when it does not exist or is a zombie.
+/// Reads a process's key; `None` when it does not exist or is a zombie.
 pub fn key_of(pid: i32) -> Option<ProcessKey> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     parse_stat(&stat).map(|start_ticks| ProcessKey { pid, start_ticks })
 }
 
-/// Whether exactly this process still runs (a zombie does not).
+/// Returns whether exactly this process still runs (a zombie does not).
 pub fn is_alive(key: ProcessKey) -> bool {
     key_of(key.pid) == Some(key)
 }
@@ -41,11 +41,11 @@ pub enum Handling {
     /// Blocked: read by `sigwait` or a signalfd, as small inits (tini, dumb-init) do, or blocked
     /// for a moment, as shells do while they fork.
     Blocked,
-    /// Ignored, left at its default, or the process has ended.
+    /// Ignored, left at its default, or the process has exited.
     Unhandled,
 }
 
-/// Read how a process handles `signal`.
+/// Reads how a process handles `signal`.
 pub fn handling(pid: i32, signal: i32) -> Handling {
     match fs::read_to_string(format!("/proc/{pid}/status")) {
         Ok(status) => status_handling(&status, signal),
@@ -66,7 +66,7 @@ fn status_handling(status: &str, signal: i32) -> Handling {
     }
 }
 
-/// A descriptor for exactly this process; `None` when it has ended.
+/// A descriptor for exactly this process; `None` when it has exited.
 pub fn open_pidfd(key: ProcessKey) -> Option<OwnedFd> {
     // SAFETY: pidfd_open takes two integers and returns a new descriptor or -1.
     #[allow(unsafe_code)]
@@ -81,7 +81,7 @@ pub fn open_pidfd(key: ProcessKey) -> Option<OwnedFd> {
     is_alive(key).then_some(fd)
 }
 
-/// Send SIGKILL to exactly this process; if it has ended already, that is fine.
+/// Sends SIGKILL to exactly this process; if it has exited already, that is fine.
 ///
 /// # Errors
 /// The kernel's error, except "no such process".
@@ -105,7 +105,7 @@ pub fn kill(key: ProcessKey) -> io::Result<()> {
     }
 }
 
-/// Block until the process has ended; false when `limit` passed first.
+/// Blocks until the process has exited; false when `limit` passed first.
 pub fn wait_gone(key: ProcessKey, limit: Duration) -> bool {
     let Some(fd) = open_pidfd(key) else { return true };
     let mut poll = [nix::poll::PollFd::new(fd.as_fd(), nix::poll::PollFlags::POLLIN)];

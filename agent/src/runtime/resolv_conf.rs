@@ -20,10 +20,11 @@ const RECORD_FILE: &str = "resolv.cbor";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The host's resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// The real name servers if systemd-resolved has put its own local one into [`RESOLV_CONF`].
+/// Lists the upstream DNS servers when systemd-resolved has put its stub resolver in
+/// [`RESOLV_CONF`].
 const RESOLVED_CONF: &str = "/run/systemd/resolve/resolv.conf";
-/// Used when the host has no name server that a container can reach (only a local cache). Two
-/// operators, so that DNS still works if one of them fails.
+/// Used when the host has no DNS server that a container can reach, only a local cache. Two
+/// providers are listed so that DNS survives an outage of either.
 const FALLBACK_NAMESERVERS: [&str; 2] = ["9.9.9.9", "1.1.1.1"];
 
 /// Held from reading the host's files until a task's files are written, so that a task that is

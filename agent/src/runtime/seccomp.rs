@@ -36,8 +36,8 @@ const WITH_CAPABILITY: [(&str, &str); 12] = [
     ("CAP_SYS_TTY_CONFIG", "vhangup"),
     ("CAP_SYSLOG", "syslog"),
 ];
-/// System calls that are refused always, or without their capability above. Calls in no list are
-/// newer than these: programs get "no such call", and then work without them.
+/// System calls that are denied, either always or unless the capability above is granted. Calls in
+/// no list are newer than these lists and return ENOSYS, so that programs fall back to older calls.
 const REFUSED: &str = "add_key io_uring_enter io_uring_register io_uring_setup kexec_file_load \
     kexec_load keyctl migrate_pages move_pages nfsservctl pivot_root request_key swapoff swapon \
     userfaultfd uselib vm86 vm86old";
@@ -50,9 +50,9 @@ const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 #[derive(Debug, Error)]
 pub enum SeccompProfileError {
-    #[error("compiling the seccomp profile")]
+    #[error("failed to compile the seccomp profile")]
     Compile(#[from] SeccompError),
-    #[error("writing {path}")]
+    #[error("failed to write {path}")]
     Write {
         path: PathBuf,
         #[source]
@@ -138,8 +138,8 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
     for personality in PERSONALITIES {
         rule(ScmpAction::Allow, "personality", ScmpCompareOp::Equal, personality)?;
     }
-    // clone3 is in no list: a filter cannot read its flags, which are in memory. With "no such
-    // call" every libc uses clone instead; with EPERM it would fail.
+    // clone3 is in no list, because a filter cannot read its flags from memory. On ENOSYS every
+    // libc falls back to clone; on EPERM it would fail.
     Ok(filter)
 }
 

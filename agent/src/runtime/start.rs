@@ -12,11 +12,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// Longest time a container may take to be created, in seconds: a cold SD card and a large image
-/// on a busy Pi Zero need a few.
+/// Maximum time a container may take to be created, in seconds: a cold SD card and a large image on
+/// a busy Pi Zero need a few.
 pub const CREATE_LIMIT_S: u64 = 60;
 
-/// Start the executor of a run directory that holds its specification, and wait until its
+/// Starts the executor of a run directory that holds its specification, and waits until its
 /// container is created.
 ///
 /// # Errors
@@ -44,10 +44,10 @@ pub async fn executor(
     tokio::spawn(async move { child.wait().await });
     let greeting = timeout(Duration::from_secs(CREATE_LIMIT_S), async {
         if let Some(mut feed) = feed {
-            // If the executor has ended already, the error below gives the reason.
+            // If the executor has exited already, the error below gives the reason.
             let _broken = feed.write_all(secrets.expose()).await;
         }
-        // Ends when the executor has bound its socket, or has ended: no polling for a file.
+        // Ends when the executor has bound its socket, or has exited: no polling for a file.
         if let Some(mut ready) = ready {
             let _nothing_is_written = ready.read_u8().await;
         }
@@ -57,7 +57,7 @@ pub async fn executor(
         Ok(Ok(Greeting::Alive(handle))) => Ok(handle),
         Ok(Ok(Greeting::Failed(reason))) => Err(RuntimeError::NotCreated(reason)),
         Ok(Ok(Greeting::Ended(record))) => {
-            let reason = record.failure.unwrap_or_else(|| "it ended at once".to_string());
+            let reason = record.failure.unwrap_or_else(|| "the container exited immediately".to_string());
             Err(RuntimeError::NotCreated(reason))
         }
         // An executor that fails early leaves only its exit record.

@@ -30,7 +30,7 @@ impl Runtime {
             let moved = fs::create_dir_all(&dir)
                 .and_then(|()| fs::write(dir.join("cgroup.procs"), pid.to_string()));
             if let Err(error) = moved {
-                tracing::debug!(pid, %error, "a process stays in the service's cgroup");
+                tracing::debug!(pid, %error, "failed to move process out of the service's cgroup");
             }
         });
     }

@@ -1,19 +1,19 @@
-//! What a task uses, as its cgroup counts it.
+//! Reads a task's resource usage from its cgroup.
 
 use super::Runtime;
 use super::cgroup::{TaskCgroup, flat_keyed};
 use std::fs::read_to_string;
 
-/// See the module.
+/// CPU time and memory used by a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Used {
     pub busy_ms: u64,
-    /// Without files that the kernel would drop at once.
+    /// Excludes inactive page cache, which the kernel can reclaim immediately.
     pub memory_bytes: u64,
 }
 
 impl Runtime {
-    /// What a task has used; `None`: it has no cgroup.
+    /// Returns a task's resource usage, or `None` if it has no cgroup.
     pub fn used(&self, task_id: &str) -> Option<Used> {
         let cgroup = self.cgroup_of(task_id).ok()?;
         self.hierarchies().task(&cgroup).used()

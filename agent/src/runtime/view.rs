@@ -1,5 +1,6 @@
-//! The file systems that a container sees. Pure except for reading the host; owns mount lists, and
-//! must never show a command task more of the host than docs/images.md names.
+//! Builds a container's mount list. Reads the host but never changes it, except to create missing
+//! volume directories. Must never expose more of the host to a command task than docs/images.md
+//! lists.
 
 use super::config::ConfigError;
 use super::files::NAMES;
@@ -248,8 +249,8 @@ fn volumes(launch: &Launch, parameters: &Parameters) -> Result<Vec<Value>, Confi
     Ok(mounts)
 }
 
-/// Whether a container may change its `/etc/hosts` and `/etc/resolv.conf`: as in Docker, if it has
-/// an image with a writable root.
+/// Returns whether a container may change its `/etc/hosts` and `/etc/resolv.conf`: as in Docker, if
+/// it has an image with a writable root.
 pub fn may_write_names(launch: &Launch, parameters: &Parameters) -> bool {
     launch.image.is_some() && !parameters.read_only
 }
@@ -260,18 +261,18 @@ fn own_volume<'a>(launch: &'a Launch, host_path: &str) -> Option<&'a PathBuf> {
     launch.volumes.get(host_path).filter(|_| !host_path.starts_with('/'))
 }
 
-/// Create missing host directories that an image task mounts, as Docker does.
+/// Creates missing host directories that an image task mounts, as Docker does.
 pub fn make_volumes(launch: &Launch, parameters: &Parameters) {
     while let Some(path) = absent_volume(launch, parameters) {
         if let Err(error) = std::fs::create_dir_all(&path) {
             // The check for missing volumes then reports this one by name.
-            tracing::warn!(path, %error, "the directory of a volume cannot be made");
+            tracing::warn!(path, %error, "failed to create volume directory");
             return;
         }
     }
 }
 
-/// Find a volume whose host path is missing. Without this, creating the container would fail
+/// Finds a volume whose host path is missing. Without this, creating the container would fail
 /// without naming the volume.
 pub fn absent_volume(launch: &Launch, parameters: &Parameters) -> Option<String> {
     let of_app = launch.assignment.spec.volumes.iter().filter_map(|volume| match volume {
@@ -297,7 +298,7 @@ fn host_volume(
         return Err(ConfigError::VolumePath { path: host_path.to_string() });
     }
     let destination = destination(container_path)?;
-    // If the node's owner allows host volumes, apps get them with all rights and devices.
+    // If the operator allows host volumes, they are mounted without `nosuid` and `nodev`.
     let rights = if writable { "rw" } else { "rro" };
     Ok(bind(Path::new(host_path), &destination, &["rbind", rights]))
 }
@@ -366,7 +367,7 @@ pub fn read_only(privileged: bool) -> Vec<&'static str> {
     vec!["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"]
 }
 
-/// Whether the task has a network namespace of its own.
+/// Returns whether the task has a network namespace of its own.
 pub fn own_network(launch: &Launch) -> bool {
     matches!(launch.assignment.spec.network, TaskNetwork::Bridge(_))
 }

@@ -18,15 +18,15 @@ const TAIL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, Error)]
 pub enum LogError {
-    #[error("opening {}", path.display())]
+    #[error("failed to open {}", path.display())]
     Open {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("{} is not a plain file", path.display())]
+    #[error("{} is not a regular file", path.display())]
     NotAFile { path: PathBuf },
-    #[error("reading {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
@@ -46,7 +46,7 @@ impl Part {
     fn open(path: &Path) -> Result<Option<Part>, LogError> {
         let opened = OpenOptions::new()
             .read(true)
-            // Non-blocking: opening a fifo of that name must not block a thread for ever.
+            // Non-blocking: opening a fifo of that name must not block a thread forever.
             .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits())
             .open(path);
         let file = match opened {
@@ -71,8 +71,8 @@ impl Part {
         self.file.seek(SeekFrom::Start(to)).map(drop).map_err(|source| self.failed(source))
     }
 
-    /// Read from the present position; empty at the end. A file that was truncated is read from its
-    /// start.
+    /// Reads from the present position; empty at the end. A file that was truncated is read from
+    /// its start.
     fn read(&mut self) -> Result<Vec<u8>, LogError> {
         let at = self.file.stream_position().map_err(|source| self.failed(source))?;
         if self.length()? < at {
@@ -91,7 +91,8 @@ impl Part {
         }
     }
 
-    /// Where the last `lines` lines begin, and how many of them this part has.
+    /// Returns the offset at which the last `lines` lines begin, and how many of them this file
+    /// contains.
     fn tail(&mut self, lines: u64) -> Result<(u64, u64), LogError> {
         let length = self.length()?;
         let first = length.saturating_sub(TAIL_BYTES_MAX);
@@ -131,7 +132,7 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Open `stdout` or `stderr` of a sandbox; with `tail_lines`, only its last lines. A log that
+    /// Opens `stdout` or `stderr` of a sandbox; with `tail_lines`, only its last lines. A log that
     /// does not exist yet is empty.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
-//! Masters that refused this agent because they have heard that its node was removed.
+//! Tracks masters that rejected this agent because they believe that its node was removed.
 //!
-//! Only the leader's answer is final. An agent that always connects to the same follower, because
-//! it answers first, would never get that answer: from then on the other masters are tried first.
+//! Only the leader's response is final. An agent that always reached the same follower first would
+//! never get that response, so masters that rejected it are tried last.
 
 use bramble_core::model::NodeId;
 use bramble_net::Dismissal;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Pause before the same message is logged again.
 const SAY_AGAIN: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The masters that have rejected this agent since its last session.
 #[derive(Debug, Default)]
 pub(super) struct Doubters {
     masters: BTreeSet<NodeId>,
@@ -23,18 +23,18 @@ impl Doubters {
         master.is_some_and(|master| self.masters.contains(master))
     }
 
-    /// Record which master refused, and log it if no other master answers.
+    /// Records a rejection, and logs it if no other master responds.
     pub(super) fn heard(&mut self, master: NodeId) {
         if self.is_news(master, Instant::now()) {
             tracing::error!(
-                "no leader answers, and the masters that do say: {}",
+                "no leader is reachable, and the reachable masters report: {}",
                 Dismissal::Removed.told()
             );
         }
     }
 
-    /// Whether to log it: only when a master has refused for a second time, although it is tried
-    /// last.
+    /// Returns whether to log it: only when a master has refused for a second time, although it is
+    /// tried last.
     fn is_news(&mut self, master: NodeId, now: Instant) -> bool {
         if self.masters.insert(master) {
             return false;

@@ -1,7 +1,7 @@
-//! Finds the address of this machine by which others reach its tasks.
+//! Detects the address at which other nodes reach this node's tasks.
 //!
-//! The kernel knows from which address it would send to a destination; asking for it sends nothing.
-//! A reported address stays until the machine no longer has it: tasks are found by it.
+//! The kernel can report the source address for a destination without sending anything. A reported
+//! address is retained for as long as the host has it, because service discovery depends on it.
 
 use bramble_core::model::Reach;
 use nix::ifaddrs::getifaddrs;
@@ -10,34 +10,35 @@ use nix::sys::socket::SockaddrStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Addresses of networks for documentation: the route to them is that to any distant machine.
+/// Addresses in the documentation ranges, used to find the default route.
 const FAR: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 /// Any port: nothing is sent to it.
 const PORT: u16 = 9;
-/// Interfaces that lead only to containers and virtual machines on this host.
+/// Name prefixes of interfaces that only reach containers and virtual machines on this host.
 const INNER: [&str; 7] = ["docker", "br-", "veth", "virbr", "cni", "podman", "bramble"];
 
-/// Most nodes for which the kernel is asked; more would give the same result.
+/// Maximum number of nodes for which the kernel is asked; more would give the same result.
 const ASKED_MAX: usize = 8;
-/// Weight of a node in one of this machine's networks; a node behind a router counts 1, because its
+/// Weight of a node in one of this node's networks; a node behind a router counts 1, because its
 /// address may be out of date.
 const ON_LINK: u32 = 10;
 
-/// An address of this machine, with the mask of its network.
+/// An address of this node, with the mask of its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Own {
     ip: IpAddr,
     mask: IpAddr,
 }
 
-/// How others reach this machine. `known` was reported last, `near` has the addresses at which each
-/// other node was seen, latest first, and `advertised` is the owner's setting.
+/// Returns the address at which other nodes reach this node. `known` was reported last, `near`
+/// lists the addresses of each other node (latest first), and `advertised` is the operator's
+/// override.
 ///
-/// An address that another node has too is not used: virtual machines behind the address
-/// translation of their host all have the same one.
+/// An address that another node also has is skipped, because virtual machines behind their host's
+/// NAT all share the same address.
 pub(super) fn reach(advertised: Option<&str>, near: &[Vec<SocketAddr>], known: &Reach) -> Reach {
     let all = addresses();
     let ip = advertised
@@ -53,13 +54,13 @@ fn chosen(
     known: &Reach,
     speaks_from: fn(SocketAddr) -> Option<IpAddr>,
 ) -> Option<IpAddr> {
-    // Only the latest ones: an earlier address of another node may belong to this machine by now.
+    // Only the latest ones: an earlier address of another node may belong to this node by now.
     let latest = || near.iter().filter_map(|node| node.first());
     let others: BTreeSet<IpAddr> = latest().map(|other| other.ip().to_canonical()).collect();
     let own = |ip: &IpAddr| all.iter().any(|own| own.ip == *ip) && !others.contains(ip);
     let told: Option<IpAddr> = known.ip.parse().ok();
     let known = told.filter(own);
-    // Each node counts for the address from which this machine would send to it.
+    // Each node counts for the address from which this node would send to it.
     let mut said: BTreeMap<IpAddr, u32> = BTreeMap::new();
     for other in latest().take(ASKED_MAX) {
         let ip = other.ip().to_canonical();
@@ -82,7 +83,7 @@ fn chosen(
 }
 
 impl Own {
-    /// Whether an address is in the network of this one.
+    /// Returns whether an address is in the network of this one.
     fn holds(&self, other: IpAddr) -> bool {
         match (self.ip, self.mask, other) {
             (IpAddr::V4(ip), IpAddr::V4(mask), IpAddr::V4(other)) => {
@@ -96,7 +97,7 @@ impl Own {
     }
 }
 
-/// The address from which this machine would send to another one.
+/// The address from which this node would send to another one.
 fn speaks_from(other: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match other {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -108,7 +109,7 @@ fn speaks_from(other: SocketAddr) -> Option<IpAddr> {
     is_usable(ip).then_some(ip)
 }
 
-/// Whether other machines can have a route to an address.
+/// Returns whether other nodes can have a route to an address.
 fn is_usable(ip: IpAddr) -> bool {
     let near = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
@@ -117,7 +118,7 @@ fn is_usable(ip: IpAddr) -> bool {
     !(near || ip.is_loopback() || ip.is_unspecified())
 }
 
-/// The addresses of this machine's networks, IPv4 first.
+/// The addresses of this node's networks, IPv4 first.
 fn addresses() -> Vec<Own> {
     let ip = |address: &SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
@@ -173,8 +174,7 @@ mod tests {
         let own =
             |ip: &str| Own { ip: ip.parse().unwrap(), mask: "255.255.255.0".parse().unwrap() };
         let at = |ip: &str| SocketAddr::new(ip.parse().unwrap(), 7443);
-        // The first card connects a virtual machine to the outside, and has the route to distant
-        // machines.
+        // The first interface is a virtual machine's uplink and has the default route.
         let all = [own("10.0.2.15"), own("10.77.0.1")];
         let speaks = |other: SocketAddr| {
             let near = other.ip().to_string().starts_with("10.77.0.");
@@ -196,7 +196,7 @@ mod tests {
             assert_eq!(found, Some(want.parse().unwrap()), "{near:?}");
         }
         assert_eq!(chosen(&[], &[], &known("10.77.0.1"), speaks), Some(all[1].ip));
-        // Two nodes on one machine have the same single address.
+        // Two nodes on one node have the same single address.
         let found = chosen(&all[..1], &[vec![at("10.0.2.15")]], &known("10.0.2.15"), speaks);
         assert_eq!(found, Some(all[0].ip));
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// Greet the leader and exchange messages until the stream ends. `welcomed` is called after the
+/// Greets the leader and exchanges messages until the stream ends. `welcomed` is called after the
 /// greeting.
 ///
 /// # Errors

@@ -18,15 +18,16 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// Longest wait for the welcome: the leader first commits the agent's record, perhaps on a slow
-/// card.
+/// Maximum wait for the handshake response. The leader first commits the agent's record, possibly
+/// to a slow SD card.
 const WELCOME_MAX: Duration = Duration::from_secs(10);
-/// Pause between two checks of which offered ports other programs use.
+/// Interval between checks of which offered ports other programs use.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
 /// Requests for a complete set that may wait to be sent: one is enough.
 const RESYNCS_MAX: usize = 1;
 
-/// Send the agent's record and wait for the welcome. `serves`: its gateway leads connections.
+/// Sends the agent's record and waits for `Welcome`. `serves` is whether the gateway routes service
+/// ports.
 pub(super) async fn greet(
     agent: &Agent,
     (life, serves): (u64, bool),
@@ -46,7 +47,7 @@ pub(super) async fn greet(
     }
 }
 
-/// What a session works with besides the agent's record.
+/// The components that the message loops use, besides the agent's record.
 #[derive(Clone, Copy)]
 pub(super) struct Heard<'a> {
     pub reconciling: &'a Reconciling,
@@ -60,11 +61,11 @@ pub(super) struct Heard<'a> {
     pub withheld: &'a Withheld,
     /// Follows the service table; none in tests of the messages.
     pub gateway: Option<&'a Gateway>,
-    /// Finds out how others reach this machine now; none in tests of the messages.
+    /// Finds out how others reach this node now; none in tests of the messages.
     pub reach: Option<Look<'a>>,
 }
 
-/// Computes how others reach this machine now, from the last result.
+/// Computes how others reach this node now, from the last result.
 pub(super) type Look<'a> = &'a (dyn Fn(&Reach) -> Reach + Send + Sync);
 
 /// The agent's record with the attributes of its hardware. Attributes that users have set win.
@@ -76,7 +77,7 @@ pub(super) fn with_hardware(agent: &Agent, hardware: &Hardware) -> Agent {
     agent
 }
 
-/// Exchange messages until the stream ends or a set cannot be used.
+/// Exchanges messages until the stream ends or a set cannot be used.
 pub(super) async fn speak(
     agent: &Agent,
     heard: Heard<'_>,
@@ -90,7 +91,7 @@ pub(super) async fn speak(
     }
 }
 
-/// Handle the leader's messages.
+/// Handles the leader's messages.
 async fn listen(
     heard: Heard<'_>,
     mut receive: impl AsyncRead + Unpin,
@@ -104,13 +105,13 @@ async fn listen(
             ToAgent::Members { masters, removed } => {
                 directory.refuse(removed.into_iter().collect());
                 if let Some(Err(error)) = endpoint.map(|e| e.pin(masters.into_iter().collect())) {
-                    tracing::error!(%error, "the keys of the masters are not believed");
+                    tracing::error!(%error, "failed to pin the masters' keys");
                 }
             }
             ToAgent::Identity { certificate, ca } => {
                 if let Some(Err(error)) = endpoint.map(|e| e.renew(certificate, ca)) {
                     let error: &dyn std::error::Error = &error;
-                    tracing::error!(error, "this node was not certified anew");
+                    tracing::error!(error, "failed to renew this node's certificate");
                 }
             }
             ToAgent::Services(news) => {
@@ -125,8 +126,7 @@ async fn listen(
             }
             ToAgent::Acknowledge(keys) => reconciling.acknowledge(keys).await,
             ToAgent::Lease { asked_ms, ttl_ms } => {
-                // An answer cannot count from a time in the future, nor give more than one whole
-                // lease.
+                // A lease cannot start in the future or last longer than one full lease period.
                 let until_ms = asked_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS));
                 reconciling.renew(until_ms).await;
             }
@@ -135,14 +135,14 @@ async fn listen(
             ToAgent::Assignments(set) => {
                 let generation = set.generation;
                 match reconciling.follow(set).await? {
-                    Followed::Taken => tracing::debug!(generation, "assignments taken"),
+                    Followed::Taken => tracing::debug!(generation, "assignments applied"),
                     Followed::Older => tracing::warn!(
                         generation,
                         held = reconciling.held.borrow().generation,
-                        "an older assignment set was refused: this leader is behind"
+                        "rejected a stale assignment set: the leader is behind"
                     ),
                     Followed::Gap => {
-                        tracing::debug!(generation, "asking for a complete assignment set");
+                        tracing::debug!(generation, "requesting a full assignment set");
                         // One request that is waiting already is enough.
                         let _ = resync.try_send(());
                     }
@@ -153,7 +153,7 @@ async fn listen(
     Err(SessionError::Ended)
 }
 
-/// Send news: statuses not yet sent in this session, and offers.
+/// Sends offers and the statuses that this session has not sent yet.
 async fn tell(
     agent: &Agent,
     heard: Heard<'_>,
@@ -221,7 +221,7 @@ async fn tell(
         }
         let leased = held.borrow().leased;
         if leased && renew <= Instant::now() {
-            // The time before sending: the lease counts from here, however long the answer takes.
+            // Take the time before sending, so that a slow response cannot extend the lease.
             write_frame(&mut send, &ToMaster::Renew { asked_ms: uptime_ms() }).await?;
             renew = Instant::now() + Duration::from_millis(LEASE_RENEW_MS);
         }
@@ -229,7 +229,7 @@ async fn tell(
         // The senders outlive the session; if not, the agent is ending.
         tokio::select! {
             Ok(()) = statuses.changed() => {}
-            // Ports of an ended task can be offered at once.
+            // Ports of an exited task can be offered at once.
             Ok(()) = held.changed() => offers.look_at_ports(),
             Ok(()) = removed.changed() => {}
             Ok(()) = occupied.changed() => {}
@@ -249,7 +249,7 @@ async fn tell(
     }
 }
 
-/// What one session has sent about images.
+/// Tracks the image information that a session has sent.
 struct OfImages<'a> {
     attending: Attending<'a>,
     inquiries: watch::Receiver<u64>,
@@ -264,7 +264,7 @@ impl<'a> OfImages<'a> {
         Self { attending: images.attend(), inquiries, held, told: Arc::default() }
     }
 
-    /// Report the images here if they have changed, and send new questions.
+    /// Reports the local images if they have changed, and sends new queries.
     async fn say(&mut self, send: &mut (impl AsyncWrite + Unpin)) -> Result<(), SessionError> {
         let held = self.held.borrow_and_update().clone();
         if held != self.told {
@@ -279,7 +279,7 @@ impl<'a> OfImages<'a> {
         Ok(())
     }
 
-    /// Resolve when there may be something new to send.
+    /// Resolves when there may be something new to send.
     async fn changed(&mut self) {
         tokio::select! {
             Ok(()) = self.held.changed() => {}

@@ -15,8 +15,8 @@ const OUTPUT_BYTES: usize = 16 * 1024;
 const OUTPUTS_MAX: usize = 8;
 /// Changes of the terminal's size that may wait.
 const RESIZES_MAX: usize = 8;
-/// Longest wait for output after the command's end: a child that still runs may hold its pipes open
-/// for ever.
+/// Maximum wait for output after the command's end: a child that still runs may hold its pipes open
+/// forever.
 const LAST_OUTPUT_MAX: Duration = Duration::from_secs(1);
 
 type Reader = Pin<Box<dyn AsyncRead + Send>>;
@@ -45,7 +45,7 @@ pub(super) async fn serve(
                 () = &mut reading, if !read => read = true,
                 Some((rows, columns)) = sizes.recv() => {
                     if let Err(error) = session.resize(rows, columns) {
-                        tracing::debug!(%error, "a terminal was not resized");
+                        tracing::debug!(%error, "failed to resize terminal");
                     }
                 }
             }
@@ -72,7 +72,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Split the streams of a session into input, output and error output.
+/// Splits the streams of a session into input, output and error output.
 fn split(streams: Option<ExecStreams>) -> (Option<Writer>, Option<Reader>, Option<Reader>) {
     match streams {
         None => (None, None, None),

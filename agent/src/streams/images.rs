@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-/// Pause between two reports of how much was read.
+/// Interval between reports of how much was read.
 pub(super) const TELL_PAUSE: Duration = Duration::from_millis(200);
 /// Lines of progress that may wait for the reader; more are dropped, except the last one.
 const NOTES_MAX: usize = 64;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 /// system calls, and only while somebody follows the log.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(200);
 
-/// The log that a reader wants.
+/// A request for a task's log.
 pub(super) struct Wanted {
     pub task_id: TaskId,
     /// `stdout` or `stderr`.
@@ -37,7 +37,7 @@ pub(super) async fn serve(
     write_frame(send, &StreamReply::Ready).await?;
     let mut reader = Some(reader);
     loop {
-        // Before reading: when a task is known to have ended, its last lines are in the file
+        // Before reading: when a task is known to have exited, its last lines are in the file
         // already.
         let lives = lives(roster, &wanted.task_id);
         let bytes = read(&mut reader).await?;
@@ -53,13 +53,13 @@ pub(super) async fn serve(
     }
 }
 
-/// Open the log, or answer why that is not possible.
+/// Opens the log, or returns the error response to send.
 async fn open(
     sandboxes: &Sandboxes,
     wanted: &Wanted,
 ) -> Result<Result<LogReader, StreamReply>, StreamError> {
     let id = &wanted.task_id;
-    let missing = || StreamReply::NotFound(format!("no sandbox of task {id} is on this node"));
+    let missing = || StreamReply::NotFound(format!("task {id} has no sandbox on this node"));
     let Ok(sandbox) = sandboxes.sandbox(id) else { return Ok(Err(missing())) };
     let (name, tail_lines) = (wanted.name, wanted.tail_lines);
     let opened =
@@ -115,7 +115,7 @@ mod tests {
         Wanted { task_id: TaskId::new(id), name: "stdout", follow, tail_lines }
     }
 
-    /// Serve a log into a pipe; gives the pipe's reading end.
+    /// Serves a log into a pipe; returns the pipe's reading end.
     fn begin(ground: &Ground, wanted: Wanted) -> tokio::io::DuplexStream {
         let (mut send, receive) = tokio::io::duplex(64);
         let (sandboxes, roster) = (ground.sandboxes.clone(), Arc::clone(&ground.roster));

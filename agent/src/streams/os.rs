@@ -1,5 +1,5 @@
-//! The image from which this machine was started, if there is one: queries and updates go through
-//! the socket of the machine's first process, which does the actual work.
+//! Queries and updates the OS image that this node booted from, if any. Requests go through a
+//! socket to the host's init process, which does the work.
 
 use super::StreamError;
 use super::images::{Counted, TELL_PAUSE};
@@ -22,23 +22,23 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 /// Largest update file that is accepted, in bytes.
 const UPDATE_BYTES_MAX: u64 = 1 << 30;
-/// Longest wait for an answer to a request that writes nothing.
+/// Timeout for requests that write nothing.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Longest wait until the spare slot is written and checked: a slow card writes 4 MB a second.
+/// Timeout for writing and verifying the spare slot. A slow SD card writes 4 MB per second.
 const WRITE_MAX: Duration = Duration::from_secs(900);
 /// Bytes after which an update file is flushed to the disk: other writes, for example to a master's
 /// log, have to wait for each flush.
 const FLUSH_EVERY: u64 = 2 << 20;
 const UPDATE_FILE: &str = "update";
 const NO_IMAGE: &str =
-    "this node was not started from a bramble image; update it as it was installed";
+    "this node was not booted from a bramble image. Update it the same way it was installed";
 
-/// Whether this machine was started from a node image, on which only bramble runs.
+/// Returns whether this node was started from a node image, on which only bramble runs.
 pub fn runs_from_image() -> bool {
     Path::new(SOCKET).exists()
 }
 
-/// The connection to the machine's first process.
+/// Client for the host's init process.
 pub struct System {
     socket: PathBuf,
     dir: PathBuf,
@@ -56,7 +56,7 @@ impl System {
         Self { socket: socket.into(), dir: data_dir.join(UPDATE_DIR), staging: <_>::default() }
     }
 
-    /// Send a request that is answered at once.
+    /// Sends a request that init responds to immediately.
     pub(super) async fn ask(&self, request: OsRequest) -> OsReply {
         let request = match request {
             OsRequest::Slots => Request::Slots,
@@ -85,11 +85,11 @@ impl System {
         timeout(most, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
-    /// Store an update file on the disk and have it written to the spare slot.
+    /// Stores an update file on the disk and has it written to the spare slot.
     async fn take(&self, file: impl AsyncRead) -> Result<(), String> {
         tokio::fs::create_dir_all(&self.dir).await.map_err(|error| error.to_string())?;
         let path = Passing(self.dir.join(UPDATE_FILE));
-        receive(file, &path.0).await.map_err(|error| format!("receiving the update: {error}"))?;
+        receive(file, &path.0).await.map_err(|error| format!("failed to receive the update: {error}"))?;
         let request = Request::Stage { path: path.0.display().to_string() };
         match self.tell(&request, WRITE_MAX).await {
             Ok(Reply::Refused(reason)) => Err(reason),
@@ -99,7 +99,7 @@ impl System {
     }
 }
 
-/// A file that is removed on drop, because it was used or is useless.
+/// A temporary file that is removed on drop.
 struct Passing(PathBuf);
 
 impl Drop for Passing {
@@ -111,8 +111,8 @@ impl Drop for Passing {
 fn said(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => NO_IMAGE.into(),
-        io::ErrorKind::TimedOut => "the machine's first process does not answer".into(),
-        _ => format!("asking the machine's first process: {error}"),
+        io::ErrorKind::TimedOut => "the node's init process is not responding".into(),
+        _ => format!("request to the node's init process failed: {error}"),
     }
 }
 
@@ -143,15 +143,15 @@ async fn receive(file: impl AsyncRead, path: &Path) -> io::Result<()> {
     Err(io::ErrorKind::FileTooLarge.into())
 }
 
-/// Answer requests of another master on a machine without an agent, until the link ends. The caller
-/// has checked that the other node is a master.
+/// Serves requests from another master on a node without an agent, until the link closes. The
+/// caller has verified that the peer is a master.
 pub async fn serve_masters(system: Arc<System>, link: Link) {
     while let Ok((mut send, receive)) = link.connection.accept_bi().await {
         let system = Arc::clone(&system);
         tokio::spawn(async move {
             if let Err(error) = answer(&system, &mut send, receive).await {
                 let error: &dyn std::error::Error = &error;
-                tracing::debug!(error, "a request of another master broke off");
+                tracing::debug!(error, "request from another master failed");
             }
             // Fails if the reader has stopped reading; then there is nothing to finish.
             let _ = send.finish();
@@ -172,7 +172,7 @@ async fn answer(
     }
 }
 
-/// Answer a request that needs no waiting.
+/// Serves a request that completes immediately.
 pub(super) async fn tell(
     system: &System,
     request: OsRequest,
@@ -183,7 +183,7 @@ pub(super) async fn tell(
     Ok(write_frame(send, &answer).await?)
 }
 
-/// Install an update: the file comes in, progress goes back.
+/// Installs an update: the file comes in, progress goes back.
 pub(super) async fn stage(
     system: &System,
     file: impl AsyncRead,

@@ -1,14 +1,15 @@
-//! Remembers what this machine and its apps used: an hour in short steps, a day in longer ones. Only in memory.
+//! In-memory usage history of this node and its apps: the last hour at high resolution and the last
+//! day at low resolution.
 
 use bramble_core::model::AppId;
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::usage::{Measured, Span, UsageStep};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Apps that are remembered: one takes 5 kB.
+/// Maximum number of tracked apps. Each takes 5 kB.
 const APPS_MAX: usize = 200;
 
-/// See the module.
+/// Usage history of the node and of each app.
 #[derive(Debug, Default)]
 pub struct History {
     machine: Track,
@@ -26,7 +27,7 @@ struct Track {
 }
 
 impl History {
-    /// Note what was measured at the end of a step.
+    /// Records the measurement taken at the end of a step.
     pub fn note(&mut self, now: Measured) {
         let Some(last) = self.last.replace(now.clone()) else { return };
         let step_ms = Span::Hour.step_s() * 1000;
@@ -64,7 +65,7 @@ impl History {
         self.apps.retain(|_, track| !track.is_idle());
     }
 
-    /// The steps of an app or, without one, of the machine, the latest first.
+    /// The steps of an app or, without one, of the host, the latest first.
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
         let track = match app {
             Some(app) => self.apps.get(app),
@@ -88,14 +89,14 @@ impl Track {
         }
     }
 
-    /// Whether nothing is worth remembering any more.
+    /// Returns whether nothing is worth remembering anymore.
     fn is_idle(&self) -> bool {
         let idle = |step: &UsageStep| *step == UsageStep::default();
         self.hour.iter().all(idle) && self.day.iter().all(idle)
     }
 }
 
-/// The mean of what is used all the time, and the sum of requests.
+/// Averages CPU and memory, and sums the requests.
 fn mean(steps: &[UsageStep]) -> UsageStep {
     let mut sum = UsageStep::default();
     steps.iter().for_each(|step| sum.add(step));
@@ -108,7 +109,7 @@ fn mean(steps: &[UsageStep]) -> UsageStep {
 
 /// The requests since the last step.
 fn since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
-    // Fewer than before: another gateway counts.
+    // A counter that went down means that the gateway was restarted.
     let none = AppTraffic::default();
     let before = before.filter(|before| before.requests <= now.requests).unwrap_or(&none);
     let latency = now.latency.iter().enumerate().map(|(place, count)| {

@@ -1,4 +1,4 @@
-//! What the whole machine uses, as the kernel tells it.
+//! Reads host-wide resource usage from the kernel.
 
 use crate::hardware::written_bytes;
 use bramble_protocol::usage::MachineUse;
@@ -8,7 +8,8 @@ use std::path::Path;
 /// Milliseconds of a tick in `/proc/stat`, which is the same on all machines.
 const TICK_MS: u64 = 10;
 
-/// Read it; what cannot be read is 0. `data`: a directory on the disk that is measured.
+/// Measures the host's usage. Unreadable values are 0. `data` is a directory on the disk to
+/// measure.
 pub fn measure(data: &Path, sysfs: &Path) -> MachineUse {
     let (cpus, busy_ms) = processors(&read_to_string("/proc/stat").unwrap_or_default());
     let memory = read_to_string("/proc/meminfo").unwrap_or_default();
@@ -24,10 +25,11 @@ pub fn measure(data: &Path, sysfs: &Path) -> MachineUse {
     }
 }
 
-/// How many there are, and for how long they have worked.
+/// Returns the number of CPUs and their total busy time in milliseconds.
 fn processors(stat: &str) -> (u64, u64) {
     let all = stat.lines().next().unwrap_or_default().split_whitespace().skip(1);
-    // user, nice, system, idle, waiting for disks, interrupts, others' machines; guests are in user.
+    // Columns: user, nice, system, idle, iowait, irq, softirq, steal. Guest time is included in
+    // user.
     let times: Vec<u64> = all.take(8).filter_map(|time| time.parse().ok()).collect();
     let idle: u64 = times.iter().skip(3).take(2).sum();
     let busy = times.iter().sum::<u64>().saturating_sub(idle);

@@ -1,4 +1,4 @@
-//! Measures what this machine, its tasks and the requests to its gateway use.
+//! Measures the resource usage of this node and its tasks, and the traffic through its gateway.
 
 mod history;
 mod machine;
@@ -21,10 +21,10 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// Longest wait for the gateway's numbers.
+/// Maximum wait for the gateway's numbers.
 const GATEWAY_MAX: Duration = Duration::from_secs(1);
 
-/// See the module. Cheap to clone.
+/// Collects usage measurements and their history. Cheap to clone.
 #[derive(Clone)]
 pub struct Meter {
     pub(crate) runtime: Runtime,
@@ -37,7 +37,7 @@ pub struct Meter {
     pub(crate) ended: Arc<Mutex<Ended>>,
 }
 
-/// What ended tasks had used, so that the sum of an app never falls.
+/// CPU time of exited tasks, retained so that an app's total never decreases.
 #[derive(Default)]
 pub(crate) struct Ended {
     last: Vec<TaskUse>,
@@ -45,7 +45,7 @@ pub(crate) struct Ended {
 }
 
 impl Meter {
-    /// What has been used so far.
+    /// Returns the cumulative usage so far.
     pub async fn measure(&self) -> Measured {
         let traffic = timeout(GATEWAY_MAX, self.traffic()).await.ok().flatten().unwrap_or_default();
         let tasks = self.reconciling.tasks().await.unwrap_or_default();
@@ -83,12 +83,12 @@ impl Meter {
         ended.busy_ms.clone()
     }
 
-    /// The usage of an app here or, without one, of the machine, the latest step first.
+    /// The usage of an app here or, without one, of the host, the latest step first.
     pub fn steps(&self, app: Option<&AppId>, span: Span) -> Vec<UsageStep> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner).steps(app, span)
     }
 
-    /// Fill the history as long as the agent runs.
+    /// Fills the history as long as the agent runs.
     pub(crate) async fn keep(self) {
         let mut steps = interval(Duration::from_secs(Span::Hour.step_s()));
         // Each measurement stands for one step.

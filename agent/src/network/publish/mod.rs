@@ -1,7 +1,7 @@
-//! Published ports: which host port leads to which container, and how.
+//! Published ports: maps host ports to containers, through nftables or a userspace proxy.
 //!
-//! Each change passes on the whole set of ports, never a difference, so that the published ports
-//! cannot differ from the wanted ones.
+//! Every update applies the full set of ports rather than a diff, so the published ports cannot
+//! drift from the desired ports.
 
 mod nft;
 mod proxy;
@@ -22,13 +22,13 @@ use tokio::sync::watch;
 
 #[derive(Debug, Error)]
 pub enum PublishError {
-    #[error("writing the table {table}")]
+    #[error("failed to write nftables table {table}")]
     Table {
         table: String,
         #[source]
         source: NftError,
     },
-    #[error("setting {path}")]
+    #[error("failed to set {path}")]
     Sysctl {
         path: String,
         #[source]
@@ -36,7 +36,7 @@ pub enum PublishError {
     },
     #[error("{transport} port {port} of this host is in use by another program")]
     PortTaken { transport: Transport, port: u16 },
-    #[error("listening on {transport} port {port}")]
+    #[error("failed to listen on {transport} port {port}")]
     Listen {
         transport: Transport,
         port: u16,
@@ -66,7 +66,7 @@ pub type PortMaps = BTreeMap<(Transport, u16), SocketAddrV4>;
 /// The desired ports, published by nftables where that works and by the proxy otherwise.
 pub struct Publishing {
     wanted: Mutex<Wanted>,
-    /// Learns of every change.
+    /// Notified of every change.
     watched: watch::Sender<PortMaps>,
     active: tokio::sync::Mutex<Active>,
 }
@@ -166,7 +166,7 @@ impl Publishing {
         }
     }
 
-    /// Change the wanted ports; [`Publishing::apply`] publishes them.
+    /// Changes the desired ports; [`Publishing::apply`] publishes them.
     pub fn change(&self, change: impl FnOnce(&mut PortMaps)) {
         let mut wanted = self.wanted.lock().expect("no holder of this lock panics");
         change(&mut wanted.maps);
@@ -178,7 +178,7 @@ impl Publishing {
         });
     }
 
-    /// Publish the wanted ports unless something was published before: tasks without published
+    /// Publishes the desired ports unless something was published before: tasks without published
     /// ports still need the rules for outgoing connections.
     ///
     /// # Errors
@@ -196,7 +196,7 @@ impl Publishing {
         (wanted.generation, wanted.maps.clone())
     }
 
-    /// Publish all changes so far. Callers that wait at the same time share one run, so that a
+    /// Publishes all changes so far. Callers that wait at the same time share one run, so that a
     /// hundred starting tasks do not write the table a hundred times.
     ///
     /// # Errors
@@ -243,7 +243,7 @@ impl Publishing {
         alerts
     }
 
-    /// Remove all published ports.
+    /// Removes all published ports.
     ///
     /// # Errors
     /// When the publisher fails.

@@ -14,7 +14,7 @@ use std::net::Ipv4Addr;
 pub struct NftPublisher {
     bridge: String,
     subnet: Subnet,
-    /// Address ranges of containers on other machines, each as first and last address.
+    /// Address ranges of containers on other nodes, each as first and last address.
     others: Vec<(Ipv4Addr, Ipv4Addr)>,
     table: String,
 }
@@ -26,8 +26,8 @@ impl NftPublisher {
         NftPublisher { bridge, subnet, others, table }
     }
 
-    /// Chains that reject connections to containers of other machines at once: no route leads
-    /// there.
+    /// Returns chains that immediately reject connections to containers on other nodes, to which
+    /// there is no route.
     fn refusals(&self) -> String {
         if self.others.is_empty() {
             return String::new();
@@ -62,10 +62,10 @@ impl NftPublisher {
         let to_containers = "\
             fib daddr type local meta l4proto tcp dnat to tcp dport map @tcp_ports\n    \
             fib daddr type local meta l4proto udp dnat to udp dport map @udp_ports";
-        // First chain: route_localnet lets the bridge carry packets from 127.0.0.1, and would let a
-        // container reach services on the host's loopback. Last chain: for clients in a container
-        // or on the host's loopback, answers must return through the host, so their address is
-        // replaced; others keep their own.
+        // First chain: route_localnet lets the bridge carry packets from 127.0.0.1, which would
+        // also let a container reach services on the host's loopback. Last chain: responses to
+        // clients in a container or on the host's loopback must return through the host, so those
+        // clients are masqueraded. Other clients keep their source address.
         format!(
             "\
 table ip {table} {{}}
@@ -134,7 +134,7 @@ table ip {table} {{
         let _covered_by_the_alert = nft(&script).await;
     }
 
-    /// Whether another program has removed the table.
+    /// Returns whether another program has removed the table.
     pub fn is_lost(&self) -> bool {
         has_table(&format!("ip {}", self.table)).is_ok_and(|has| !has)
     }

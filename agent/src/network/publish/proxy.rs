@@ -15,9 +15,9 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-/// Most connections of one published TCP port at the same time.
+/// Maximum number of connections of one published TCP port at the same time.
 const CONNECTIONS_MAX: usize = 1024;
-/// Longest wait for the container to accept a connection.
+/// Maximum wait for the container to accept a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Pause after accepting a connection has failed, for example because too many files are open.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -147,7 +147,7 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
         let client = match listener.accept().await {
             Ok((client, _)) => client,
             Err(error) => {
-                tracing::debug!(%error, "accepting a connection");
+                tracing::debug!(%error, "failed to accept connection");
                 tokio::time::sleep(ACCEPT_AGAIN).await;
                 continue;
             }
@@ -155,7 +155,7 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
         let backend = backend.clone();
         connections.spawn(async move {
             if let Err(error) = carry(client, &backend).await {
-                tracing::debug!(%error, %to, "a proxied connection ended early");
+                tracing::debug!(%error, %to, "proxied connection failed");
             }
             drop(permit);
         });

@@ -14,7 +14,7 @@ pub fn owners(
     pods.flat_map(|pod| pod.spec.pod.iter().map(move |task| (&task.task_id, pod))).collect()
 }
 
-/// Combine the containers of each pod; other containers stay as they are.
+/// Combines the containers of each pod; other containers stay as they are.
 pub fn assemble<C: Container>(
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
     mut found: BTreeMap<TaskId, Found<C>>,
@@ -41,7 +41,7 @@ pub fn assemble<C: Container>(
 
 /// The state of a pod from the states of its containers. If some left no files or have no executor,
 /// the agent ended while it created the pod; but if another container has run, all were created,
-/// and those have ended.
+/// and those have exited.
 fn joined<C: Container>(pod: &Assignment, parts: Vec<Option<Found<C>>>) -> Option<Found<Whole<C>>> {
     if parts.iter().all(Option::is_none) {
         return None;

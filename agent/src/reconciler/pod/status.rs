@@ -1,4 +1,4 @@
-//! How the states of a pod and of its containers are reported. Pure.
+//! Pure functions that compute the reported status of a pod and its containers.
 
 use super::Ends;
 use crate::reconciler::ending::{LEASE_OVER, TaskEnd, judge};
@@ -10,8 +10,8 @@ const ALL_FINISHED: &str = "every container exited with status 0";
 /// Message for a pod that was stopped, if no other reason is given.
 const STOPPED: &str = "stopped";
 
-/// Judge the end of a pod: it failed if a container failed by itself, and the message names that
-/// one.
+/// Computes the terminal status of a pod: the pod failed if a container failed by itself, and the
+/// message names that one.
 pub(in crate::reconciler) fn judge_pod(
     ends: &Ends,
     spec: &TaskSpec,
@@ -37,7 +37,7 @@ fn is_lease_over(ending: &Ending) -> bool {
     matches!(ending, Ending::Exited(exit) if exit.lease_over)
 }
 
-/// The states of the containers that have ended, each judged like a task of its own.
+/// The states of the containers that have exited, each judged like a task of its own.
 pub(super) fn ended(
     ends: &Ends,
     pod: &[PodTask],
@@ -62,8 +62,8 @@ pub(super) fn ended(
     pod.iter().enumerate().map(status).collect()
 }
 
-/// Update the known states of a pod's containers: `told` has the new states of some or all of them,
-/// the others get the state of the pod. Without a pod the list is empty.
+/// Updates the known states of a pod's containers: `told` has the new states of some or all of
+/// them, the others get the state of the pod. Without a pod the list is empty.
 pub(in crate::reconciler) fn carried(
     known: &[ContainerStatus],
     pod: &[PodTask],

@@ -1,4 +1,4 @@
-//! Watches a running pod: the checks of each container, and which containers have ended.
+//! Watches a running pod: the checks of each container, and which containers have exited.
 
 use super::{Ends, member, status};
 use crate::checks::{Checks, Resumed, Verdict};
@@ -9,7 +9,7 @@ use futures_util::future::select_all;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
-/// See the module.
+/// Monitors the checks and exits of a pod's containers.
 pub(in crate::reconciler) struct PodWatch {
     pod: Arc<Assignment>,
     ends: watch::Receiver<Ends>,
@@ -23,7 +23,7 @@ struct Member {
 }
 
 impl PodWatch {
-    /// Start the checks of all running containers.
+    /// Starts the checks of all running containers.
     pub(in crate::reconciler) fn begin<P: Performer>(
         performer: &Arc<P>,
         pod: Arc<Assignment>,
@@ -47,12 +47,12 @@ impl PodWatch {
         Self { pod, ends, members }
     }
 
-    /// Stop probing.
+    /// Stops probing.
     pub(in crate::reconciler) fn end(&mut self) {
         self.members.iter_mut().for_each(|member| member.checks.end());
     }
 
-    /// Wait for the next news of a container. The future may be dropped and called again.
+    /// Waits for the next event of a container. The future may be dropped and called again.
     pub(in crate::reconciler) async fn next(&mut self) -> TaskNews {
         let verdicts = self.members.iter_mut().map(|member| Box::pin(member.checks.next()));
         let verdict = tokio::select! {
@@ -69,7 +69,7 @@ impl PodWatch {
         self.news()
     }
 
-    /// Containers that have ended or are being stopped fail their checks, which is not reported.
+    /// Containers that have exited or are being stopped fail their checks, which is not reported.
     fn look_at_ends(&mut self) {
         let ends = self.ends.borrow_and_update();
         for (member, ending) in self.members.iter_mut().zip(&ends.endings) {
