@@ -150,3 +150,6 @@ impl Backups {
         file::write(&backup)
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(backup: Backup);

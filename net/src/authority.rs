@@ -276,3 +276,6 @@ mod tests {
         assert!(matches!(ClusterCa::load(&path, &node), Err(AuthorityError::Decode(_))));
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(stored_ca: Stored);

@@ -400,3 +400,6 @@ mod tests {
         assert!(matches!(refused, Err(IdentityError::Certificate(_))), "{refused:?}");
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(renewed_identity: Renewed);

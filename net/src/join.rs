@@ -328,3 +328,6 @@ fn exported(
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+bramble_golden::encodings!(join_request: JoinRequest, join_reply: JoinReply);

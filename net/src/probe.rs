@@ -144,3 +144,6 @@ mod tests {
         assert_eq!(probe(&own, &node, &[mute_address]).await, Probed::MachineOnly);
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(probe_result: Probed);

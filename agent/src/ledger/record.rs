@@ -195,3 +195,6 @@ impl Reader {
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LedgerError> {
     codec::from_bytes(bytes).map_err(LedgerError::Decode)
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(ledger_task: TaskFacts);

@@ -242,3 +242,6 @@ fn io_error(path: &Path) -> impl FnOnce(io::Error) -> LedgerError + use<> {
     let path = path.to_path_buf();
     move |source| LedgerError::File { path, source }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(ledger_watermark: Watermark);

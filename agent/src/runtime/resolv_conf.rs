@@ -227,3 +227,6 @@ mod tests {
         assert_eq!(nothing, "nameserver 9.9.9.9\nnameserver 1.1.1.1\n");
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(resolv_conf: ResolvConf);

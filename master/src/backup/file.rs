@@ -242,3 +242,6 @@ mod tests {
         assert_eq!((opened.cluster_id, opened.made_at, opened.index), ("c1".into(), Time(7), 9));
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(backup_file: File);

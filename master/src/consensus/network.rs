@@ -247,3 +247,6 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(raft_request: RaftRequest, raft_reply: RaftReply);

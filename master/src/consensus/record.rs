@@ -195,3 +195,6 @@ mod tests {
         bytes.iter().map(|b| format!("{b:02x}")).collect()
     }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(log_entry: EntryPayload<TypeConfig>);

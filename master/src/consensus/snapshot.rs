@@ -274,3 +274,6 @@ fn at(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Snapsho
     let path = path.to_path_buf();
     move |source| SnapshotError::File { operation, path, source }
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(snapshot: Contents, snapshot_envelope: Envelope);

@@ -91,3 +91,6 @@ pub(super) fn verify(
     }
     Ok(Watermark { vote, last, purged, checksum, ..stored })
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(log_watermark: Watermark);

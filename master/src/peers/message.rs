@@ -81,3 +81,6 @@ pub enum PeerReply {
     /// The reason for a refusal, as a text for users.
     Refused(String),
 }
+
+#[cfg(test)]
+bramble_golden::encodings!(master_request: Asked<PeerRequest>, master_reply: Answered);

@@ -1,0 +1,214 @@
+//! A serde deserializer that invents values: every option is set, every collection has one item,
+//! and each enum takes its variants in turn.
+
+use serde::de::value::Error;
+use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Sampling ends after this many values in a row without a new variant.
+const IDLE_ROUNDS: usize = 150;
+
+/// A struct or an enum, with the names of its fields or variants.
+type Kind = (&'static str, &'static [&'static str]);
+
+/// Returns values of `T` that together use every variant of every enum in it.
+pub fn samples<T: DeserializeOwned>() -> Vec<T> {
+    let (mut sampler, mut samples, mut idle) = (Sampler::default(), Vec::new(), 0);
+    while idle < IDLE_ROUNDS {
+        let before = sampler.covered.len();
+        let sample = T::deserialize(&mut sampler).expect("the type accepts an invented value");
+        idle += 1;
+        if samples.is_empty() || sampler.covered.len() > before {
+            samples.push(sample);
+            idle = 0;
+        }
+    }
+    samples
+}
+
+#[derive(Default)]
+struct Sampler {
+    turns: BTreeMap<Kind, usize>,
+    covered: BTreeSet<(Kind, &'static str)>,
+    /// The types that enclose the current value.
+    stack: Vec<Kind>,
+}
+
+impl Sampler {
+    /// Options and collections are empty inside a type that contains itself, which ends the recursion.
+    fn items(&self) -> usize {
+        usize::from(BTreeSet::from_iter(&self.stack).len() == self.stack.len())
+    }
+
+    fn inside<T>(&mut self, kind: Kind, visit: impl FnOnce(&mut Self) -> T) -> T {
+        self.stack.push(kind);
+        let value = visit(self);
+        self.stack.pop();
+        value
+    }
+}
+
+/// Deserializer methods for types that have one fixed sample.
+macro_rules! fixed {
+    ($($($method:ident)+ => $visit:ident($($value:expr)?);)+) => {$(
+        fixed!(@each $visit ($($value)?) $($method)+);
+    )+};
+    (@each $visit:ident $arguments:tt $($method:ident)+) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            visitor.$visit $arguments
+        }
+    )+};
+}
+
+impl<'de> de::Deserializer<'de> for &mut Sampler {
+    type Error = Error;
+
+    fixed! {
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 => visit_u8(7);
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 => visit_i8(-7);
+        deserialize_f32 deserialize_f64 => visit_f64(0.5);
+        deserialize_bool => visit_bool(true);
+        deserialize_char deserialize_str deserialize_string deserialize_any => visit_str("x");
+        deserialize_bytes deserialize_byte_buf => visit_bytes(b"x");
+        deserialize_unit deserialize_identifier deserialize_ignored_any => visit_unit();
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.items() == 0 { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(self.items(), self))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_map(Items(self.items(), self))
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(length, self))
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(length, self))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.inside((name, fields), |sampler| visitor.visit_seq(Items(fields.len(), sampler)))
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        // Uncovered variants come first, so that an enum that is rarely reached is covered too.
+        let kind = (name, variants);
+        let turn = self.turns.entry(kind).and_modify(|turn| *turn += 1).or_default();
+        let uncovered = variants.iter().find(|variant| !self.covered.contains(&(kind, **variant)));
+        let variant = *uncovered.unwrap_or(&variants[*turn % variants.len()]);
+        self.covered.insert((kind, variant));
+        self.inside(kind, |sampler| visitor.visit_enum(Variant(variant, sampler)))
+    }
+}
+
+/// The remaining items of a sequence, a map or a struct.
+struct Items<'a>(usize, &'a mut Sampler);
+
+impl<'de> de::SeqAccess<'de> for Items<'_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
+        let Some(left) = self.0.checked_sub(1) else { return Ok(None) };
+        self.0 = left;
+        seed.deserialize(&mut *self.1).map(Some)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Items<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.1)
+    }
+}
+
+struct Variant<'a>(&'static str, &'a mut Sampler);
+
+impl<'de> de::EnumAccess<'de> for Variant<'_> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
+        Ok((seed.deserialize(self.0.into_deserializer())?, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Variant<'_> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(self.1)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(length, self.1))
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(Items(fields.len(), self.1))
+    }
+}
