@@ -30,11 +30,11 @@ fn change(record: &AppRecord, note: &AppNote) -> AppChange {
         Deed::Deployed if before.is_none() => "created".into(),
         Deed::Deployed if differs.is_empty() => "restarted".into(),
         Deed::Deployed => "changed".into(),
-        Deed::TakenBack => "rolled back".into(),
+        Deed::TakenBack => "taken back".into(),
         Deed::Promoted => "promoted".into(),
-        Deed::Stopped { tasks: 0 } => "stopped: requests no longer wake it".into(),
+        Deed::Stopped { tasks: 0 } => "stopped: no request starts it any more".into(),
         Deed::Stopped { tasks } => format!("tasks stopped: {tasks}"),
-        Deed::Scaled { reason, .. } => format!("autoscaled: {reason}"),
+        Deed::Scaled { reason, .. } => format!("scaled itself: {reason}"),
     };
     let (at, user, from) = (timestamp::format(note.at), note.user.clone(), note.from.clone());
     AppChange { at, user, from, what, differs }
