@@ -24,6 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Delay between attempts to bind ports that other processes hold.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// How long a gateway keeps running with no agent and no tasks that could use it.
@@ -172,8 +173,13 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
     let successor = loop {
         tokio::select! {
             accepted = listener.accept() => {
+                // A transient error, such as too many open files, must not stop the gateway.
+                let Ok((stream, _)) = accepted else {
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                    continue;
+                };
                 peers += 1;
-                tokio::spawn(hear(accepted?.0, says.clone()));
+                tokio::spawn(hear(stream, says.clone()));
             }
             Some(said) = said.recv() => match said {
                 Said::Left => {
