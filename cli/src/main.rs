@@ -6,6 +6,7 @@
 mod client;
 mod cluster;
 mod config;
+mod help;
 mod node;
 mod output;
 mod priority;
@@ -15,7 +16,7 @@ mod verbs;
 
 use anyhow::{Context, Result};
 use bramble_core::model::NodeRole;
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use config::NodeArgs;
 use output::{note, print, print_json};
@@ -174,7 +175,8 @@ fn main() -> ExitCode {
         }
     }
     bramble_net::restart_on_unreadable_store();
-    let cli = Cli::parse();
+    let matches = help::with_groups(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(cli) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {

@@ -1,6 +1,10 @@
 //! Short output: aligned columns without a frame, as `docker ps` prints them.
 
-use crate::output::escape_line;
+use crate::output::{escape_line, write};
+use anyhow::Result;
+use std::io::{IsTerminal, stdout};
+
+const STATUS_COLUMNS: [&str; 4] = ["STATE", "STATUS", "HEALTH", "OUTCOME"];
 
 /// Rows below a header; each column is as wide as its widest cell.
 pub struct Table {
@@ -16,8 +20,29 @@ impl Table {
         self.rows.push(cells.iter().map(|cell| escape_line(cell)).collect());
     }
 
-    /// The table as text, with a newline at its end.
+    /// Sorts the rows by their first column, with numbers in numeric order (`pi-2` before `pi-10`).
+    pub fn sorted(mut self) -> Self {
+        self.rows[1..].sort_by_cached_key(|row| row.first().map(|cell| natural_key(cell)));
+        self
+    }
+
+    /// Prints the table. Statuses are coloured on a terminal, unless `NO_COLOR` is set.
+    ///
+    /// # Errors
+    /// Standard output cannot be written.
+    pub fn print(&self) -> Result<()> {
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
+            || std::env::var_os("TERM").is_some_and(|terminal| terminal == "dumb");
+        // The cells are already escaped.
+        write(self.format(stdout().is_terminal() && !is_disabled).as_bytes()).map(drop)
+    }
+
+    /// Returns the table as plain text that ends with a newline.
     pub fn render(&self) -> String {
+        self.format(false)
+    }
+
+    fn format(&self, colored: bool) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
             let cells = self.rows.iter().filter_map(|row| row.get(column));
@@ -27,14 +52,36 @@ impl Table {
         let mut text = String::new();
         for row in &self.rows {
             let mut line = String::new();
-            for (cell, width) in row.iter().zip(&widths) {
-                line.push_str(&format!("{cell:<width$}   "));
+            for ((cell, width), header) in row.iter().zip(&widths).zip(&self.rows[0]) {
+                let is_status = colored && STATUS_COLUMNS.contains(&header.as_str());
+                match status_color(cell).filter(|_| is_status) {
+                    Some(color) => line += &format!("\x1b[{color}m{cell}\x1b[0m"),
+                    None => line += cell,
+                }
+                line += &" ".repeat(width - cell.chars().count() + 3);
             }
             text.push_str(line.trim_end());
             text.push('\n');
         }
         text
     }
+}
+
+/// The ANSI colour of a status: green, yellow or red.
+fn status_color(status: &str) -> Option<u8> {
+    match status.to_ascii_lowercase().as_str() {
+        "running" | "healthy" | "ready" | "stable" | "finished" | "succeeded" => Some(32),
+        "staging" | "starting" | "pending" | "killing" | "draining" | "drained" | "degraded" => Some(33),
+        "failed" | "error" | "unhealthy" | "unreachable" | "disconnected" | "lost" => Some(31),
+        _ => None,
+    }
+}
+
+/// Pads each run of digits, so that text order is numeric order.
+fn natural_key(text: &str) -> Vec<u8> {
+    let runs = text.as_bytes().chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
+    let padding = |run: &[u8]| if run[0].is_ascii_digit() { 20_usize.saturating_sub(run.len()) } else { 0 };
+    runs.flat_map(|run| std::iter::repeat_n(b'0', padding(run)).chain(run.iter().copied())).collect()
 }
 
 /// Seconds in a short form: `12s`, `3m`, `5h`, `2d`.
@@ -65,6 +112,17 @@ pub fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rows_are_sorted_and_only_statuses_are_coloured() {
+        let mut table = Table::new(&["NAME", "STATUS", "NOTE"]);
+        table.row(vec!["pi-10".into(), "ready".into(), "failed".into()]);
+        table.row(vec!["pi-2".into(), "odd".into(), "-".into()]);
+        assert_eq!(
+            table.sorted().format(true),
+            "NAME    STATUS   NOTE\npi-2    odd      -\npi-10   \x1b[32mready\x1b[0m    failed\n"
+        );
+    }
 
     #[test]
     fn columns_line_up() {

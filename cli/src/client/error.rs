@@ -1,6 +1,9 @@
 //! API client errors and their exit codes.
 
+use super::validation::describe;
+use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;
+use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
@@ -82,15 +85,8 @@ impl ClientError {
         match body.get("details") {
             Some(Value::String(details)) => message.push_str(&format!(": {details}")),
             Some(Value::Array(details)) => {
-                for detail in details {
-                    let path = detail.get("path").and_then(Value::as_str).unwrap_or("/");
-                    let errors: Vec<&str> = detail
-                        .get("errors")
-                        .and_then(Value::as_array)
-                        .map(|list| list.iter().filter_map(Value::as_str).collect())
-                        .unwrap_or_default();
-                    message.push_str(&format!("\n  {path}: {}", errors.join("; ")));
-                }
+                let fields = details.iter().filter_map(|one| FieldError::deserialize(one).ok());
+                message.extend(fields.map(|field| format!("\n  {}", describe(&field))));
             }
             _ => {}
         }

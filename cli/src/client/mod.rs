@@ -3,6 +3,7 @@
 mod error;
 mod https;
 mod login;
+mod validation;
 
 pub use error::{ClientError, EXIT_REFUSED};
 pub use https::{authority_of, is_fingerprint};

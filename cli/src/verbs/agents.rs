@@ -121,7 +121,7 @@ async fn devices(client: &Client, common: &Common, agent: Option<String>) -> Res
         let tasks = if device.tasks.is_empty() { "-".into() } else { device.tasks.join(" ") };
         table.row(vec![agent.name.clone(), first.to_string(), also.join(" "), tasks]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     Ok(0)
 }
 
@@ -165,7 +165,7 @@ fn told(agents: &[AgentView]) -> String {
             attributes.join(" "),
         ]);
     }
-    table.render()
+    table.sorted().render()
 }
 
 fn heat(agent: &AgentView) -> String {

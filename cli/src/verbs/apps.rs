@@ -49,6 +49,10 @@ pub struct ScaleArgs {
 }
 
 impl AppArgs {
+    fn scaled_to(self, instances: u32) -> ScaleArgs {
+        ScaleArgs { app: Scale { app: self.app, instances }, force: self.force, wait: self.wait }
+    }
+
     pub fn app(&self) -> &str {
         &self.app
     }
@@ -140,6 +144,31 @@ pub async fn scale(client: &Client, common: &Common, args: ScaleArgs) -> Result<
     let path = with_force(app_path(&args.app.app), args.force);
     let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
     deploy::report(client, common, &answer, &[&args.app.app], &args.wait).await
+}
+
+pub async fn stop(client: &Client, common: &Common, args: AppArgs) -> Result<u8> {
+    scale(client, common, args.scaled_to(0)).await
+}
+
+/// Scales an app or pod to the instance count of its newest version that had any.
+pub async fn start(client: &Client, common: &Common, args: AppArgs) -> Result<u8> {
+    let mut path = format!("{}/versions", app_path(&args.app));
+    let (mut versions, count) = match client.get(&path).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
+            path = format!("/v2/pods/{}::versions", encode(args.app.trim_matches('/')));
+            (client.get(&path).await.map_err(|_| error)?, "/scaling/instances")
+        }
+        response => (response?["versions"].take(), "/instances"),
+    };
+    let mut versions: Vec<String> = serde_json::from_value(versions.take())?;
+    versions.sort_unstable();
+    for version in versions.iter().rev() {
+        let definition = client.get(&format!("{path}/{version}")).await?;
+        if let Some(instances @ 1..) = definition.pointer(count).and_then(Value::as_u64) {
+            return scale(client, common, args.scaled_to(u32::try_from(instances)?)).await;
+        }
+    }
+    scale(client, common, args.scaled_to(1)).await
 }
 
 pub async fn restart(client: &Client, common: &Common, args: AppArgs) -> Result<u8> {

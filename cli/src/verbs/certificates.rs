@@ -25,7 +25,7 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         let until = one.valid_until.unwrap_or_else(|| "unreadable".into());
         table.row(vec![one.host, from, until, one.problem.unwrap_or_default()]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     Ok(0)
 }
 

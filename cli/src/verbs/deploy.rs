@@ -11,6 +11,9 @@ use bramble_protocol::rest::parse::Kind;
 use bramble_protocol::timestamp;
 use clap::Args;
 use http::{Method, StatusCode};
+use crate::output::escape_line;
+use bramble_protocol::native::DeploymentView;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -157,6 +160,9 @@ async fn until_done(
     let undone = |undo: &&UndoView| undo.deployment_id == deployment;
     let mut no_room_since: Option<Instant> = None;
     let mut over_since: Option<Instant> = None;
+    // Drawn only if standard error is a terminal, and cleared when it is dropped.
+    let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    spinner.set_style(ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}")?);
     loop {
         let all = rollouts::under_way(client).await?;
         let own = all.iter().find(|d| d.id == deployment);
@@ -192,6 +198,9 @@ async fn until_done(
             return Ok(());
         }
         let refused = if runs { vec![] } else { refused(client, apps).await? };
+        if !spinner.is_hidden() {
+            spinner.set_message(escape_line(&progress(client, apps, own).await));
+        }
         no_room_since = refused.first().and(no_room_since.or(Some(Instant::now())));
         if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= NO_ROOM_S) {
             bail!("{}", refused.join("; "));
@@ -206,6 +215,22 @@ async fn until_done(
         }
         tokio::time::sleep(Duration::from_millis(LOOK_EVERY_MS)).await;
     }
+}
+
+/// One line about the deployment's step and its unfinished apps, such as their image pulls.
+async fn progress(client: &Client, apps: &[&str], deployment: Option<&DeploymentView>) -> String {
+    let mut parts = Vec::from_iter(deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)));
+    for app in apps {
+        let response = why::ask(client, app).await.unwrap_or_default();
+        let Ok(why) = serde_json::from_value::<Why>(response) else { continue };
+        let ready = why.running.saturating_sub(why.not_ready);
+        let detail = why.progress.first().map(|(_, message)| format!(" ({message})"));
+        if ready < why.instances || detail.is_some() || apps.len() == 1 {
+            let detail = detail.unwrap_or_default();
+            parts.push(format!("{}: {ready}/{} ready{detail}", why.app, why.instances));
+        }
+    }
+    parts.join(", ")
 }
 
 /// Whether an app was configured again after the version to be deployed. Another number of instances

@@ -24,6 +24,9 @@ pub struct ExecArgs {
     /// Allocate a pseudo-terminal
     #[arg(short, long)]
     tty: bool,
+    /// Accepted for compatibility with Docker; standard input is always attached
+    #[arg(short, long)]
+    interactive: bool,
     /// Task ID, task ID prefix or app ID
     task: String,
     /// The command and its arguments

@@ -75,13 +75,13 @@ pub async fn run(client: &Client, _: &Common, args: HaproxyArgs) -> Result<u8> {
                 if written.as_ref() != Some(&now) {
                     write(&args.file, &now)?;
                     reload(&args.reload)?;
-                    tell(&format!("updated {} and reloaded HAProxy", args.file.display()));
+                    tell(&format!("updated {} and reloaded HAProxy\n", args.file.display()));
                     written = Some(now);
                 }
             }
             // HAProxy keeps its current configuration.
             Err(error) if !silent => {
-                tell(&format!("failed to list tasks: {error}"));
+                tell(&format!("failed to list tasks: {error}\n"));
                 silent = true;
             }
             Err(_) => {}

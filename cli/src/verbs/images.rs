@@ -227,6 +227,6 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
             image.agents.len().to_string(),
         ]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     Ok(0)
 }

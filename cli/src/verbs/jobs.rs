@@ -107,7 +107,7 @@ pub async fn list(client: &Client, common: &Common, args: JobsArgs) -> Result<u8
             short(&format!("{} {}", job.image, job.command)),
         ]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     Ok(0)
 }
 
@@ -285,7 +285,7 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
             run.message.replace('\n', " "),
         ]);
     }
-    print(&table.render())?;
+    table.print()?;
     Ok(0)
 }
 

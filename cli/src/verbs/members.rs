@@ -66,7 +66,7 @@ fn told(masters: &[MasterView]) -> String {
             master.addresses.join(" "),
         ]);
     }
-    let mut text = table.render();
+    let mut text = table.sorted().render();
     for master in masters.iter().filter(|master| !master.same_name.is_empty()) {
         let own: String = master.id.chars().take(ID_CHARS).collect();
         text.push_str(&format!(

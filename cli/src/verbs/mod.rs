@@ -16,11 +16,13 @@ mod exec;
 mod haproxy;
 mod history;
 mod images;
+mod inspect;
 mod job_files;
 mod jobs;
 mod login;
 mod logs;
 mod members;
+mod nodes;
 mod os;
 mod other_kind;
 pub mod passphrase;
@@ -123,12 +125,18 @@ pub enum Verb {
     Logs(logs::LogsArgs),
     /// Run a command in a running task
     #[command(
-        after_help = "Examples:\n  bramble exec -t web sh\n  bramble exec web -- cat /etc/hosts"
+        after_help = "Examples:\n  bramble exec -it web sh\n  bramble exec web -- cat /etc/hosts"
     )]
     Exec(exec::ExecArgs),
     /// Set the instance count of an app or pod
     #[command(after_help = "Examples:\n  bramble scale web=3 --wait")]
     Scale(apps::ScaleArgs),
+    /// Print the JSON of an app, pod, job or node
+    Inspect(inspect::InspectArgs),
+    /// Stop an app or pod by scaling it to 0
+    Stop(apps::AppArgs),
+    /// Start a stopped app or pod with its previous instance count
+    Start(apps::AppArgs),
     /// Restart an app's tasks using its upgrade strategy
     Restart(apps::AppArgs),
     /// List an app's versions
@@ -217,6 +225,8 @@ pub enum Verb {
         after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s"
     )]
     Settings(settings::SettingsArgs),
+    /// List nodes with their role and status
+    Nodes,
     /// List masters and their Raft status
     Masters,
     /// Remove a node from the cluster
@@ -313,6 +323,10 @@ async fn carry_out(client: &Client, common: &Common, verb: Verb) -> Result<u8> {
         Verb::Doctor => doctor::run(client, common).await,
         Verb::Secret(args) => secret::run(client, common, args).await,
         Verb::Volume(args) => volumes::run(client, common, args).await,
+        Verb::Inspect(args) => inspect::run(client, args).await,
+        Verb::Stop(args) => apps::stop(client, common, args).await,
+        Verb::Start(args) => apps::start(client, common, args).await,
+        Verb::Nodes => nodes::list(client, common).await,
         Verb::Masters => members::masters(client, common).await,
         Verb::RmNode(args) => members::remove(client, common, args).await,
         Verb::Token(args) => members::token(client, common, args).await,

@@ -25,7 +25,7 @@ pub async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&statuses)?;
         return Ok(0);
     }
-    print(&table(&statuses).render())?;
+    table(&statuses).sorted().print()?;
     Ok(0)
 }
 

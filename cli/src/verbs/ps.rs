@@ -69,7 +69,7 @@ pub async fn run(client: &Client, common: &Common, args: PsArgs) -> Result<u8> {
         let dns = name_of(&AppId::new(pod.as_str()));
         table.row(vec![id, pod, state, health.into(), name, host, ports, up, dns]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     if args.all {
         print(&format!("\n{}", ends(&ended).render()))?;
     }

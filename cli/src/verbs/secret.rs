@@ -129,7 +129,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         let apps = view.apps.into_iter().chain(jobs).chain(cluster).collect::<Vec<_>>().join(",");
         table.row(vec![view.name, view.version.to_string(), view.changed_at, apps]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     Ok(0)
 }
 

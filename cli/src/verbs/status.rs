@@ -59,7 +59,7 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
             agent.tasks.to_string(),
         ]);
     }
-    out += &table.render();
+    out += &table.sorted().render();
     if let Ok(apps) = client.get("/v2/apps?embed=apps.counts").await {
         out += &told_apps(list(&apps, "apps"));
     }

@@ -320,7 +320,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         let tokens = tokens.collect::<Vec<_>>().join(", ");
         table.row(vec![user.name.clone(), told(user), password.into(), tokens]);
     }
-    print(&table.render())?;
+    table.sorted().print()?;
     Ok(0)
 }
 

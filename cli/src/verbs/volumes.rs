@@ -80,7 +80,7 @@ fn table(volumes: Vec<VolumeView>) -> String {
             volume.used_bytes.map_or_else(|| "?".into(), size),
         ]);
     }
-    table.render()
+    table.sorted().render()
 }
 
 fn words(volume: &VolumeView) -> String {

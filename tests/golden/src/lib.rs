@@ -52,7 +52,7 @@ pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
         return;
     }
     assert!(
-        std::env::var_os("BRAMBLE_UPDATE_GOLDEN").is_some(),
+        may_update(),
         "{name} has no golden encoding for {added:?}; run the test with BRAMBLE_UPDATE_GOLDEN=1"
     );
     let is_first = stored.is_empty();
@@ -62,6 +62,22 @@ pub fn check<T: Serialize + DeserializeOwned>(name: &str) {
         is_first || known.len() > before
     }));
     std::fs::write(path, encode(&stored)).expect("the source tree is writable");
+}
+
+/// Checks that a generated file, given relative to the repository, has the content `expected`.
+///
+/// # Panics
+/// The file is stale.
+pub fn check_generated(file: &str, expected: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
+    if !std::fs::read_to_string(&path).is_ok_and(|text| text == expected) {
+        assert!(may_update(), "{file} is stale; run the test with BRAMBLE_UPDATE_GOLDEN=1");
+        std::fs::write(path, expected).expect("the source tree is writable");
+    }
+}
+
+fn may_update() -> bool {
+    std::env::var_os("BRAMBLE_UPDATE_GOLDEN").is_some()
 }
 
 fn round_trip<T: Serialize + DeserializeOwned>(sample: &Value) -> Result<(), String> {

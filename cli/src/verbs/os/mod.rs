@@ -118,7 +118,7 @@ fn table(views: &[OsView]) -> String {
         };
         table.row(row);
     }
-    table.render()
+    table.sorted().render()
 }
 
 #[cfg(test)]
