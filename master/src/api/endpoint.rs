@@ -120,6 +120,8 @@ pub(crate) struct Endpoint {
     pub(crate) method: Method,
     pub(crate) form: Form,
     pub(crate) right: Right,
+    #[cfg(test)]
+    pub(crate) summary: &'static str,
     pub(crate) handler: Handler,
 }
 

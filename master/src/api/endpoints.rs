@@ -1,5 +1,6 @@
 //! The table of all API endpoints: path, serving node, and the required permission and handler for
-//! each method. The first matching path wins. `docs/marathon-api.md` describes each endpoint.
+//! each method. The first matching path wins. The doc comments of `/v1/bramble` become the
+//! summaries in `docs/reference/openapi.json`.
 
 use super::endpoint::{Answers, Endpoint, Form, Resource, Right, Special};
 use super::{
@@ -11,7 +12,7 @@ use http::Method;
 /// `path, answers[, special] { METHOD right[ form] => |call, at, content| answer, ... }`
 macro_rules! resources {
     ($($path:literal, $answers:ident $(, $special:ident)? {
-        $($method:ident $right:ident $($form:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
+        $($(#[doc = $summary:literal])? $method:ident $right:ident $($form:ident)? => |$call:pat_param, $at:pat_param, $content:pat_param|
             $answer:expr),+ $(,)?
     })+) => {
         pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
@@ -22,6 +23,8 @@ macro_rules! resources {
                 method: Method::$method,
                 form: resources!(@form $($form)?),
                 right: Right::$right,
+                #[cfg(test)]
+                summary: concat!($($summary)?),
                 handler: |$call, $at, $content| Box::pin(async move { $answer }),
             }),+],
         }),+];
@@ -183,125 +186,232 @@ resources! {
         DELETE Operate Any => |call, at, _| artifacts::delete(call, at.text(0)).await,
     }
 
-    "/v1/bramble/status", Leader { GET View => |call, _, _| native::status(call).await }
-    "/v1/bramble/node", Node { GET View => |call, _, _| native::own_node(call) }
-    "/v1/bramble/why/{app+}", Leader { GET View => |call, at, _| native::why(call, &at.app()).await }
-    "/v1/bramble/history/{app+}", Leader { GET View => |call, at, _| native::history(call, &at.app()) }
-    "/v1/bramble/wake/{app+}", Leader { POST Operate => |call, at, _| native::wake(call, &at.app()).await }
-    "/v1/bramble/ended", Leader { GET View => |call, _, _| Ok(native::ended(call)) }
+    "/v1/bramble/status", Leader {
+        /// Get the cluster's status and alerts
+        GET View => |call, _, _| native::status(call).await,
+    }
+    "/v1/bramble/node", Node {
+        /// Get the node that received the request
+        GET View => |call, _, _| native::own_node(call),
+    }
+    "/v1/bramble/why/{app+}", Leader {
+        /// Explain why an app's instances are not running
+        GET View => |call, at, _| native::why(call, &at.app()).await,
+    }
+    "/v1/bramble/history/{app+}", Leader {
+        /// List who changed an app
+        GET View => |call, at, _| native::history(call, &at.app()),
+    }
+    "/v1/bramble/wake/{app+}", Leader {
+        /// Start an app that is scaled to zero
+        POST Operate => |call, at, _| native::wake(call, &at.app()).await,
+    }
+    "/v1/bramble/ended", Leader {
+        /// List recently exited tasks
+        GET View => |call, _, _| Ok(native::ended(call)),
+    }
     "/v1/bramble/tasks/{task+}/logs", Task {
+        /// Stream a task's logs
         GET View Stream => |call, at, _| native::logs(call, at.text(0)).await,
     }
     "/v1/bramble/tasks/{task+}/terminal", Task {
+        /// Open a terminal in a task (WebSocket)
         GET Operate Stream => |call, at, content| {
             native::terminal(call, at.text(0), content.upgrade).await
         },
     }
     "/v1/bramble/tasks/{task+}/exec", Task {
+        /// Run a command in a task (connection upgrade)
         POST Operate Stream => |call, at, content| native::exec(call, at.text(0), content.upgrade).await,
     }
-    "/v1/bramble/deployments", Leader { GET View => |call, _, _| native::deployments(call) }
+    "/v1/bramble/deployments", Leader {
+        /// List deployments with their rollouts
+        GET View => |call, _, _| native::deployments(call),
+    }
     "/v1/bramble/deployments/{deployment}/promote", Leader {
+        /// Promote a canary or blue/green deployment
         POST Change => |call, at, _| native::promote(call, at.text(0).into()).await,
     }
     "/v1/bramble/deployments/{deployment}/withdraw", Leader {
+        /// Abort a canary or blue/green deployment
         POST Change => |call, at, _| native::withdraw(call, at.text(0).into()).await,
     }
     "/v1/bramble/images", Leader, Streamed {
+        /// List images
         GET ViewAll Stream => |call, _, _| native::images(call).await,
+        /// Load an image archive
         POST Operate Stream => |call, _, content| native::load_image(call, content.body).await,
+        /// Remove unused images
         DELETE Operate Stream => |call, _, _| native::prune_images(call).await,
     }
     "/v1/bramble/images/{image+}", Leader {
+        /// Remove an image
         DELETE Operate => |call, at, _| native::remove_image(call, at.text(0)).await,
     }
-    "/v1/bramble/volumes", Leader { GET ViewAll Stream => |call, _, _| native::volumes(call).await }
+    "/v1/bramble/volumes", Leader {
+        /// List persistent volumes
+        GET ViewAll Stream => |call, _, _| native::volumes(call).await,
+    }
     "/v1/bramble/volumes/{volume+}", Leader {
+        /// Remove a volume that no app uses
         DELETE Operate => |call, at, _| native::remove_volume(call, at.text(0)).await,
     }
-    "/v1/bramble/secrets", Leader { GET View => |call, _, _| native::secrets(call) }
+    "/v1/bramble/secrets", Leader {
+        /// List secrets, without their values
+        GET View => |call, _, _| native::secrets(call),
+    }
     "/v1/bramble/secrets/{secret+}", Leader {
+        /// Create or update a secret
         PUT Operate => |call, at, content| native::put_secret(call, at.text(0), content.body).await,
+        /// Remove a secret
         DELETE Operate => |call, at, _| native::remove_secret(call, at.text(0)).await,
     }
 
     "/v1/bramble/settings", Leader {
+        /// Get the cluster settings
         GET View => |call, _, _| Ok(native::settings::get(call)),
+        /// Change cluster settings
         PATCH Admin => |call, _, content| native::settings::patch(call, content.body).await,
     }
     "/v1/bramble/whoami", Leader {
+        /// Get the current user and its roles
         GET View => |call, _, _| native::whoami(call),
+        /// Change the current user's password
         PUT Own => |call, _, content| native::put_own_password(call, content.body).await,
     }
-    "/v1/bramble/whoami/tokens", Leader { GET Own => |call, _, _| native::own_tokens(call) }
+    "/v1/bramble/whoami/tokens", Leader {
+        /// List the current user's tokens
+        GET Own => |call, _, _| native::own_tokens(call),
+    }
     "/v1/bramble/whoami/tokens/{token}", Leader {
+        /// Create a token for the current user
         PUT Own => |call, at, content| native::put_own_token(call, at.text(0), content.body).await,
+        /// Revoke a token of the current user
         DELETE Own => |call, at, _| native::remove_own_token(call, at.text(0)).await,
     }
-    "/v1/bramble/users", Leader { GET Admin => |call, _, _| native::users(call) }
+    "/v1/bramble/users", Leader {
+        /// List users
+        GET Admin => |call, _, _| native::users(call),
+    }
     "/v1/bramble/users/{user}", Leader {
+        /// Create or update a user
         PUT Admin => |call, at, content| native::put_user(call, at.text(0), content.body).await,
+        /// Remove a user
         DELETE Admin => |call, at, _| native::remove_user(call, at.text(0)).await,
     }
     "/v1/bramble/users/{user}/tokens/{token}", Leader {
+        /// Create a token for a user
         PUT Admin => |call, at, content| {
             native::put_token(call, (at.text(0), at.text(1)), content.body).await
         },
+        /// Revoke a user's token
         DELETE Admin => |call, at, _| native::remove_token(call, (at.text(0), at.text(1))).await,
     }
     "/v1/bramble/first-user", Leader {
+        /// Get the one-time code for creating the first user
         POST Machine => |call, _, _| native::first_user_code(call).await,
     }
-    "/v1/bramble/https-authority", Leader { GET View => |call, _, _| native::https_authority(call) }
-    "/v1/bramble/certificates", Leader { GET ViewAll => |call, _, _| native::certificates(call) }
-    "/v1/bramble/agents", Leader { GET View => |call, _, _| native::agents(call) }
+    "/v1/bramble/https-authority", Leader {
+        /// Get the certificate of the HTTPS CA
+        GET View => |call, _, _| native::https_authority(call),
+    }
+    "/v1/bramble/certificates", Leader {
+        /// List the HTTPS certificates of apps
+        GET ViewAll => |call, _, _| native::certificates(call),
+    }
+    "/v1/bramble/agents", Leader {
+        /// List agents
+        GET View => |call, _, _| native::agents(call),
+    }
     "/v1/bramble/agents/{agent+}/drain", Leader {
+        /// Get the progress of a drain
         GET View => |call, at, _| native::drain(call, at.text(0)),
+        /// Drain an agent
         POST Admin => |call, at, _| native::set_drain(call, at.text(0), true).await,
+        /// Make a drained agent schedulable again
         DELETE Admin => |call, at, _| native::set_drain(call, at.text(0), false).await,
     }
     "/v1/bramble/agents/{agent+}/os", Leader, Streamed {
+        /// Get a node's OS image status
         GET View Stream => |call, at, _| native::os_of(call, at.text(0)).await,
+        /// Upload an OS update to the spare slot
         POST Admin Stream => |call, at, content| native::stage_os(call, at.text(0), content.body).await,
     }
     "/v1/bramble/agents/{agent+}/os/try", Leader {
+        /// Reboot into the uploaded OS update
         POST Admin Stream => |call, at, _| native::try_os(call, at.text(0)).await,
     }
     "/v1/bramble/agents/{agent+}/os/confirm", Leader {
+        /// Confirm the running OS update
         POST Admin Stream => |call, at, _| native::confirm_os(call, at.text(0)).await,
     }
     "/v1/bramble/agents/{agent+}", Leader {
+        /// Get an agent
         GET View => |call, at, _| native::agent(call, at.text(0)),
+        /// Set an agent's attributes and roles
         PATCH Admin => |call, at, content| native::change_agent(call, at.text(0), content.body).await,
     }
-    "/v1/bramble/os", Leader { GET View Stream => |call, _, _| native::os(call).await }
-    "/v1/bramble/masters", Leader { GET View => |call, _, _| native::masters(call) }
+    "/v1/bramble/os", Leader {
+        /// List the OS image status of all nodes
+        GET View Stream => |call, _, _| native::os(call).await,
+    }
+    "/v1/bramble/masters", Leader {
+        /// List masters
+        GET View => |call, _, _| native::masters(call),
+    }
     "/v1/bramble/nodes/{node+}", Leader, Repeatable {
+        /// Remove a node from the cluster
         DELETE Admin => |call, at, _| native::remove_node(call, at.text(0)).await,
     }
     "/v1/bramble/translate", Leader {
+        /// Translate a Compose file or a docker run command
         POST Own => |call, _, content| native::translate(call, content.body).await,
     }
-    "/v1/bramble/usage", Leader { GET View => |call, _, _| native::usage(call).await }
+    "/v1/bramble/usage", Leader {
+        /// Get the resource usage of nodes and tasks
+        GET View => |call, _, _| native::usage(call).await,
+    }
     "/v1/bramble/logs/{app+}", Leader {
+        /// Stream the logs of all tasks of an app
         GET View Stream => |call, at, _| native::logs_of_app(call, &at.app()),
     }
-    "/v1/bramble/token", LeaderAlone { GET Trusted => |call, _, _| native::token(call) }
-    "/v1/bramble/token/rotate", Leader { POST Trusted => |call, _, _| native::rotate_token(call).await }
-    "/v1/bramble/backup", Node { GET Root => |call, _, _| native::backup(call).await }
+    "/v1/bramble/token", LeaderAlone {
+        /// Get the join token
+        GET Trusted => |call, _, _| native::token(call),
+    }
+    "/v1/bramble/token/rotate", Leader {
+        /// Replace the join token
+        POST Trusted => |call, _, _| native::rotate_token(call).await,
+    }
+    "/v1/bramble/backup", Node {
+        /// Download a backup
+        GET Root => |call, _, _| native::backup(call).await,
+    }
 
-    "/v1/bramble/jobs", Leader { GET View => |call, _, _| Ok(jobs::summaries(call)) }
+    "/v1/bramble/jobs", Leader {
+        /// List jobs
+        GET View => |call, _, _| Ok(jobs::summaries(call)),
+    }
     "/v1/bramble/jobs/{job}", Leader {
+        /// Get a job and its runs
         GET View => |call, at, _| jobs::one(call, at.text(0)),
+        /// Create or replace a job
         PUT Operate => |call, at, content| jobs::put(call, at.text(0), content.body).await,
+        /// Enable or disable a job
         PATCH Operate => |call, at, content| jobs::patch(call, at.text(0), content.body).await,
+        /// Remove a job
         DELETE Operate => |call, at, _| jobs::remove_own(call, at.text(0)).await,
     }
     "/v1/bramble/jobs/{job}/runs", Leader {
+        /// Run a job now
         POST Operate => |call, at, _| jobs::run(call, at.text(0)).await,
+        /// Stop a job's runs
         DELETE Operate => |call, at, _| jobs::kill_runs(call, at.text(0)).await,
     }
-    "/v1/bramble/runs", Leader { POST Change => |call, _, content| jobs::run_once(call, content.body).await }
+    "/v1/bramble/runs", Leader {
+        /// Run a command once
+        POST Change => |call, _, content| jobs::run_once(call, content.body).await,
+    }
 
     "/v1/scheduler/leader", Leader { GET View Any => |call, _, _| jobs::leader(call) }
     "/v1/scheduler/jobs", Leader { GET View Any => |call, _, _| Ok(jobs::list(call)) }

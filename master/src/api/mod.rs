@@ -32,6 +32,8 @@ mod login;
 mod mesos;
 mod metrics;
 mod native;
+#[cfg(test)]
+mod openapi;
 mod page;
 mod pages;
 mod path;
