@@ -1,9 +1,9 @@
-//! Strict clients: they raise an error at every key of an answer that they do not know.
+//! Strict third-party clients, which raise an error on any unknown key in a response.
 
 use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, has_tools, succeed};
 use std::process::Command;
 
-/// Run one script against a new node, and check that nothing of it stays on the machine.
+/// Runs one script against a new node, and checks that it leaves nothing behind on the host.
 fn drive(client: fn(&str) -> Option<Client>, script: &str) {
     if !can_run_containers(script) {
         return;
@@ -64,7 +64,7 @@ fn the_command_line_of_dcos_finds_nodes_tasks_and_apps() {
 
 #[test]
 fn people_use_the_page_in_a_browser() {
-    let test = "the page";
+    let test = "the web UI";
     if !can_run_containers(test) {
         return;
     }
@@ -78,7 +78,7 @@ fn people_use_the_page_in_a_browser() {
 
 #[test]
 fn the_pages_terminal_shows_what_others_do() {
-    if !has_tools("the page's terminal", &["node"]) {
+    if !has_tools("the web terminal", &["node"]) {
         return;
     }
     let mut node = Command::new("node");

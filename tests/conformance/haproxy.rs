@@ -1,5 +1,5 @@
-//! HAProxy with a configuration made from the text task list, as by the script of Marathon 0.8: one
-//! `listen` per service port, one `server` per address; the configuration is written again after
+//! HAProxy configured from the plain-text task list, like the script from Marathon 0.8: one
+//! `listen` per service port and one `server` per address. The configuration is rewritten after
 //! every change.
 
 use bramble_tests::{
@@ -10,15 +10,15 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-/// A port on which HAProxy itself answers.
+/// HAProxy's own health check port.
 const ALIVE_PORT: u16 = 9000;
-/// Requests that must all be answered after a new configuration is in use.
+/// The number of requests that must succeed after a reload.
 const REQUESTS: usize = 20;
 
 /// The node's address in its local network.
 const ADDRESS: &str = "10.97.0.1";
 
-/// A node in a network whose machines have addresses but no names, as in most networks.
+/// Starts a node on a network whose hosts have addresses but no DNS names, like most networks.
 pub fn with_a_network() -> Node {
     let mut node = Node::builder().prepare();
     node.connect(&format!("{ADDRESS}/24"));
@@ -56,7 +56,7 @@ fn configuration(list: &str) -> String {
     text
 }
 
-/// The task list as text, of all apps or of one.
+/// Returns the plain-text task list of all apps or of a single app.
 fn task_list(node: &Node, path: &str) -> String {
     let mut curl = node.inside("curl");
     curl.args(["-sS", "-f", "-m", "30", "-H", "Accept: text/plain"]);
@@ -64,7 +64,7 @@ fn task_list(node: &Node, path: &str) -> String {
     succeed(curl)
 }
 
-/// Start HAProxy with the present configuration; it takes over from the process before it.
+/// Starts HAProxy with the current configuration, taking over from the previous process.
 fn proxy(node: &Node, before: Option<&Server>) -> Server {
     let file = node.root().join("haproxy.cfg");
     std::fs::write(&file, configuration(&task_list(node, "/v2/tasks"))).expect("it is written");
@@ -77,7 +77,7 @@ fn proxy(node: &Node, before: Option<&Server>) -> Server {
     Server::start(node, command, &log, &format!("http://localhost:{ALIVE_PORT}/alive"))
 }
 
-/// The page at a port of HAProxy; `None` if there was an error.
+/// Fetches the page at an HAProxy port, or returns `None` on error.
 fn page(node: &Node, port: u16) -> Option<String> {
     let url = format!("http://localhost:{port}/");
     let output = node.inside("curl").args(["-sS", "-f", "-m", "5", &url]).output().ok()?;
@@ -85,8 +85,8 @@ fn page(node: &Node, port: u16) -> Option<String> {
     output.status.success().then_some(text)
 }
 
-/// Wait until HAProxy returns exactly the pages `expected`; then every request must get one of
-/// them.
+/// Waits until HAProxy serves exactly the `expected` pages, then asserts that every request returns
+/// one of them.
 pub fn answered_by(node: &Node, port: u16, expected: &BTreeSet<String>) {
     eventually(&format!("answers of {expected:?} on {port}"), || {
         let pages: Option<BTreeSet<_>> =
@@ -94,8 +94,8 @@ pub fn answered_by(node: &Node, port: u16, expected: &BTreeSet<String>) {
         (pages? == *expected).then_some(())
     });
     for number in 0..REQUESTS {
-        let page = page(node, port).unwrap_or_else(|| panic!("request {number} was not answered"));
-        assert!(expected.contains(&page), "{page} is none of {expected:?}");
+        let page = page(node, port).unwrap_or_else(|| panic!("request {number} failed"));
+        assert!(expected.contains(&page), "{page} is not in {expected:?}");
     }
 }
 
@@ -146,7 +146,7 @@ fn requests_reach_every_instance_and_follow_scaling() {
     scale(&node, "shop/web", 0);
     assert!(task_list(&node, "/v2/tasks").contains("shop_web\t9080\t\n"));
     let _fourth = proxy(&node, Some(&third));
-    eventually("nobody behind the port", || page(&node, 9080).is_none().then_some(()));
+    eventually("no backend for the port", || page(&node, 9080).is_none().then_some(()));
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! Conformance: software by other authors, as they published it, against the real binary.
+//! Conformance tests: unmodified third-party software against the real binary.
 //!
-//! Clients from their package registries, HAProxy and Prometheus from Debian, and the definitions
-//! and plain curl commands of 2015. Every test has a node of its own; everything is installed below
-//! the target directory. If a machine lacks something, the test prints that it is skipped; with
-//! `CI=true` it fails.
+//! They use clients from package registries, HAProxy and Prometheus from Debian, and app
+//! definitions and plain curl commands from 2015. Each test has its own node, and everything is
+//! installed below the target directory. A test is skipped if the host lacks a dependency, or fails
+//! if `CI=true`.
 
 mod clients;
 mod haproxy;

@@ -1,8 +1,8 @@
-//! What marathon-lb does while one app replaces another: one HAProxy in front of both, with a new
-//! configuration after each event, and the names and pages from which other tools read how far the
-//! change is.
+//! A minimal marathon-lb for blue/green deployments: one HAProxy in front of both apps,
+//! reconfigured after each event, with the names and status pages from which other tools read the
+//! deployment's progress.
 //!
-//! Nothing more: no virtual hosts, no TLS, and only apps of a deployment group.
+//! It supports only apps in a deployment group, without virtual hosts or TLS.
 
 use crate::haproxy::DEFAULTS;
 use bramble_tests::{Node, PATIENCE, Server, eventually, request};
@@ -17,16 +17,16 @@ use std::process::{Child, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The address of HAProxy's own pages.
+/// The address of HAProxy's status pages.
 pub const URL: &str = "http://localhost:9090";
 /// The events after which marathon-lb reads all apps, and the one that confirms the subscription.
 const EVENTS: &str = "http://localhost:8080/v2/events?plan-format=light&\
     event_type=event_stream_attached&event_type=api_post_event&\
     event_type=status_update_event&event_type=health_status_changed_event";
-/// HAProxy starts in less.
+/// An upper bound on HAProxy's startup time.
 const START: Duration = Duration::from_secs(2);
-/// Names the processes that answer requests: all children of their parent. There are more than one while
-/// some with an older configuration still have requests to answer.
+/// A Lua service that lists HAProxy's worker processes (all children of its parent). There are
+/// several while workers with an older configuration drain their requests.
 const PIDS: &str = r#"
 core.register_service("pids", "http", function(applet)
   local found = io.popen('grep -lsx "$(grep ^PPid /proc/$PPID/status)" /proc/[0-9]*/status')
@@ -47,7 +47,7 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Start it; from then on it follows the node's events.
+    /// Starts the balancer, which then follows the node's events.
     pub fn start(node: &Node) -> Self {
         let script = node.root().join("pids.lua");
         std::fs::write(&script, PIDS).expect("it is written");
@@ -92,12 +92,12 @@ impl Drop for Balancer {
     }
 }
 
-/// Have HAProxy start a process with the present configuration, which takes over the ports, while the one
-/// before answers the requests that it has. `socket` is one that only this configuration names.
+/// Makes HAProxy start a worker with the current configuration. It takes over the ports while the
+/// previous worker drains. `socket` is a path that only the current configuration uses.
 fn reload(first: Pid, socket: &Path) {
     let mut told: Option<Instant> = None;
     eventually("HAProxy with its new configuration", || {
-        // While it starts, it does not notice being told again.
+        // HAProxy ignores the signal while it is starting.
         if told.is_none_or(|told| told.elapsed() > START) {
             kill(first, Signal::SIGUSR2).expect("HAProxy runs");
             told = Some(Instant::now());
@@ -112,7 +112,7 @@ fn apps(network: u32) -> Vec<Value> {
     answer["apps"].as_array().expect("a list of apps").clone()
 }
 
-/// Tasks that can get requests.
+/// Returns the tasks that can receive requests.
 fn healthy(app: &Value) -> Vec<&Value> {
     let mut tasks: Vec<_> = app["tasks"].as_array().into_iter().flatten().collect();
     tasks.retain(|task| {
@@ -142,7 +142,7 @@ fn configuration(script: &Path, apps: &[Value]) -> String {
         apps.sort_by_key(|app| app["labels"]["HAPROXY_DEPLOYMENT_STARTED_AT"].as_str());
         let new = apps.pop().map(healthy).unwrap_or_default();
         let old = apps.into_iter().flat_map(healthy).enumerate();
-        // For each healthy new task, one old task gets no more requests.
+        // Drain one old task for each healthy new task.
         let old = old.map(|(number, task)| (task, number < new.len()));
         let all: Vec<_> = old.chain(new.iter().map(|task| (*task, false))).collect();
         if all.is_empty() {

@@ -1,5 +1,5 @@
-//! Prometheus finds tasks with its own discovery for Marathon, and reaches them at the addresses
-//! that it gets.
+//! Prometheus finds tasks with its Marathon service discovery and scrapes them at the discovered
+//! addresses.
 
 use crate::haproxy::with_a_network;
 use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
@@ -38,7 +38,7 @@ fn prometheus_scrapes_what_it_discovers() {
         let output = node.inside("curl").args(["-sS", "-m", "5", &url]).output().ok()?;
         serde_json::from_slice(&output.stdout).ok()
     };
-    eventually("what both tasks say", || {
+    eventually("metrics from both tasks", || {
         let found = asked("query?query=sold_total")?["data"]["result"].as_array()?.clone();
         let good =
             found.iter().all(|one| one["value"][1] == "7" && one["metric"]["job"] == "marathon");
@@ -62,7 +62,7 @@ fn dashboard_and_alerts_name_what_nodes_tell() {
     }
     let all = node.root().join("all");
     std::fs::write(&all, &metrics).expect("it is written");
-    // The names of before, which are Marathon's, follow no convention.
+    // The legacy names from Marathon do not follow Prometheus conventions.
     let classic = |line: &&str| {
         ["marathon_", "bramble_agents_", "bramble_log_"].iter().any(|name| line.contains(name))
     };

@@ -1,5 +1,4 @@
-//! Pods written by other authors: accepted verbatim, shown, accepted again without a change, and
-//! run.
+//! Third-party pod definitions are accepted verbatim, round-trip unchanged, and run.
 
 use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
 use serde_json::Value;
@@ -20,7 +19,7 @@ fn definition(node: &Node, id: &str) -> Value {
     pod
 }
 
-/// Whether the answer contains everything from the request; it may also contain defaults.
+/// Returns whether the response contains everything in the request. It may also contain defaults.
 fn holds(shown: &Value, asked: &Value) -> bool {
     match (shown, asked) {
         (Value::Object(shown), Value::Object(asked)) => {
@@ -65,7 +64,7 @@ fn containers_of_a_pod_share_its_volume_as_in_mesos() {
     let node = Node::start();
     node.load(&BusyboxImage::new("busybox", &["sh"]));
     node.api("POST", "/v2/pods", Some(&sample("sys-pod-ephemeral"))).expect(201);
-    eventually(&format!("the pod stands\n{}", node.log()), || {
+    eventually(&format!("the pod is stable\n{}", node.log()), || {
         (node.get("/v2/pods/ephemeral-volume-pod::status")["status"] == "STABLE").then_some(())
     });
     // The container with an image writes, the one without an image reads, each with its own path.

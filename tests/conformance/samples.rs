@@ -1,7 +1,7 @@
-//! Definitions written by other authors, posted with the plain curl commands of 2015.
+//! Third-party app definitions, posted with the plain curl commands of 2015.
 //!
-//! They must be accepted verbatim, shown in the canonical form, and accepted in that form without a
-//! change. To run them, images and programs that are not available are replaced by one that sleeps.
+//! They must be accepted verbatim, returned in canonical form, and accepted unchanged in that form.
+//! To run them, unavailable images and commands are replaced with `sleep`.
 
 use bramble_tests::{BusyboxImage, Node, can_run_containers};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ fn delete(node: &Node, id: &str) {
     node.deployed();
 }
 
-/// Collect all keys of the forms before 1.5, and all nulls, in an answer.
+/// Collects all pre-1.5 keys and all nulls in a response.
 fn legacy(at: &str, value: &Value, found: &mut Vec<String>) {
     let old = ["uris", "storeUrls", "ipAddress"];
     match value {
@@ -80,7 +80,7 @@ fn legacy(at: &str, value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Everything from the request must be in the canonical form, under its present name.
+/// Asserts that the canonical form contains everything in the request, under its current name.
 fn keeps(name: &str, asked: &Value, app: &Value) {
     for key in ["cmd", "cpus", "mem", "instances", "labels", "constraints", "upgradeStrategy"] {
         let unset = asked[key].is_null() || asked[key].as_array().is_some_and(Vec::is_empty);
@@ -212,7 +212,7 @@ fn groups_are_taken_with_all_their_members() {
     }
 }
 
-/// The same app, small enough for any machine, and with programs that are available.
+/// Returns the same app, small enough for any host and with a command that is available.
 fn stand_in(text: &str) -> Value {
     let mut app: Value = serde_json::from_str(text).expect("a sample is JSON");
     let fields = app.as_object_mut().expect("an app");

@@ -9,8 +9,8 @@ use bramble_tests::{
 use std::path::Path;
 use std::process::Child;
 
-/// Clients that send requests at the same time, so that the old app always has some to answer when
-/// it is stopped.
+/// The number of concurrent clients, enough that the old app always has requests in flight when it
+/// is stopped.
 const CLIENTS: usize = 4;
 
 /// Deploy a version with the tool's own template.
@@ -36,7 +36,7 @@ fn deploy(tool: &Client, node: &Node, version: &str) {
     assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&said));
 }
 
-/// A page that shows the version, so slowly that there are always unanswered requests.
+/// Builds an image that serves its version slowly, so that requests are always in flight.
 fn image(version: &str) -> BusyboxImage {
     let page = format!("#!/bin/sh\nsleep 0.1\necho\necho {version}\n");
     let serve = "busybox chmod +x /www/cgi-bin/index.cgi; exec httpd -f -p 80 -h /www";
@@ -44,8 +44,8 @@ fn image(version: &str) -> BusyboxImage {
         .file("www/cgi-bin/index.cgi", page.as_bytes())
 }
 
-/// Sends one request after another, each on a new connection, and appends the answers to a file,
-/// until a request fails or a file called `end` exists.
+/// Sends sequential requests, each on a new connection, and appends the responses to a file until a
+/// request fails or a file called `end` exists.
 fn client(node: &Node, port: u16, answers: &Path) -> Child {
     let requests = "until [ -e end ]; do curl -sSf -m 60 \"$0\" >>\"$1\" 2>&1 || exit 1; done";
     let mut command = Server::command(node, "sh");

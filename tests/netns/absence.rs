@@ -1,4 +1,4 @@
-//! Agents without power or without a network, and clusters without any master.
+//! Agents that lose power or network, and clusters without any master.
 
 use crate::cluster::{Cluster, sleeping};
 use crate::verdict::judge;
@@ -40,7 +40,7 @@ fn nothing_runs_twice_after_the_return_of_an_agent_that_was_cut_off() {
     let victim = *before.keys().rfind(|host| **host >= 3).expect("an agent has some");
     let held = before[&victim].len();
     cluster.lab.cut(victim);
-    // They are replaced elsewhere, but those on the agent that nobody can reach go on.
+    // The tasks are replaced elsewhere, but the originals keep running on the unreachable agent.
     let both = cluster.until_sleep("77012", 8 + held);
     assert_eq!(both[&victim], before[&victim]);
     cluster.lab.mend(victim);
@@ -68,7 +68,7 @@ fn tasks_go_on_without_masters_and_are_left_alone_when_those_return() {
     let crashed = before[&agent][0];
     let pid = nix::unistd::Pid::from_raw(crashed);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("it lives");
-    let meanwhile = cluster.awaited("the crashed one again", || {
+    let meanwhile = cluster.awaited("the crashed task restarts", || {
         let now = cluster.sleepers("77013");
         let there = now.get(&agent)?;
         (there.len() == before[&agent].len() && !there.contains(&crashed)).then_some(now)

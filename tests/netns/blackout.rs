@@ -1,4 +1,4 @@
-//! All machines at once: without power, and with other addresses.
+//! All nodes lose power, or change their addresses, at once.
 
 use crate::cluster::{Cluster, hosts, sleeping};
 use crate::verdict::judge;
@@ -24,7 +24,7 @@ fn all_comes_back_from_a_blackout_and_runs_once() {
         cluster.lab.power_on(host);
     }
     cluster.until_whole();
-    println!("whole again after {:?}", start.elapsed());
+    println!("cluster healthy after {:?}", start.elapsed());
     cluster.until_sleep("77021", 12);
     println!("all tasks again after {:?}", start.elapsed());
     let since = clients.now();
@@ -40,13 +40,13 @@ fn every_address_changes_at_once() {
     if !can_set_up("renumbering") {
         return;
     }
-    // The first card has the same address on all machines, and keeps it.
+    // The first network interface has the same, fixed address on every host.
     let hosts = hosts(3, 2).into_iter().map(|host| host.nat()).collect();
     let mut cluster = Cluster::form_of(hosts, 3);
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleeping("still", "77022", 5));
     let before = cluster.until_sleep("77022", 5);
-    // First another network, then each host gets the address that another one had.
+    // First move to another subnet, then rotate the addresses among the hosts.
     for round in 1..=2 {
         let since = clients.now();
         match round {

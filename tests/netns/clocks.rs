@@ -16,7 +16,7 @@ fn clocks_decades_apart_form_elect_and_run() {
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let mut all = hosts(3, 1);
-    // The founder's clock shows 1970, as on a Pi without a network; another one is far ahead.
+    // The first node's clock shows 1970, as on a Pi without a network. Another clock is far ahead.
     for (host, offset) in [(0, format!("-{now}")), (1, SEVENTY_YEARS_S.to_string())] {
         all[host] = all[host].clone().env(OFFSET, &offset);
     }
@@ -24,8 +24,7 @@ fn clocks_decades_apart_form_elect_and_run() {
     let clients = cluster.lab.clients(2);
     cluster.write(&[0], "POST", "/v2/apps", &sleeping("timeless", "77031", 4));
     cluster.until_sleep("77031", 4);
-    // Stop each leader in turn, whatever its clock shows, so that another one follows. It starts
-    // again with another time.
+    // Kill each leader in turn, whatever its clock shows, and restart it with a different time.
     for age in [30 * SEVENTY_YEARS_S, 0, 7] {
         let leader = cluster.leader();
         cluster.lab.kill(leader);
@@ -43,7 +42,7 @@ fn clocks_decades_apart_form_elect_and_run() {
     cluster.until_sleep("77031", 5);
     let after = version(0);
     assert!(before.as_str() < after.as_str(), "{before} {after}");
-    // Still the founder's time: no later leader used its own clock.
+    // Cluster time still derives from the first node: no later leader used its own clock.
     assert!(after.as_str() < Some("1971"), "{after}");
     judge(&cluster, clients);
 }

@@ -1,4 +1,4 @@
-//! A formed cluster in a lab, and what other programs can see of it.
+//! A cluster in a lab, and helpers that observe it from the outside.
 
 use bramble_tests::lab::{Host, Lab};
 use bramble_tests::{PATIENCE, cgroup_processes, eventually, is_connected, within};
@@ -6,16 +6,17 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Longest wait for one answer.
+/// Timeout for a single request.
 pub const ASK: Duration = Duration::from_secs(5);
 
-/// Masters (each runs tasks, too) and agents. The masters have the first numbers.
+/// Masters (which also run tasks) and agents. The masters have the lowest host indexes.
 pub struct Cluster {
     pub lab: Lab,
     pub masters: usize,
 }
 
-/// So many masters and agents; they can still be changed before the lab is set up.
+/// Returns host definitions for masters and agents, which callers can adjust before creating the
+/// lab.
 pub fn hosts(masters: usize, agents: usize) -> Vec<Host> {
     let master = |n| Host::new(&format!("master{n}"), "up");
     let agent = |n| Host::new(&format!("agent{n}"), "agent");
@@ -41,12 +42,12 @@ impl Cluster {
         cluster
     }
 
-    /// Start the first host, let all others join it, and wait until they have joined.
+    /// Starts the first host, then the others, and waits until they have joined.
     pub fn start_all(&mut self) {
         self.start_some(self.lab.everyone().end);
     }
 
-    /// The same with the first hosts only.
+    /// Like [`Cluster::start_all`], for the first `count` hosts.
     pub fn start_some(&mut self, count: usize) {
         let start = Instant::now();
         self.lab.start([0]);
@@ -59,7 +60,7 @@ impl Cluster {
         println!("{count} hosts formed in {:?}", start.elapsed());
     }
 
-    /// The founder's token, as soon as there is one.
+    /// Waits for the first node's join token and returns it.
     pub fn token(&self) -> String {
         eventually(&format!("a token\n{}", self.lab.node(0).log()), || {
             let output = self.lab.node(0).bramble(&["token"]);
@@ -68,13 +69,13 @@ impl Cluster {
         })
     }
 
-    /// A host's answer, if its status is 200.
+    /// Returns a host's response to a GET request, if its status is 200.
     pub fn see(&self, host: usize, path: &str) -> Option<Value> {
         let answer = self.lab.node(host).ask("GET", path, None, ASK).ok()?;
         (answer.status == 200).then(|| answer.json())
     }
 
-    /// The leader that this host names.
+    /// Returns the leader according to this host.
     pub fn leader_by(&self, host: usize) -> Option<usize> {
         let leader = self.see(host, "/v2/leader")?["leader"].as_str()?.to_string();
         let place = leader.rsplit_once(':').map_or(leader.as_str(), |(host, _)| host);
@@ -83,7 +84,7 @@ impl Cluster {
             .find(|host| self.lab.node(*host).name == place || self.lab.address(*host) == place)
     }
 
-    /// The leader, when one of these hosts names it and the leader itself agrees.
+    /// Waits until one of these hosts reports a leader among them, and that leader agrees.
     pub fn leader_among(&self, hosts: &[usize]) -> usize {
         self.awaited(&format!("a leader among {hosts:?}"), || {
             let said = hosts.iter().find_map(|host| self.leader_by(*host));
@@ -102,8 +103,8 @@ impl Cluster {
             .flat_map(|log| log.lines().map(str::to_string).collect::<Vec<_>>())
             .filter(|line| line.contains("change=SetVoters("))
             .collect();
-        // A line begins with its time. All ids have the same length, and only this change lists
-        // several.
+        // Each line starts with a timestamp. All IDs have the same length, and only this change
+        // lists several.
         let latest = changes.iter().max().map(|line| line.split("SetVoters(").nth(1));
         latest.flatten().map_or(1, |ids| ids.split(',').count())
     }
@@ -133,7 +134,7 @@ impl Cluster {
     }
 
     fn until_joined(&self, all: usize) {
-        self.awaited("a whole cluster", || {
+        self.awaited("a healthy cluster", || {
             let leader = self.leader_by(0)?;
             let whole = self.voters() == self.masters && self.connected(leader)? == all;
             (whole && (0..self.masters).all(|host| self.leader_by(host) == Some(leader)))
@@ -141,12 +142,12 @@ impl Cluster {
         });
     }
 
-    /// Wait for something; if the wait fails, every node prints its log when it is dropped.
+    /// Waits for a condition. On timeout, every node prints its log when it is dropped.
     pub fn awaited<T>(&self, what: &str, found: impl FnMut() -> Option<T>) -> T {
         within(PATIENCE, what, found)
     }
 
-    /// Change something through any of these hosts; panics if none of them accepts it.
+    /// Sends a write to any of these hosts. Panics if none of them accepts it.
     pub fn write(&self, hosts: &[usize], method: &str, path: &str, body: &str) {
         let mut said = String::new();
         self.awaited(&format!("{method} {path} accepted"), || {
@@ -168,8 +169,8 @@ impl Cluster {
         });
     }
 
-    /// The processes `sleep MARK` on each host that has some: what really runs, whatever the
-    /// masters show.
+    /// Returns the PIDs of `sleep MARK` processes by host. These are the tasks that really run,
+    /// regardless of what the masters report.
     pub fn sleepers(&self, mark: &str) -> BTreeMap<usize, Vec<i32>> {
         let of = |host: usize| {
             let mut pids = cgroup_processes(&self.lab.node(host).cgroup_parent);
@@ -182,7 +183,7 @@ impl Cluster {
         self.lab.everyone().map(of).filter(|(_, pids)| !pids.is_empty()).collect()
     }
 
-    /// Wait until exactly `count` of them run; returns them by host.
+    /// Waits until exactly `count` `sleep MARK` processes run, and returns them by host.
     pub fn until_sleep(&self, mark: &str, count: usize) -> BTreeMap<usize, Vec<i32>> {
         self.awaited(&format!("{count} times sleep {mark}"), || {
             let found = self.sleepers(mark);
@@ -191,7 +192,7 @@ impl Cluster {
     }
 }
 
-/// An app with so many instances of `sleep MARK`.
+/// Returns the definition of an app whose instances run `sleep MARK`.
 pub fn sleeping(id: &str, mark: &str, instances: usize) -> String {
     format!(
         r#"{{"id":"{id}","cmd":"exec sleep {mark}","cpus":0.05,"mem":16,"instances":{instances}}}"#

@@ -109,7 +109,7 @@ fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
     let seen = cluster.lab.node(victim).log().len();
     cluster.lab.start([victim]);
     let mut restored = false;
-    eventually("the cluster is whole", || {
+    eventually("the cluster is healthy", || {
         assert!(cluster.lab.node_mut(victim).is_up(), "the node has exited");
         if cluster.masters == 1
             && cluster.lab.node(0).log()[seen..].contains("log is damaged")
@@ -239,7 +239,7 @@ fn a_damaged_master_does_not_make_a_quorum() {
         return;
     }
     let mut cluster = Cluster::form(3, 0);
-    // Only masters 0 and 1 acknowledge the write; then 0 is off and 1 forgets it.
+    // Only masters 0 and 1 acknowledge the write. Then 0 is powered off and 1 loses its log.
     cluster.lab.power_off(2);
     cluster.write(&[0, 1], "POST", "/v2/apps", &sleeping("acknowledged", "77113", 0));
     cluster.lab.power_off(0);

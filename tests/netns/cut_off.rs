@@ -1,4 +1,4 @@
-//! What a machine shows of its own tasks while it reaches no master.
+//! A disconnected node still reports its own tasks.
 
 use crate::cluster::Cluster;
 use bramble_tests::lab::can_set_up;
@@ -6,7 +6,7 @@ use serde_json::json;
 
 #[test]
 fn a_machine_cut_off_shows_its_tasks_as_they_are_and_gives_their_logs() {
-    if !can_set_up("a machine cut off") {
+    if !can_set_up("a disconnected node") {
         return;
     }
     let cluster = Cluster::form(3, 1);
@@ -37,7 +37,7 @@ fn a_machine_cut_off_shows_its_tasks_as_they_are_and_gives_their_logs() {
             let tasks = cluster.see(host, &format!("/v2/apps/{id}/tasks"))?;
             tasks["tasks"].as_array()?.iter().find(|task| task["host"] == address).cloned()
         };
-        let stays = cluster.awaited("it tells of its task", || own("stays"));
+        let stays = cluster.awaited("the node reports its task", || own("stays"));
         assert_eq!(stays["state"], "TASK_RUNNING");
         cluster.awaited("the other is stopped, and not healthy", || {
             let alive = |task: &serde_json::Value| {

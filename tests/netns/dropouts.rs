@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use std::time::Duration;
 
-/// Longer than it takes to give up a wired node, and than a QUIC connection lasts in silence.
+/// Longer than both the unreachable timeout of a wired node and the QUIC idle timeout.
 const DROPOUT: Duration = Duration::from_secs(7);
 
 /// Start a task on each of three nodes. Any of them may also run elsewhere.

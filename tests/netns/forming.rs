@@ -1,4 +1,4 @@
-//! Machines form one cluster, and nobody types an address.
+//! Nodes form a cluster without any configured address.
 
 use crate::cluster::{Cluster, hosts, sleeping};
 use bramble_tests::lab::can_set_up;
@@ -8,8 +8,8 @@ fn three_machines_with_one_token_are_one_cluster_of_three_voters() {
     if !can_set_up("forming") {
         return;
     }
-    // As in virtual machines: the first card of each has the same address and no connection to the
-    // others.
+    // As in virtual machines, the first network interface of each host has the same address and
+    // cannot reach the others.
     let hosts = hosts(3, 0).into_iter().map(|host| host.nat()).collect();
     let cluster = Cluster::form_of(hosts, 3);
     let clusters: Vec<_> = (0..3)
@@ -19,7 +19,7 @@ fn three_machines_with_one_token_are_one_cluster_of_three_voters() {
         clusters[0].is_string() && clusters.iter().all(|id| *id == clusters[0]),
         "{clusters:?}"
     );
-    // Tasks from a request to one machine run on several.
+    // An app posted to one node runs on several.
     cluster.write(&[2], "POST", "/v2/apps", &sleeping("spread", "77001", 6));
     let found = cluster.until_sleep("77001", 6);
     assert!(found.len() > 1, "{found:?}");

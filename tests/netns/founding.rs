@@ -1,7 +1,7 @@
-//! A cluster that was created before any of its nodes: one founding file, one token, any order.
+//! Bootstrapping a cluster from one bootstrap file and one token, with nodes starting in any order.
 //!
-//! Eight nodes have 40,320 orders. The cases differ in when the founder starts and what happens to
-//! it: first, last, and in a random order with pauses; killed right after founding; two nodes with
+//! Eight nodes have 40,320 start orders. The cases cover the bootstrap node starting first, last,
+//! or in a random order with pauses; being killed right after bootstrapping; and two nodes having
 //! the file.
 
 use crate::cluster::{Cluster, hosts};
@@ -13,11 +13,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The log line of a node that founds a cluster.
-const FOUNDS: &str = "this node founds the cluster";
+/// The log line of a node that bootstraps a cluster.
+const FOUNDS: &str = "no existing cluster found, bootstrapping";
 /// Longest random pause before the next node is switched on, in milliseconds.
 const GAP_MS_MAX: usize = 700;
-/// Longer than a node listens before it founds a cluster, and shorter than twice that.
+/// Between one and two times the period for which a node listens before it bootstraps.
 const LONGER_THAN_LISTENING: Duration = Duration::from_secs(13);
 
 /// Hosts on a switch, and the output of `bramble cluster new` for them.
@@ -43,7 +43,7 @@ impl Founding {
         Self { cluster, id, token, file, start: Instant::now() }
     }
 
-    /// Copy the founding file to a host.
+    /// Copies the bootstrap file to a host.
     fn copy(&self, host: usize) -> PathBuf {
         let path = self.cluster.lab.node(host).root().join("boot/any.name");
         std::fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
@@ -56,7 +56,7 @@ impl Founding {
         self.cluster.lab.node_mut(host).spawn_with(&["--token", &token]);
     }
 
-    /// Start a host with a founding file; returns the file's path.
+    /// Starts a host with the bootstrap file, and returns the file's path.
     fn start_with_file(&mut self, host: usize) -> PathBuf {
         let path = self.copy(host);
         self.start_again_with(host, &path);
@@ -76,7 +76,7 @@ impl Founding {
         eventually(&format!("host {host}: {what:?}"), || self.says(host, what).then_some(()));
     }
 
-    /// How often a host has founded a cluster, over all hosts.
+    /// Returns the total number of bootstraps on all hosts.
     fn foundings(&self) -> usize {
         let all = self.cluster.lab.everyone();
         all.map(|host| self.cluster.lab.node(host).log().matches(FOUNDS).count()).sum()
@@ -89,12 +89,12 @@ impl Founding {
     }
 
     fn has_an_api(&self, host: usize) -> bool {
-        // From the log: the port is open from the beginning, but a request to it would wait as long
-        // as the node does.
-        self.says(host, "the API answers")
+        // Check the log: the port is open from the start, but a request would block until the node
+        // has joined.
+        self.says(host, "API listening")
     }
 
-    /// Wait until every host names the same leader and sees all hosts connected.
+    /// Waits until every host reports the same leader and sees all hosts connected.
     fn until_one_cluster(&self) {
         let all = self.cluster.lab.everyone();
         self.cluster.awaited("one cluster of all", || {
@@ -125,7 +125,7 @@ fn eight_nodes_started_at_once_with_the_founder_first_are_one_cluster() {
     }
     eight.until_one_cluster();
     assert_eq!(eight.foundings(), 1);
-    assert!(!file.exists(), "a used founding file is removed");
+    assert!(!file.exists(), "a used bootstrap file is removed");
 }
 
 #[test]
@@ -138,10 +138,10 @@ fn eight_nodes_wait_for_the_founder_that_comes_last() {
         eight.start_with_token(host);
     }
     for host in 0..7 {
-        eight.until_says(host, "waiting for a node of the cluster");
+        eight.until_says(host, "waiting to discover a cluster node");
         assert!(!eight.has_an_api(host), "host {host} has a cluster of its own");
     }
-    // A founding file that cannot be removed works, too.
+    // A read-only bootstrap file works too.
     let file = eight.copy(7);
     let boot = file.parent().expect("a directory").display().to_string();
     let script = format!("mount --bind {boot} {boot} && mount -o remount,bind,ro {boot}");
@@ -150,9 +150,9 @@ fn eight_nodes_wait_for_the_founder_that_comes_last() {
     eight.start_again_with(7, &file);
     eight.until_one_cluster();
     assert_eq!(eight.foundings(), 1);
-    assert!(file.exists() && eight.says(7, "cannot be removed"));
+    assert!(file.exists() && eight.says(7, "failed to delete used bootstrap file"));
     assert!(eight.cluster.lab.node(7).data_dir().join("founding-used").exists());
-    // If the file is given again, nothing more happens.
+    // Passing the file again has no effect.
     eight.cluster.lab.kill(7);
     eight.start_again_with(7, &file);
     eight.until_one_cluster();
@@ -165,7 +165,7 @@ fn eight_nodes_outlive_a_founder_that_dies_right_after_founding() {
         return;
     }
     let mut eight = Founding::new(8);
-    // A random order, with the founder anywhere in it, and with pauses in which nodes start alone.
+    // Start the nodes, including the bootstrap node, in a random order with pauses.
     let mut draw = 0x9e37_79b9_7f4a_7c15_u64;
     let mut drawn = |below: usize| {
         draw ^= draw << 13;
@@ -183,10 +183,11 @@ fn eight_nodes_outlive_a_founder_that_dies_right_after_founding() {
             true => file = eight.start_with_file(host),
             false => eight.start_with_token(host),
         }
-        // No wait for an event: the times at which hosts start are random, too.
+        // This sleep randomizes the start times; it does not wait for an event.
         std::thread::sleep(Duration::from_millis(drawn(GAP_MS_MAX) as u64));
     }
-    // Before other nodes can find it: none has joined, and the file may or may not be there.
+    // Kill the node before others discover it: none has joined, and the file may or may not still
+    // exist.
     eight.until_says(founder, FOUNDS);
     eight.cluster.lab.node_mut(founder).stop(Signal::SIGKILL);
     throughout(WATCHED, "no host has a cluster of its own", || {
@@ -194,7 +195,7 @@ fn eight_nodes_outlive_a_founder_that_dies_right_after_founding() {
     });
     eight.start_again_with(founder, &file);
     eight.until_one_cluster();
-    assert!(!file.exists(), "a used founding file is removed");
+    assert!(!file.exists(), "a used bootstrap file is removed");
     let others = (0..8).filter(|host| *host != founder);
     assert!(others.clone().all(|host| !eight.says(host, FOUNDS)));
 }
@@ -206,21 +207,21 @@ fn of_nodes_with_one_founding_file_one_founds() {
     }
     let mut three = Founding::new(4);
     three.start_with_token(3);
-    // One node has no network: that it finds no other node must not count.
+    // One node has no network, so it must not conclude that no cluster exists.
     three.cluster.lab.cut(2);
     let files: Vec<PathBuf> = (0..3).map(|host| three.start_with_file(host)).collect();
     three.until_says(2, "no network");
     for host in [0, 1, 3] {
-        three.cluster.awaited("a cluster of those who hear", || three.cluster_of(host));
+        three.cluster.awaited("a cluster of the connected nodes", || three.cluster_of(host));
     }
     assert_eq!(three.foundings(), 1);
-    assert!((0..2).any(|host| three.says(host, "comes first")));
+    assert!((0..2).any(|host| three.says(host, "has priority; waiting to join it")));
     let rest = LONGER_THAN_LISTENING.saturating_sub(three.start.elapsed());
-    throughout(rest.max(WATCHED), "who hears nothing founds nothing", || !three.has_an_api(2));
+    throughout(rest.max(WATCHED), "a node without a network does not bootstrap", || !three.has_an_api(2));
     three.cluster.lab.mend(2);
     three.until_one_cluster();
     assert_eq!(three.foundings(), 1);
-    assert!(files.iter().all(|file| !file.exists()), "who joined has no use for it either");
+    assert!(files.iter().all(|file| !file.exists()), "nodes that joined also remove the file");
 }
 
 #[test]
@@ -239,14 +240,14 @@ fn a_founder_whose_card_was_written_anew_joins_what_it_founded() {
     three.cluster.lab.boot(0);
     let file = three.start_with_file(0);
     within(PATIENCE, "the founder back", || {
-        // While the cluster still counts the old founder as connected, it may refuse another node
-        // of that name, which then ends: start it again, as a service manager does.
+        // While the cluster still counts the old node as connected, it may reject a new node with
+        // the same name, which then exits. Restart it, as a service manager would.
         if !three.cluster.lab.node_mut(0).is_up() {
             three.start_again_with(0, &file);
         }
         (three.cluster_of(0)? == three.id && !file.exists()).then_some(())
     });
-    // The log also contains the first founding.
+    // The log still contains the original bootstrap.
     assert_eq!(three.foundings(), 1);
 }
 
@@ -261,10 +262,10 @@ fn founders_that_could_not_hear_each_other_become_one_cluster_once_they_do() {
     for host in 0..2 {
         two.cluster.awaited("a cluster of one", || two.cluster_of(host));
     }
-    assert_eq!(two.foundings(), 2, "nobody can know better");
+    assert_eq!(two.foundings(), 2, "neither node can know of the other");
     two.cluster.lab.unite();
     two.until_one_cluster();
-    assert!((0..2).any(|host| two.says(host, "is given up")));
+    assert!((0..2).any(|host| two.says(host, "abandoning this node's bootstrap")));
 }
 
 #[test]
@@ -276,9 +277,9 @@ fn a_node_that_waits_for_another_founder_founds_when_that_is_gone() {
     (0..2).for_each(|host| drop(two.start_with_file(host)));
     let waits = two
         .cluster
-        .awaited("one that waits", || (0..2).find(|host| two.says(*host, "comes first")));
+        .awaited("one that waits", || (0..2).find(|host| two.says(*host, "has priority; waiting to join it")));
     assert_eq!(two.foundings(), 0);
-    // By a power cut, so that it cannot send that it stops.
+    // Cut the power, so that the node cannot announce its shutdown.
     two.cluster.lab.power_off(1 - waits);
     two.cluster.awaited("a cluster of the other", || two.cluster_of(waits));
     two.cluster.lab.boot(1 - waits);

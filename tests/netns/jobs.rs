@@ -1,4 +1,4 @@
-//! Jobs while their leaders and machines are lost.
+//! Jobs during the loss of leaders and nodes.
 
 use crate::cluster::Cluster;
 use bramble_tests::lab::can_set_up;
@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-/// Runs in the history between two looks at it, at most: older ones are forgotten.
+/// The maximum number of runs between two polls of the history, which drops older runs.
 const HISTORY: usize = 50;
 
-/// The runs of each due time, as far as they were seen.
+/// The IDs of the observed runs, by due time.
 #[derive(Default)]
 struct Seen(BTreeMap<String, BTreeSet<String>>);
 
 impl Seen {
-    /// Look at the history; gives the runs of which the outcome is known.
+    /// Records the runs in the job's history, and returns the number of finished runs.
     fn look(&mut self, job: &Value) -> Option<u64> {
         let runs = job["runs"].as_array()?;
         assert!(runs.len() < HISTORY + 20, "{} runs", runs.len());
@@ -34,7 +34,7 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
     }
     let mut cluster = Cluster::form(3, 1);
     let all: Vec<usize> = cluster.lab.everyone().collect();
-    // It has an end, so that all of it can be counted.
+    // The schedule is finite, so that all runs can be counted.
     let job = json!({"schedule": "R60//PT1S", "missed": "all", "concurrent": true, "retries": 0,
         "command": "true", "cpus": 0.01, "mem": 8, "disk": 1});
     cluster.write(&all, "PUT", "/v1/bramble/jobs/tick", &job.to_string());
@@ -49,14 +49,14 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
         cluster.lab.kill(leader);
         let others = (0..cluster.masters).filter(|host| *host != leader).collect::<Vec<_>>();
         cluster.leader_among(&others);
-        // It may lead again, with a clock that has jumped.
+        // The node may become leader again, with a clock that has jumped.
         let offset = if round == 1 { "-10" } else { "3600" };
         cluster.lab.node_mut(leader).set_variable("BRAMBLE_TEST_CLOCK_OFFSET_S", offset);
         cluster.lab.start([leader]);
         cluster.until_whole();
         ended(&cluster);
     }
-    // Also what was given to a machine that was away has its end.
+    // Runs assigned to a node that was unreachable must finish too.
     cluster.awaited("all runs", || (ended(&cluster)? >= 60).then_some(()));
     let job = cluster.see(0, "/v1/bramble/jobs/tick").expect("the job");
     assert_eq!((&job["successes"], &job["skipped"]), (&json!(60), &json!(0)), "{job}");
@@ -87,7 +87,7 @@ fn who_waits_for_a_run_outlasts_the_master_and_learns_that_a_power_cut_left_no_o
     let mut second = second.stderr(Stdio::piped()).spawn().expect("it starts");
     let mut said =
         BufReader::new(second.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
-    assert_eq!(said.next().as_deref(), Some("it waits for another run of this job"));
+    assert_eq!(said.next().as_deref(), Some("waiting for another run of this job"));
     cluster.lab.kill(0);
     cluster.lab.power_off(1);
     cluster.lab.power_on(1);

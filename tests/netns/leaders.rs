@@ -1,4 +1,4 @@
-//! Leaders that die, are cut off, or can only send or only receive, while clients write.
+//! Leaders that crash or are partitioned, in one or both directions, while clients write.
 
 use crate::cluster::{ASK, Cluster, sleeping};
 use crate::verdict::judge;
@@ -10,11 +10,11 @@ use std::time::Duration;
 const CLIENTS: usize = 4;
 /// Requests that clients make after a fault was repaired, before their history is checked.
 const MORE_REQUESTS: usize = 100;
-/// A link so slow that heartbeats are late, but that still carries them.
+/// A bandwidth that delays heartbeats but still delivers them.
 const SLOW_KILOBITS: u32 = 512;
 const SLOW_FOR: Duration = Duration::from_secs(10);
-/// Most elections in twice that time. A busy machine may cause one; a follower that is a candidate
-/// again and again, or a timeout shorter than the link's delay, causes two per second.
+/// The maximum number of elections in twice `SLOW_FOR`. A busy host may cause one. A follower that
+/// keeps campaigning, or a timeout shorter than the link's delay, causes two per second.
 const ELECTIONS_MAX: u64 = 8;
 
 /// All masters except one.
@@ -33,7 +33,7 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
         let leader = cluster.leader();
         let killed = clients.now();
         match round {
-            // After a signal, the leader's sockets close. After a power cut, nobody gets a message.
+            // A signal closes the leader's sockets, whereas a power cut is silent.
             0 | 1 => cluster.lab.kill(leader),
             _ => cluster.lab.power_off(leader),
         }
@@ -138,8 +138,8 @@ fn slow_links_are_no_reason_to_elect_again_and_again() {
     let leader = cluster.leader();
     let before = cluster.term();
     let since = clients.now();
-    // First one follower, which as a candidate could replace a leader that all others reach; then
-    // all masters.
+    // First slow down one follower, which could depose a healthy leader by campaigning; then all
+    // masters.
     for slow in [&others(&cluster, leader)[..1], &[0, 1, 2]] {
         slow.iter().for_each(|host| cluster.lab.slow(*host, Some(SLOW_KILOBITS)));
         throughout(SLOW_FOR, "few elections", || cluster.term() - before <= ELECTIONS_MAX);

@@ -1,8 +1,7 @@
-//! Several machines with real nodes on a switch: they form a cluster, and then all kinds of faults
-//! happen.
+//! Cluster tests: real nodes on a virtual switch form a cluster and then suffer injected faults.
 //!
-//! Each test has hosts of its own, in network namespaces; the harness limits how many run at once.
-//! Durations are measured and printed; the limits that tests check are generous.
+//! Each test has its own hosts in network namespaces, and the harness limits how many run at once.
+//! Durations are measured and printed; the asserted limits are generous.
 
 mod absence;
 mod blackout;

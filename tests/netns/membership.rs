@@ -1,4 +1,4 @@
-//! Nodes that are removed, copied, or have the name of another node.
+//! Nodes that are removed, cloned, or have a duplicate name.
 
 use crate::cluster::{ASK, Cluster, hosts, sleeping};
 use bramble_tests::lab::{Host, Lab, can_set_up};
@@ -8,12 +8,12 @@ use std::process::Command;
 
 /// Apps that are created before other masters join; each adds two entries to the log.
 const HISTORY: usize = 400;
-/// Most copies of the data key for one master: the first, and one more if the leader changed
+/// The maximum number of data key copies per master: the first, plus one if the leader changed
 /// meanwhile.
 const COPIES_MAX: usize = 2;
 
 impl Cluster {
-    /// Run a verb that must succeed; returns its output.
+    /// Runs a command that must succeed, and returns its output.
     fn told(&self, host: usize, arguments: &[&str]) -> String {
         let output = self.lab.node(host).bramble(arguments);
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -62,27 +62,27 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     // Any node accepts the command, another agent as well.
     let said = cluster.told(2, &["rm-node", "agent1", "--yes"]);
     assert!(said.contains("agent1") && said.contains("token"), "{said}");
-    cluster.awaited("as many as two hosts may have, and none where they were", || {
+    cluster.awaited("four tasks, none on the removed node", || {
         let found = cluster.sleepers("77101");
         let elsewhere: usize = found.values().map(Vec::len).sum();
         (elsewhere == 4 && !found.contains_key(&removed)).then_some(())
     });
-    cluster.awaited("a word to who sits there", || {
+    cluster.awaited("status reports the removal", || {
         cluster.status(removed).contains("removed from the cluster").then_some(())
     });
     let agents = cluster.see(0, "/v1/bramble/agents").expect("agents");
     assert_eq!(agents.as_array().expect("a list").len(), 2, "{agents}");
 
-    // It stays removed, and no node can join with the token that it knew.
+    // The node stays removed, and the token that it knew is no longer valid.
     cluster.lab.kill(removed);
     cluster.lab.start([removed]);
-    cluster.awaited("the same word again", || {
+    cluster.awaited("status still reports the removal", || {
         cluster.status(removed).contains("removed from the cluster").then_some(())
     });
     let token = cluster.token();
     assert_ne!(token, before);
 
-    // Until a person adds it again, as another node, with the present token.
+    // An operator can add it again, with a new identity and the current token.
     cluster.lab.node_mut(removed).down();
     let data = cluster.lab.node(removed).data_dir();
     let reset = ["reset-identity", "--yes", "--data-dir", data.to_str().expect("text")];
@@ -121,11 +121,11 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
         let ca = |token: &str| token.split('-').nth(2).map(str::to_string);
         (output.status.success() && ca(&token) != ca(&before)).then_some(token)
     });
-    cluster.awaited("a word to who sits at the removed master", || {
+    cluster.awaited("status reports the removal on the master", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
     let masters = cluster.told(awake, &["masters"]);
-    assert!(!masters.contains(&name) && masters.contains("leads"), "{masters}");
+    assert!(!masters.contains(&name) && masters.contains(" yes "), "{masters}");
 
     // Apps still get secrets; the removed master can neither lead nor change anything.
     let app = r#"{"id":"opens","cmd":"test \"$DOOR\" = 'open sesame' && exec sleep 77102",
@@ -135,33 +135,33 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
     cluster.until_sleep("77102", 1);
     let refused = cluster.lab.node(leader).ask("PUT", "/v2/apps/opens", Some(r#"{"mem":20}"#), ASK);
     let refused = refused.expect("an answer");
-    let told = refused.status == 503 && refused.body.contains("nothing was done: this node was");
+    let told = refused.status == 503 && refused.body.contains("no changes were made: this node was");
     assert!(told, "a removed master took a change, or lost it: {refused:?}");
 
-    // After a restart it gets the same answer from any master, and logs it once.
+    // After a restart, every master rejects the node again, and it logs that once.
     cluster.lab.kill(leader);
     cluster.lab.start([leader]);
-    cluster.awaited("the same word again", || {
+    cluster.awaited("status still reports the removal", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
-    let words = "the cluster does not want this node";
-    cluster.awaited("a second line of it", || {
+    let words = "the cluster rejected this node, stopping its tasks";
+    cluster.awaited("a second rejection in the log", || {
         (cluster.lab.node(leader).log().matches(words).count() == 2).then_some(())
     });
-    throughout(WATCHED, "it is said once in each of its lives, and by others hardly", || {
+    throughout(WATCHED, "the rejection is logged once per start, and rarely by other masters", || {
         let log = cluster.lab.node(leader).log();
         let named = |host: &usize| {
-            cluster.lab.node(*host).log().matches("a removed node is turned away").count()
+            cluster.lab.node(*host).log().matches("rejected connection from a removed node").count()
         };
         log.matches(words).count() == 2
-            && !log.contains("no session with the leader error=this node was removed")
+            && !log.contains("no session with the leader, retrying error=this node was removed")
             && rest.iter().all(|host| named(host) <= 2)
     });
 
     // An agent that was off all the time comes back with its old key; then all nodes restart from
     // their disks.
     cluster.lab.power_on(asleep);
-    cluster.awaited("the sleeper is back", || (cluster.connected(rest[0])? == 4).then_some(()));
+    cluster.awaited("the powered-off agent is back", || (cluster.connected(rest[0])? == 4).then_some(()));
     for host in [rest[0], rest[1], asleep, awake] {
         cluster.lab.kill(host);
         cluster.lab.start([host]);
@@ -220,8 +220,8 @@ fn a_new_master_soon_knows_a_long_history() {
             let apps = cluster.see(host, "/v2/apps")?;
             (apps["apps"].as_array()?.len() == HISTORY).then_some(())
         });
-        // A master requests its copy of the data key once, not again and again until it arrives.
-        let copies = cluster.lab.node(host).log().matches("has its copy of the data key").count();
+        // A master requests its copy of the data key once, instead of repeatedly until it arrives.
+        let copies = cluster.lab.node(host).log().matches("stored this master's copy of the data key").count();
         assert!(copies <= COPIES_MAX, "{copies} copies");
     }
 }
@@ -254,22 +254,22 @@ fn a_copied_disk_and_a_name_taken_twice_are_told_apart() {
     cluster.lab.start([second]);
     cluster.until_logged(second, "reset-identity");
     let status = cluster.status(0);
-    assert!(status.contains("a second machine runs with the key of agent1"), "{status}");
-    // The first agent goes on unchanged, and the copy ran nothing.
+    assert!(status.contains("another host is using the key of agent1"), "{status}");
+    // The original agent is unaffected, and the clone ran nothing.
     assert_eq!(cluster.agent_id(0, "agent1"), id);
     let found = cluster.until_sleep("77103", 4);
     assert!(!found.contains_key(&second), "{found:?}");
 
     let data = cluster.lab.node(second).data_dir();
     let reset = ["reset-identity", "--yes", "--data-dir", data.to_str().expect("text")];
-    within(PATIENCE, "it has ended by itself", || {
+    within(PATIENCE, "the clone exits", || {
         (!cluster.lab.node_mut(second).is_up()).then_some(())
     });
     cluster.told(second, &reset);
     cluster.lab.node_mut(second).spawn_with(&["--token", &token]);
     cluster.awaited("three are there", || (cluster.connected(0)? == 3).then_some(()));
 
-    // Another machine whose user gave it a name that is already taken.
+    // Another node is configured with a name that is already taken.
     cluster.lab.node_mut(namesake).spawn_with(&["--token", &token]);
     cluster.until_logged(namesake, "agent1");
     cluster.awaited("a refusal that says what to do", || {

@@ -1,11 +1,11 @@
-//! Names of apps, asked of every machine.
+//! Every node resolves the DNS names of apps.
 
 use crate::cluster::Cluster;
 use bramble_tests::lab::can_set_up;
 use serde_json::json;
 use std::time::Instant;
 
-/// The addresses that the name server of a host gives for a name.
+/// Resolves a name with a host's DNS server.
 fn found(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<String> {
     let server = cluster.lab.address(server);
     let mut client = cluster.lab.node(asker).inside("busybox");
@@ -44,12 +44,12 @@ fn every_machine_knows_where_an_app_runs() {
     place(&cluster, "agent2");
     known(&cluster, 2, &[0, 1, 2]);
     println!(
-        "all machines knew the new place {:.1} s after the change",
+        "all nodes resolved the new address {:.1} s after the change",
         since.elapsed().as_secs_f64()
     );
     assert_eq!(found(&cluster, 2, 1, "leader.mesos"), [cluster.lab.address(0)]);
 
-    // Without a master, and after a start of bramble, each machine goes on answering.
+    // Nodes keep resolving names without a master, even after a restart.
     cluster.lab.power_off(0);
     cluster.lab.kill(1);
     known(&cluster, 2, &[1, 2]);

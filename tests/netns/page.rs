@@ -1,4 +1,4 @@
-//! People look at the page from another machine while masters go and come.
+//! A browser on another host uses the web UI while masters fail and return.
 
 use crate::cluster::{Cluster, hosts};
 use bramble_tests::lab::{Host, can_set_up};
@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 #[test]
 fn the_page_goes_on_while_masters_go() {
-    let test = "the page of a cluster";
+    let test = "the web UI of a cluster";
     if !can_set_up(test) || !has_tools(test, &["chromium"]) {
         return;
     }
@@ -44,7 +44,7 @@ fn the_page_goes_on_while_masters_go() {
             }
         }
         killed.iter().for_each(|one| cluster.lab.kill(*one));
-        // It may have ended.
+        // The script may have exited.
         let _ = writeln!(input, "done");
     }
     assert!(browser.wait().expect("it ends").success(), "see above");

@@ -1,4 +1,4 @@
-//! Where clients reach tasks: from other machines, which cannot resolve the nodes' names.
+//! Clients reach tasks from other hosts, which cannot resolve node names.
 
 use crate::cluster::Cluster;
 use bramble_tests::BusyboxImage;
@@ -6,7 +6,7 @@ use bramble_tests::lab::can_set_up;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The answer that a host gets from an address, through its own network.
+/// Fetches a page from within a host's network namespace.
 fn fetched(cluster: &Cluster, from: usize, address: &str) -> Result<String, String> {
     let mut client = cluster.lab.node(from).inside("curl");
     let output = client.args(["-sSf", "-m", "3", &format!("http://{address}/")]);
@@ -46,13 +46,13 @@ fn tasks_are_reached_at_their_host_from_a_machine_that_knows_no_names() {
             let got = cluster.awaited(&format!("an answer of {address}"), || {
                 fetched(&cluster, from, &address).ok()
             });
-            assert_eq!(got, host, "what the task knows itself by");
+            assert_eq!(got, host, "the task's $HOST");
         }
     }
-    // `status` describes the node that was asked, not the leader.
+    // `status` describes the queried node, not the leader.
     let status = bramble_tests::succeed(cluster.lab.node(1).verb(&["status"]));
     assert!(status.contains("\nnode     agent1 ("), "{status}");
-    // A constraint can use both names of a machine.
+    // A constraint can use a node's name or its address.
     for name in ["agent1", cluster.lab.address(1)] {
         let there = json!({"id": "there", "cmd": "sleep 77", "cpus": 0.05, "mem": 16,
             "constraints": [["hostname", "CLUSTER", name]]});
@@ -122,7 +122,7 @@ fn no_container_answers_for_one_of_another_machine() {
     assert!(refused.is_err(), "{refused:?}");
 }
 
-/// A machine was off while an image was loaded again under the same name: it runs the new image.
+/// A node that was off while an image tag was reloaded runs the new image.
 #[test]
 fn a_name_means_what_was_loaded_last_on_every_machine() {
     if !can_set_up("images of one name") {
@@ -146,7 +146,7 @@ fn a_name_means_what_was_loaded_last_on_every_machine() {
     cluster.lab.power_on(2);
     cluster.awaited("it is back", || (cluster.connected(0)? == 3).then_some(()));
     cluster.write(&[0], "POST", "/v2/apps/says/restart?force=true", "");
-    cluster.awaited("every machine says the second", || {
+    cluster.awaited("every node runs the second image", || {
         let tasks = cluster.see(0, "/v2/apps/says/tasks")?["tasks"].as_array()?.clone();
         let said = |task: &Value| {
             let id = task["id"].as_str().unwrap_or_default();
@@ -157,7 +157,7 @@ fn a_name_means_what_was_loaded_last_on_every_machine() {
     });
 }
 
-/// Raft starts again when the second master joins: clients of the first master do not notice it.
+/// Raft restarts when the second master joins, which clients of the first master must not notice.
 #[test]
 fn streams_and_loads_live_through_a_master_that_joins() {
     if !can_set_up("streams through a join") {
@@ -192,5 +192,5 @@ fn streams_and_loads_live_through_a_master_that_joins() {
     follow.kill().expect("ends");
     follow.wait().expect("ended");
     let ticks: Vec<String> = (1..).map(|n| format!("tick {n}")).take(before).collect();
-    assert_eq!(lines()[..before], ticks, "none is missing, none is told twice");
+    assert_eq!(lines()[..before], ticks, "no line is missing or duplicated");
 }

@@ -1,4 +1,4 @@
-//! Apps that follow their load, down to no instance.
+//! Autoscaling and scale to zero.
 
 use crate::cluster::Cluster;
 use crate::traffic::{Clients, app};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 #[test]
 fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
-    let test = "an app that scales itself";
+    let test = "autoscaling";
     if !can_set_up(test) || !has_tools(test, &["python3"]) {
         return;
     }
@@ -28,14 +28,14 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
         });
     };
     healthy(1);
-    // About 40 requests in a second: by two ways to each of the gateways.
+    // About 40 requests per second: the gateway on each node gets two kinds of routed request.
     let clients = Clients::start(&cluster, 3);
     healthy(4);
     let why = cluster.see(0, "/v1/bramble/why/web").expect("an answer");
     let reason = why["scaled"].as_str().expect("a reason");
-    assert!(reason.contains("requests/s, 10 for each instance are wanted"), "{reason}");
+    assert!(reason.contains("requests/s (target 10 per instance)"), "{reason}");
     assert_eq!(clients.stop("grown"), 0);
-    // One gateway has about 20.
+    // A single gateway gets about 20 requests per second.
     let one = cluster.lab.address(0).to_string();
     let clients = Clients::of(&cluster, 3, "10", std::slice::from_ref(&one));
     within(Duration::from_secs(120), "fewer instances", || {
@@ -47,8 +47,8 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     assert!(history.to_string().contains("scaled itself: "), "{history}");
 }
 
-/// Sends so many requests in each second, for so long, to an address: ADDRESS RATE SECONDS. Tells how many failed, the
-/// longest time of one, and the first.
+/// A load generator; usage: ADDRESS RATE SECONDS. Prints the number of failures, the longest
+/// latency, and the latency of the first request.
 const LOAD: &str = r#"
 import http.client, sys, threading, time
 address, rate, seconds = sys.argv[1], float(sys.argv[2]), float(sys.argv[3])
@@ -101,7 +101,7 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     for (name, value) in [("MAX", "6"), ("RPS", "100"), ("IDLE", "5s")] {
         labels.insert(format!("BRAMBLE_AUTOSCALE_{name}"), value.into());
     }
-    // Without checks, the first request is tried at a task until that listens.
+    // Without health checks, the gateway retries the first request until the task listens.
     app.as_object_mut().expect("an app").remove("healthChecks");
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     let instances = || cluster.see(0, "/v2/apps/web")?["app"]["instances"].as_u64();
@@ -120,7 +120,7 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     println!("{said}");
     assert!(said.starts_with("0 failed"), "{said}");
-    // Requests that arrive while the last instance ends start another one.
+    // Requests that arrive while the last instance is stopping start a new one.
     let mut labels = cluster.see(0, "/v2/apps/web").expect("the app")["app"]["labels"].clone();
     labels["BRAMBLE_AUTOSCALE_IDLE"] = "1s".into();
     cluster.write(&[0], "PUT", "/v2/apps/web", &json!({"labels": labels}).to_string());
@@ -133,7 +133,8 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     }
 }
 
-/// Listens at once, and refuses everything for its first seconds. It never answers at `/hang`.
+/// A server that listens at once but returns 503 for its first seconds. It never responds at
+/// `/hang`.
 const WARMS_UP: &str = r#"
 import http.server, sys, threading, time
 warm = time.monotonic() + 4
@@ -167,7 +168,7 @@ fn the_first_request_waits_until_the_app_is_ready() {
     let cluster = Cluster::form(1, 1);
     let labels = json!({"BRAMBLE_AUTOSCALE_IDLE": "1s", "HAPROXY_0_VHOST": "web.lan"});
     let mut app = warming("web", 9000, &labels);
-    // Only early probes can find it healthy, and one that counted would end it.
+    // Only early probes can mark the task healthy, and a single counted failure would kill it.
     app["healthChecks"] = json!([{"protocol": "MESOS_HTTP", "path": "/", "delaySeconds": 3600,
         "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1}]);
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
@@ -202,17 +203,18 @@ fn an_app_that_sleeps_is_stopped_by_scaling_it_and_not_by_deploying_it() {
         ("/v2/apps", json!([{"id": "/shop/web", "instances": 0}])),
         ("/v2/groups/shop", json!({"scaleBy": 0})),
     ] {
-        // Another version: a mere number that a person sets would stay for minutes.
+        // Deploy a new version, because changing only the count would pause autoscaling for
+        // minutes.
         app["env"] = json!({"WAY": path});
         put(&format!("{own}&force=true"), &app);
         until_instances(&cluster, "shop/web", 0);
-        // As `bramble deploy` and the page send it.
+        // This is the request that `bramble deploy` and the web UI send.
         let mut again = app.clone();
         again["instances"] = 0.into();
         put(own, &again);
         assert!(why().contains("the next request starts it"), "{}", why());
         put(path, &stop);
-        assert!(why().contains("it is stopped"), "{path}: {}", why());
+        assert!(why().contains("stopped. Start it with"), "{path}: {}", why());
     }
 }
 
@@ -249,5 +251,5 @@ fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
     until_instances(&cluster, "busy", 2);
     until_instances(&cluster, "mute", 1);
     let why = cluster.see(0, "/v1/bramble/why/mute").expect("an answer").to_string();
-    assert!(why.contains("/hang: no answer within"), "{why}");
+    assert!(why.contains("/hang: no response within"), "{why}");
 }

@@ -1,4 +1,4 @@
-//! Service ports, asked at every machine.
+//! Service ports on every node.
 
 use crate::cluster::{Cluster, hosts};
 use bramble_tests::lab::can_set_up;
@@ -19,7 +19,7 @@ with socket.socket(family, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_S
     client.sendall(b"?\n")
     print(client.recv(1000).decode())
 "#;
-/// Answers each client with a word and where it comes from.
+/// A server that replies with its name and the client's address.
 const SERVER: &str = r#"
 import os, socketserver, sys, threading
 class Answer(socketserver.BaseRequestHandler):
@@ -37,7 +37,7 @@ threading.Thread(target=socketserver.ThreadingUDPServer(("", port), Answer).serv
 Tcp(("", port), Answer).serve_forever()
 "#;
 
-/// What a server says to a client on a host; empty if there is no connection.
+/// Returns the server's reply to a client on a host, or an empty string if the connection fails.
 fn said(cluster: &Cluster, client: usize, arguments: &[&str]) -> String {
     let mut program = cluster.lab.node(client).inside("python3");
     let output = program.args(["-c", CLIENT]).args(arguments).output().expect("python runs");
@@ -66,7 +66,7 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
     let agents = BTreeSet::from([address(1), address(2)]);
     let server = |said: &str| said.split(' ').next().unwrap_or_default().to_string();
     for kind in ["tcp", "udp"] {
-        // From another machine, from the machine itself, and over IPv6.
+        // From another host, from the node itself, and over IPv6.
         for at in [address(0), address(1), address(2), "127.0.0.1".into(), "::1".into()] {
             let mut seen = BTreeSet::new();
             cluster.awaited(&format!("both tasks at {at}, {kind}"), || {
@@ -77,12 +77,12 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
         }
     }
 
-    // Other machines are led by the kernel: what they send does not pass through a program.
+    // Traffic from other hosts is routed by the kernel, without a userspace proxy.
     let rules = cluster.lab.node(0).inside("nft").args(["list", "ruleset"]).output();
     let rules = String::from_utf8_lossy(&rules.expect("nft runs").stdout).into_owned();
     assert!(rules.contains("numgen random mod 2"), "{rules}");
 
-    // A port for the cluster alone; the task learns who its client is.
+    // A cluster-internal port. The task learns the client's address from the PROXY protocol.
     let stranger = format!("{}.200", address(0).rsplit_once('.').expect("IPv4").0);
     let add = ["addr", "add", &format!("{stranger}/24"), "dev", "eth0"];
     let added = cluster.lab.node(0).inside("ip").args(add).status().expect("ip runs");
@@ -95,7 +95,7 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
     assert_eq!(said(&cluster, 0, &[&address(1), "5432", "tcp", &stranger]), "");
     assert_ne!(said(&cluster, 0, &[&address(1), "80", "tcp", &stranger]), "");
 
-    // A program of the machine that wants the port has it, while all others go on.
+    // A host process that binds the port takes precedence on its node only.
     let server = SERVER.replace('\'', "\"");
     let mut program = cluster.lab.node(1).inside("python3");
     let mut program = program.args(["-c", &server, "mine", "80"]).spawn().expect("python runs");
@@ -110,7 +110,7 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
         (!said.is_empty() && !said.starts_with("mine")).then_some(())
     });
 
-    // Without bramble, the ports stay.
+    // The ports keep working while bramble is down.
     cluster.lab.kill(1);
     assert_ne!(said(&cluster, 0, &[cluster.lab.address(1), "80", "tcp"]), "");
 }
@@ -126,7 +126,7 @@ fn service_ports_come_back_when_the_rules_are_removed() {
     let at = cluster.lab.address(0).to_string();
     let answers = |kind: &str| !said(&cluster, 1, &[&at, "80", kind]).is_empty();
     cluster.awaited("the app", || (answers("tcp") && answers("udp")).then_some(()));
-    // As the first line of a firewall's own rules does.
+    // Firewall rulesets typically start with this command.
     let flushed = cluster.lab.node(0).inside("nft").args(["flush", "ruleset"]).status();
     assert!(flushed.expect("nft runs").success());
     cluster.awaited("the app again", || (answers("tcp") && answers("udp")).then_some(()));

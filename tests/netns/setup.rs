@@ -1,9 +1,9 @@
-//! The lab itself: its faults really happen to the hosts.
+//! Tests of the lab itself: injected faults really affect the hosts.
 
 use bramble_tests::lab::{Host, Lab, can_set_up};
 use bramble_tests::{Leftovers, eventually};
 
-/// Whether a single packet from `from` gets an answer from `to`.
+/// Returns whether `to` replies to a single ping from `from`.
 fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
     let mut ping = lab.node(from).inside("busybox");
     ping.args(["ping", "-c", "1", "-W", "1", lab.address(to)]);
@@ -16,12 +16,12 @@ fn cables_addresses_and_power_are_the_labs() {
         return;
     }
     let mut lab = Lab::new(["a", "b", "c"].map(|name| Host::new(name, "up").nat()).to_vec());
-    eventually("a way", || reaches(&lab, 0, 1).then_some(()));
+    eventually("connectivity", || reaches(&lab, 0, 1).then_some(()));
     lab.cut(1);
     assert!(!reaches(&lab, 0, 1));
     lab.mend(1);
-    eventually("a way again", || reaches(&lab, 0, 1).then_some(()));
-    // A loss in either direction is enough to lose the answer.
+    eventually("connectivity after the repair", || reaches(&lab, 0, 1).then_some(()));
+    // Packet loss in either direction is enough to lose the reply.
     lab.mute(1, true);
     assert!(!reaches(&lab, 0, 1));
     lab.mute(1, false);
@@ -34,13 +34,13 @@ fn cables_addresses_and_power_are_the_labs() {
     lab.unite();
     assert!(reaches(&lab, 0, 1));
     lab.renumber(1);
-    eventually("a way to new addresses", || reaches(&lab, 0, 1).then_some(()));
+    eventually("connectivity after renumbering", || reaches(&lab, 0, 1).then_some(()));
     lab.rotate_addresses();
-    eventually("a way to each other's", || reaches(&lab, 0, 1).then_some(()));
+    eventually("connectivity after rotating addresses", || reaches(&lab, 0, 1).then_some(()));
     lab.power_off(2);
     assert!(!reaches(&lab, 0, 2));
     lab.boot(2);
-    eventually("a way to who has booted", || reaches(&lab, 0, 2).then_some(()));
+    eventually("connectivity after the boot", || reaches(&lab, 0, 2).then_some(()));
     lab.slow(0, Some(256));
     assert!(reaches(&lab, 0, 2));
     lab.slow(0, None);

@@ -40,11 +40,11 @@ fn a_database_runs_and_boots_without_a_quorum() {
     throughout(LONGER_THAN_A_LEASE, "the database runs", || cluster.sleepers(MARK) == before);
     let node = cluster.lab.node(1);
     let report = node.doctor_reports("no quorum");
-    assert!(report.contains("bramble recover") && !report.contains("switched on"), "{report}");
+    assert!(report.contains("bramble recover") && !report.contains("check its power"), "{report}");
     for command in [&["status"][..], &["why", "db"]] {
         let text = node.succeeds(command);
         assert!(text.contains("no quorum") && text.contains("bramble recover"), "{text}");
-        assert!(!text.contains("(leads)") && !text.contains("nothing is wrong"), "{text}");
+        assert!(!text.contains("(leader)") && !text.contains("no problems found"), "{text}");
     }
     cluster.lab.power_off(1);
     cluster.lab.power_on(1);
@@ -55,7 +55,7 @@ fn a_database_runs_and_boots_without_a_quorum() {
     assert_eq!(cluster.sleepers(MARK), after_boot);
     assert!(cluster.lab.node(0).get("/v2/apps/db")["app"]["lastTaskFailure"].is_null());
 
-    // The leader hears of a clean shutdown, and is gone when the node boots.
+    // The leader learns of a clean shutdown, and is down when the node boots.
     assert!(cluster.lab.node_mut(1).down().status.success());
     cluster.lab.power_off(0);
     cluster.lab.power_off(1);

@@ -1,4 +1,4 @@
-//! Clients at all machines, while everything behind them changes.
+//! Clients send requests to every node while the backends change.
 
 use crate::cluster::Cluster;
 use bramble_tests::lab::can_set_up;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-/// Answers HTTP at its first port and datagrams at its second one, and ends at once when it is told to.
+/// A server with HTTP on its first port and UDP on its second. It exits immediately on SIGTERM.
 const SERVER: &str = r#"
 import http.server, socketserver, sys, threading
 class Web(http.server.BaseHTTPRequestHandler):
@@ -28,8 +28,8 @@ udp = socketserver.UDPServer(("", int(sys.argv[2])), Datagram)
 threading.Thread(target=udp.serve_forever, daemon=True).start()
 Server(("", int(sys.argv[1])), Web).serve_forever()
 "#;
-/// Sends requests to all ADDRESSES until its input ends, in all ways, and tells what failed or took more than so
-/// many seconds: SECONDS ADDRESS...
+/// A client that sends every kind of request to each address until stdin closes; usage: SECONDS
+/// ADDRESS... Prints the requests that failed or took longer than SECONDS.
 const CLIENT: &str = r#"
 import http.client, socket, sys, threading, time
 done, counts, failed, longest = threading.Event(), {}, [], float(sys.argv[1])
@@ -90,7 +90,7 @@ pub fn app(instances: u32, version: &str) -> Value {
         "healthChecks": [{"protocol": "TCP", "portIndex": 0, "intervalSeconds": 1, "gracePeriodSeconds": 30}]})
 }
 
-/// Requests from one machine to all of them, until [`Clients::stop`].
+/// Sends requests from one node to all nodes until [`Clients::stop`].
 pub struct Clients(Child);
 
 impl Clients {
@@ -106,7 +106,7 @@ impl Clients {
         Clients(client.expect("python runs"))
     }
 
-    /// Gives the number of failures, and says which.
+    /// Prints the failed requests and returns their number.
     pub fn stop(self, while_what: &str) -> usize {
         let output = self.0.wait_with_output().expect("it ends");
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -149,7 +149,7 @@ fn no_request_is_lost_while_everything_changes() {
     let mut during = |what: &str, cluster: &mut Cluster, change: &mut dyn FnMut(&mut Cluster)| {
         let clients = Clients::start(cluster, 5);
         change(cluster);
-        // Also the requests right after the change count.
+        // Requests right after the change count too.
         std::thread::sleep(Duration::from_secs(1));
         failed += clients.stop(what);
     };
@@ -158,7 +158,7 @@ fn no_request_is_lost_while_everything_changes() {
         deploy(cluster, 3, "1");
     });
     during("rolled", &mut cluster, &mut |cluster| deploy(cluster, 3, "2"));
-    during("a drained machine", &mut cluster, &mut |cluster| {
+    during("a drained node", &mut cluster, &mut |cluster| {
         let agent = cluster.lab.node(4).name.clone();
         let path = format!("/v1/bramble/agents/{agent}/drain");
         cluster.write(&all, "POST", &path, "{}");
@@ -174,7 +174,7 @@ fn no_request_is_lost_while_everything_changes() {
         deploy(cluster, 4, "2");
         cluster.lab.start([leader]);
     });
-    // Another file is another version of the program.
+    // A different file counts as a different version of the binary.
     let other = cluster.lab.node(0).root().join("bramble");
     std::fs::copy(bramble(), &other).expect("it is copied");
     during("updated", &mut cluster, &mut |cluster| {
@@ -191,7 +191,7 @@ fn no_request_is_lost_while_everything_changes() {
 
 #[test]
 fn a_gateway_leaves_out_a_machine_that_only_it_cannot_reach() {
-    let test = "a machine out of reach";
+    let test = "an unreachable node";
     if !can_set_up(test) || !has_tools(test, &["python3"]) {
         return;
     }
@@ -203,16 +203,16 @@ fn a_gateway_leaves_out_a_machine_that_only_it_cannot_reach() {
     cluster.awaited("two healthy tasks", || {
         (cluster.see(0, "/v2/apps/web")?["app"]["tasksHealthy"] == 2).then_some(())
     });
-    // The masters hear both, so the cluster goes on counting on the machine.
+    // The master still reaches both nodes, so the cluster considers them healthy.
     cluster.lab.split(&[&[3], &[1]]);
     let own = cluster.lab.address(3).to_string();
     let mut rounds = 0;
     cluster.awaited("requests that all succeed", || {
         rounds += 1;
         let clients = Clients::of(&cluster, 3, "1", std::slice::from_ref(&own));
-        // Requests of two seconds are one try.
+        // Each attempt sends requests for two seconds.
         std::thread::sleep(Duration::from_secs(2));
-        (clients.stop("two machines parted") == 0).then_some(())
+        (clients.stop("two nodes partitioned") == 0).then_some(())
     });
     println!("{rounds} times two seconds until no request failed");
     assert_eq!(cluster.connected(0), Some(4));

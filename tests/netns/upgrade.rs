@@ -11,7 +11,7 @@ use serde_json::Value;
 const MASTERS: usize = 3;
 const AGENTS: usize = 2;
 const CLIENTS: usize = 2;
-/// Fewest requests that clients make while versions are mixed, and after that.
+/// The minimum number of client requests while versions are mixed, and afterwards.
 const MORE_REQUESTS: usize = 50;
 const INSTANCES: usize = 10;
 const MARK: &str = "77051";
@@ -45,7 +45,7 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
         cluster.write(&[host], "POST", "/v2/apps", &mixed);
         cluster.until_sleep(&format!("{MARK}{host}"), 1);
     }
-    // New functions start when all nodes have them, also for tasks that were there before.
+    // New features are enabled once all nodes support them, including for existing tasks.
     cluster.awaited("tasks at addresses", || {
         let tasks = cluster.see(0, "/v2/apps/stays/tasks")?["tasks"].as_array()?.clone();
         let reached = |task: &Value| {

@@ -1,10 +1,10 @@
-//! Checks the answers that clients got, at the end.
+//! Checks the clients' request history at the end of a test.
 
 use crate::cluster::Cluster;
 use bramble_tests::history::{acknowledged, check, none_lost};
 use bramble_tests::lab::{Clients, INITIAL};
 
-/// Stop the clients, and check all answers that they got and the last value on every node.
+/// Stops the clients, then checks their history and the final value on every node.
 pub fn judge(cluster: &Cluster, clients: Clients) {
     let history = clients.stop();
     let written = acknowledged(&history);

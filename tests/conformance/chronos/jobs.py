@@ -1,4 +1,4 @@
-"""Jobs through the PyPI client of Chronos, by the paths of both of its versions.
+"""Jobs through the PyPI client of Chronos, using the paths of both API versions.
 
 usage: jobs.py URL
 """
@@ -25,7 +25,7 @@ def until(what, look):
 
 
 def ask(method, path, body=None, status=200):
-    """A request without the client, which hides what is wrong."""
+    """Send a request directly, because the client hides error details."""
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(URL + path, data=data, method=method)
     try:
@@ -41,7 +41,7 @@ def job(name, **more):
     return {"name": name, "command": "true", "owner": "", "disabled": False, "async": False, **more}
 
 
-def everything_that_the_client_can_do(client):
+def all_client_methods(client):
     client.add(job("etl", schedule="R0/2014-01-01T00:00:00Z/PT60M", cpus="0.2"))
     client.add(job("report", parents=["etl"], command="exit 0"))
     etl, report = sorted(client.list(), key=lambda one: one["name"])
@@ -69,13 +69,13 @@ def everything_that_the_client_can_do(client):
     client.delete_tasks("etl")
     until("its end", lambda: "running" not in client.scheduler_graph())
     client.delete("etl")
-    # What waited for it has its schedule now.
+    # The dependent job inherits the deleted parent's schedule.
     assert client.list()[0]["schedule"] == "R/2099-01-01T00:00:00.000Z/P1D", client.list()
     client.delete("report")
     assert client.list() == []
 
 
-def what_the_client_does_not_ask(path, prefix):
+def endpoints_without_client_methods(path, prefix):
     container = {"type": "DOCKER", "image": "tool"}
     first = job(f"{prefix}-a", schedule="R0//PT1H", container=container, command="",
                 constraints=[["hostname", "LIKE", ".*"]], environmentVariables=[{"name": "A", "value": "b"}])
@@ -91,10 +91,10 @@ def what_the_client_does_not_ask(path, prefix):
     for method, place, body, told in (
         ("GET", "job/none", None, "Job 'none' not found"),
         ("PUT", "job/none", None, "Job 'none' not found"),
-        ("POST", "iso8601", job("x", schedule="R/never/PT1H"), "schedule: 'never' is no start time"),
+        ("POST", "iso8601", job("x", schedule="R/never/PT1H"), "schedule: invalid start time 'never'"),
         ("POST", "iso8601", job("x", schedule="R//P1D", scheduleTimeZone="No"), "scheduleTimeZone: "),
-        ("POST", "dependency", job("x", parents=["none"]), "its parent 'none' does not exist"),
-        ("POST", "dependency", job(f"{prefix}-b", parents=[f"{prefix}-b"]), "would wait for itself"),
+        ("POST", "dependency", job("x", parents=["none"]), "parent 'none' does not exist"),
+        ("POST", "dependency", job(f"{prefix}-b", parents=[f"{prefix}-b"]), "would depend on itself"),
     ):
         error = json.loads(ask(method, f"{path}/{place}", body, 400))
         assert error["status"] == "Bad Request" and told in error["message"], error
@@ -133,7 +133,7 @@ def runs_that_report():
             ask("POST", f"/scheduler/job/far/task/{task}/progress", more, 204)
             ask("PUT", f"/scheduler/task/{task}", {"statusCode": code}, 204)
         assert (last()["status"], last()["numElementsProcessed"]) == (status, 10), last()
-    until("what waited for it", lambda: own("after")["successes"] == 1)
+    until("the dependent job", lambda: own("after")["successes"] == 1)
     assert (own("far")["successes"], own("far")["errors"]) == (1, 1), own("far")
     assert "statusCode: must be" in ask("PUT", f"/scheduler/task/{task}", {}, 400)
     assert "$mesos_task_id" in ask("PUT", "/scheduler/task/none", {"statusCode": 0}, 400)
@@ -143,9 +143,9 @@ def runs_that_report():
 
 HOST = URL.removeprefix("http://")
 for version in ("v1", None):
-    everything_that_the_client_can_do(chronos.connect(HOST, scheduler_api_version=version))
-what_the_client_does_not_ask("/v1/scheduler", "new")
-what_the_client_does_not_ask("/scheduler", "old")
+    all_client_methods(chronos.connect(HOST, scheduler_api_version=version))
+endpoints_without_client_methods("/v1/scheduler", "new")
+endpoints_without_client_methods("/scheduler", "old")
 schedules_that_are_sent_again()
 runs_that_report()
-print("all of Chronos' API answers")
+print("all Chronos API checks passed")

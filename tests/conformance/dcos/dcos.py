@@ -1,7 +1,7 @@
-"""DC/OS' command line, unchanged, on a newer Python than it knew: `python3 dcos.py node --json`.
+"""Run the unmodified DC/OS CLI on a newer Python than it supports: `python3 dcos.py node --json`.
 
-It names classes of the standard library where Python 3.9 had them last, and imports packages that
-only verbs for DC/OS' own services use.
+The CLI uses standard library aliases that were removed after Python 3.9, and imports packages that
+only its commands for DC/OS services need.
 """
 
 import collections
@@ -14,7 +14,7 @@ for name in ("Callable", "Iterable", "Mapping", "MutableMapping", "Sequence"):
 
 
 def unused(name: str, *members: str) -> None:
-    """Stand in for a package from which only names are taken."""
+    """Stub a package whose members are imported but never used."""
     module = types.ModuleType(name)
     for member in members:
         setattr(module, member, None)

@@ -1,4 +1,4 @@
-"""What people type on a DC/OS cluster: `dcos marathon`, `node`, `task`, `service`."""
+"""Common DC/OS CLI commands: `dcos marathon`, `node`, `task`, `service`."""
 
 import json
 import os
@@ -15,7 +15,7 @@ APP = {"id": "/prod/web", "cmd": "sleep 10000", "cpus": 0.1, "mem": 16, "instanc
 
 
 def dcos(*words: str, given: str | None = None) -> str:
-    """Run one line; gives what it prints."""
+    """Run one command and return its output."""
     command = [sys.executable, str(Path(__file__).with_name("dcos.py")), *words]
     done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
@@ -23,7 +23,7 @@ def dcos(*words: str, given: str | None = None) -> str:
 
 
 def main() -> None:
-    """Walk through a day of it."""
+    """Run the commands of an app's life cycle."""
     dcos("marathon", "app", "add", given=json.dumps(APP))
     end = time.monotonic() + PATIENCE
     while not (tasks := json.loads(dcos("task", "--json"))):

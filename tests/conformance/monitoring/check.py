@@ -3,8 +3,8 @@
 
     curl -s localhost:8080/metrics/prometheus | ./check.py
 
-Reads what nodes answer from the given files, or from standard input. A metric without a value there, such as
-the temperature of a machine without a sensor, counts if a TYPE line names it. promtool reads each expression.
+Reads node metrics from the given files, or from standard input. A metric without a value there, such as
+the temperature of a node without a sensor, counts if a TYPE line names it. promtool reads each expression.
 """
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).resolve().parents[3] / "examples/monitoring"
-# What Grafana puts in place of its own variables.
+# Values for Grafana's built-in variables.
 BUILT_IN = {"__rate_interval": "1m", "__interval": "15s", "__range": "6h"}
 # Metrics that Prometheus makes itself.
 OF_PROMETHEUS = {"up", "ALERTS", "ALERTS_FOR_STATE"}
@@ -39,7 +39,7 @@ def offered(text: str) -> set[str]:
 
 
 def queries(value: Any, place: str = "dashboard") -> Iterator[tuple[str, str]]:
-    """All expressions below a value of the dashboard, each with the title of what it belongs to."""
+    """All expressions below a value of the dashboard, each with its panel's title."""
     if isinstance(value, dict):
         place = value.get("title") or value.get("name") or place
         if isinstance(value.get("expr"), str):
@@ -58,7 +58,7 @@ def filled(expr: str, variables: dict[str, str]) -> str:
 
 
 def named(expr: str) -> set[str]:
-    """The metrics in an expression: words that are no function, label, text or time."""
+    """The metrics in an expression: identifiers other than functions, labels, strings and durations."""
     bare = re.sub(r'"(?:[^"\\]|\\.)*"', "", expr)
     bare = re.sub(r"\{[^}]*\}|\[[^]]*\]|" + LABELS, "", bare)
     return set(re.findall(r"(?<![\w.:])[a-zA-Z_:][\w:]*\b(?! *\()", bare)) - KEYWORDS
@@ -85,7 +85,7 @@ def main() -> int:
         checked = subprocess.run(["promtool", "check", "rules", rules.name], capture_output=True, text=True)
     if checked.returncode:
         errors.append(checked.stdout + checked.stderr)
-    print("\n".join(errors) or f"{len(found)} expressions of the dashboard are in order")
+    print("\n".join(errors) or f"{len(found)} dashboard expressions are valid")
     return 1 if errors else 0
 
 

@@ -106,7 +106,7 @@ const steps = {
   },
 
   async deployments() {
-    // More memory than any machine has: this deployment cannot end by itself.
+    // More memory than any node has, so this deployment cannot finish.
     await marathon.app.update(APP.id, { mem: 100000000 });
     const [deployment] = await until('a deployment', async () => {
       const list = await marathon.deployments.getList();

@@ -1,4 +1,4 @@
-"""What both tests of the page share: a browser, and checks that hold for each view."""
+"""Shared helpers for the web UI tests: a browser, and checks that apply to every view."""
 
 import sys
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 BROWSER = "/usr/bin/chromium"
 AXE = Path(playwright.__file__).parent.parent / "node_modules/axe-core/axe.min.js"
-# A telephone, and a large screen.
+# A phone and a large screen.
 WIDTHS = (360, 3840)
 RUN_AXE = """async () => (await axe.run(document, {resultTypes: ['violations']})).violations
     .filter((one) => ['serious', 'critical'].includes(one.impact))
@@ -28,14 +28,14 @@ def browser() -> Iterator[Browser]:
 
 
 def watched(page: Page) -> Page:
-    """No script of a view may fail, and no text of users may become one."""
+    """Fail on any script error, and on any user input that runs as a script."""
     page.on("pageerror", lambda error: sys.exit(f"the script failed: {error}"))
-    page.on("dialog", lambda dialog: sys.exit("a text ran") if dialog.message == "1" else dialog.accept())
+    page.on("dialog", lambda dialog: sys.exit("user input ran as a script") if dialog.message == "1" else dialog.accept())
     return page
 
 
 def usable(page: Page, view: str) -> None:
-    """The view has nothing that keeps people from using it, and fits on small and large screens."""
+    """Check that the view has no serious accessibility violations and fits small and large screens."""
     for scheme in ("light", "dark"):
         page.emulate_media(color_scheme=scheme)
         page.evaluate(AXE.read_text())
@@ -51,7 +51,7 @@ def usable(page: Page, view: str) -> None:
 
 
 def create(page: Page, app: str, image: str, command: str = "") -> None:
-    """As people did it in Marathon."""
+    """Create an app with the same steps as in Marathon's UI."""
     page.get_by_role("link", name="Create Application").first.click()
     page.get_by_label("ID", exact=True).fill(app)
     page.get_by_label("Command", exact=True).first.fill(command)

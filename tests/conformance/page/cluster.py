@@ -1,9 +1,9 @@
-"""Look at a cluster of three machines from another one, while machines go.
+"""Use the web UI of a three-node cluster from another host while nodes fail.
 
 usage: cluster.py URL
 
-URL is that of a machine that does not lead. Each line of output asks for something, and a line of input says
-that it was done. The users are ann, who may do everything, and joe, who may look.
+URL points to a follower. Each output line requests an action from the test, and an input line confirms it.
+The users are ann (admin) and joe (view).
 """
 
 import sys
@@ -12,22 +12,22 @@ from browser import browser, create, watched
 from playwright.sync_api import Browser, Page, expect
 
 
-def please(what: str) -> None:
+def request_action(what: str) -> None:
     print(what, flush=True)
     assert sys.stdin.readline().strip() == "done", what
 
 
-def enter(one: Browser, url: str, user: str) -> Page:
-    # The cluster's authority is not this browser's.
+def log_in(one: Browser, url: str, user: str) -> Page:
+    # The browser does not trust the cluster's CA.
     context = one.new_context(ignore_https_errors=True, locale="en-US")
     page = watched(context.new_page())
     page.goto(f"{url}/")
-    # What was typed here could be read by everybody on the way.
+    # The login form must use HTTPS, or the password would be sent in clear text.
     assert page.url.startswith("https://"), page.url
     page.get_by_label("User").fill(user)
     page.get_by_label("Password").fill("wrong-password")
     page.get_by_role("button", name="Log in").click()
-    expect(page.get_by_role("alert").first).to_contain_text("wrong")
+    expect(page.get_by_role("alert").first).to_contain_text("Incorrect username or password")
     page.get_by_label("User").fill(user)
     page.get_by_label("Password").fill(f"{user}-password")
     page.get_by_role("button", name="Log in").click()
@@ -37,35 +37,35 @@ def enter(one: Browser, url: str, user: str) -> Page:
 
 def main() -> None:
     with browser() as one:
-        page = enter(one, sys.argv[1], "ann")
+        page = log_in(one, sys.argv[1], "ann")
         create(page, "/cache", "", "exec sleep 1000")
         rows = page.locator("main table").first.locator("tbody tr")
         expect(rows.first).to_contain_text("running", timeout=30_000)
         page.get_by_label("Instances").fill("3")
         page.get_by_role("button", name="Scale").click()
         expect(rows.get_by_text("running")).to_have_count(3, timeout=30_000)
-        machines = {row.get_by_role("link").first.inner_text() for row in rows.all()}
-        assert len(machines) == 3, machines
+        nodes = {row.get_by_role("link").first.inner_text() for row in rows.all()}
+        assert len(nodes) == 3, nodes
         rows.first.get_by_role("button", name="Stop").click()
         expect(rows.get_by_text("running")).to_have_count(3, timeout=30_000)
 
-        looks = enter(one, sys.argv[1], "joe")
-        looks.goto(page.url)
-        expect(looks.get_by_text("running").first).to_be_visible(timeout=10_000)
-        expect(looks.get_by_role("button", name="Scale")).to_have_count(0)
-        refused = looks.evaluate("page.ask('DELETE', '/v2/apps/cache')")
+        viewer = log_in(one, sys.argv[1], "joe")
+        viewer.goto(page.url)
+        expect(viewer.get_by_text("running").first).to_be_visible(timeout=10_000)
+        expect(viewer.get_by_role("button", name="Scale")).to_have_count(0)
+        refused = viewer.evaluate("page.ask('DELETE', '/v2/apps/cache')")
         assert refused is None
-        expect(looks.get_by_role("alert")).to_contain_text("operate")
+        expect(viewer.get_by_role("alert")).to_contain_text("operate")
 
-        # The page goes on with the next leader, and shows what changes.
+        # The web UI keeps updating after a leader change.
         page.get_by_role("link", name="bramble", exact=True).click()
-        leader = page.locator("th", has_text="leads").inner_text()
-        please("kill the leader")
-        expect(page.locator("th", has_text="leads")).not_to_have_text(leader, timeout=30_000)
-        please("start it again")
-        please("kill all others")
+        leader = page.locator("th", has_text="leader").inner_text()
+        request_action("kill the leader")
+        expect(page.locator("th", has_text="leader")).not_to_have_text(leader, timeout=30_000)
+        request_action("start it again")
+        request_action("kill all others")
         expect(page.locator("#offline")).to_be_visible(timeout=60_000)
-        please("start them again")
+        request_action("start them again")
         expect(page.locator("#offline")).to_be_hidden(timeout=60_000)
 
 

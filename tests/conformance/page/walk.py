@@ -1,4 +1,4 @@
-"""Use the page as people do, in a browser, against a node that runs.
+"""Walk through the web UI in a browser, against a running node.
 
 usage: walk.py URL ARCHIVE     ARCHIVE holds the image redis
 """
@@ -31,7 +31,7 @@ SPECIAL = {
     "portDefinitions": [{"port": 9123, "name": "web"}],
     "healthChecks": [{"protocol": "TCP", "portIndex": 0}],
 }
-# Of a file that is no image.
+# Drops a file that is not an image archive.
 DROP = """(name) => {
   const files = new DataTransfer();
   files.items.add(new File(['nothing'], name));
@@ -68,31 +68,31 @@ def one_app(page: Page) -> None:
     expect(page.locator("#terminal")).to_contain_text("420", timeout=10_000)
     usable(page, "a terminal")
     page.keyboard.type("exit 3\n")
-    expect(page.locator("#terminal-state")).to_contain_text("ended", timeout=10_000)
+    expect(page.locator("#terminal-state")).to_contain_text("exited", timeout=10_000)
     page.get_by_role("link", name="/shop/walk").click()
 
 
 def change(page: Page) -> None:
-    """The form changes an app; what it does not know stays. Then back to the version before."""
+    """Edit an app in the form, which preserves unknown fields, then roll back."""
     page.get_by_role("link", name="Edit").click()
     expect(page.get_by_label("JSON")).to_have_value(re.compile("walk"), timeout=10_000)
     page.get_by_role("button", name="+ Labels").click()
     row = page.locator("[data-map=labels] .row").last
     row.get_by_label("Name").fill("note")
     row.get_by_label("Value").fill(HOSTILE)
-    page.get_by_role("button", name="Where will it run?").click()
+    page.get_by_role("button", name="Preview placement").click()
     expect(page.locator("#create output")).not_to_be_empty()
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("heading", level=1)).to_have_text("/shop/walk")
     page.get_by_text("Versions").click()
     expect(page.locator(".changes").first).to_contain_text("labels", timeout=20_000)
-    page.get_by_role("button", name="Go back to this").first.click()
+    page.get_by_role("button", name="Roll back to this version").first.click()
     page.get_by_role("link", name="Apps", exact=True).click()
     expect(page.get_by_role("link", name="/shop")).to_be_visible()
 
 
-def kept(page: Page, url: str) -> None:
-    """One changed field changes nothing else, also of what a line cannot show."""
+def preserves_fields(page: Page, url: str) -> None:
+    """Editing one field leaves the others unchanged, including values that a one-line input cannot show."""
     page.goto(f"{url}/ui/apps")
     made = page.evaluate("(app) => page.ask('POST', '/v2/apps', JSON.stringify(app))", SPECIAL)
     assert made, page.locator("#said").inner_text()
@@ -107,19 +107,19 @@ def kept(page: Page, url: str) -> None:
     now, before = ({key: value for key, value in app.items() if value not in ([], {})}
                    for app in (json.loads(text.input_value()), before))
     assert now == before | {"mem": 77}, text.input_value()
-    # A mistake in the JSON is not replaced by what the fields say.
+    # Invalid JSON is not overwritten with the values of the form fields.
     text.fill('{"id": "/special",,}')
     expect(page.get_by_label("Memory (MiB)")).to_be_disabled()
     expect(text).to_have_value('{"id": "/special",,}')
     page.goto(f"{url}/ui/nothing")
-    expect(page.get_by_role("heading", level=1)).to_have_text("Nothing found.")
+    expect(page.get_by_role("heading", level=1)).to_have_text("No results found.")
 
 
-def pasted(page: Page) -> None:
+def import_compose(page: Page) -> None:
     page.get_by_role("link", name="Create Application").click()
     page.locator("#paste summary").click()
     page.locator("#paste textarea").fill(COMPOSE)
-    page.get_by_role("button", name="Take over").click()
+    page.get_by_role("button", name="Import").click()
     expect(page.get_by_label("JSON")).to_have_value(re.compile("dependencies"), timeout=10_000)
     usable(page, "the form")
     page.get_by_role("button", name="Create", exact=True).click()
@@ -133,19 +133,19 @@ def everything_else(page: Page, url: str) -> None:
     page.get_by_label("Value").fill("hidden")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("rowheader", name="shop/password")).to_be_visible(timeout=10_000)
-    page.get_by_role("link", name="Machines").click()
+    page.get_by_role("link", name="Nodes").click()
     expect(page.get_by_text("bramble up --token")).to_be_visible(timeout=10_000)
     page.locator("main table a").first.click()
     page.get_by_label("Name").fill("rack")
     page.get_by_label("Value").fill("r1")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("rack:r1")).to_be_visible(timeout=10_000)
-    usable(page, "a machine")
+    usable(page, "a node")
     page.get_by_role("link", name="Settings").click()
     add, change = (page.locator("form").filter(has_text=text) for text in ("Add user", "Change password"))
     add.get_by_label("Name").fill("ann")
     add.get_by_label("New password").fill("ann-password")
-    add.get_by_label("Rights").select_option("admin")
+    add.get_by_label("Permissions").select_option("admin")
     add.get_by_role("button").click()
     expect(page.get_by_role("rowheader", name="ann")).to_be_visible(timeout=10_000)
     change.get_by_label("Name").fill("ann")
@@ -164,13 +164,13 @@ def everything_else(page: Page, url: str) -> None:
 
 
 def a_job(page: Page) -> None:
-    """Made by the form, started at once, read, changed, and drawn with the one that waits for it."""
+    """Create a job and a dependent job, check the graph, run the job, read its output and edit it."""
     page.get_by_role("link", name="Jobs", exact=True).click()
     jobs = (("nightly", f"echo 'saved {HOSTILE}'", ""), ("report", "exit 3", "nightly"))
     for name, command, parents in jobs:
         page.get_by_label("Name", exact=True).fill(name)
         page.get_by_label("Command", exact=True).fill(command)
-        page.get_by_label("After jobs").fill(parents)
+        page.get_by_label("Parent jobs").fill(parents)
         page.get_by_role("button", name="Create", exact=True).click()
         expect(page.get_by_role("link", name=name, exact=True).first).to_be_visible(timeout=10_000)
     expect(page.locator("main svg")).to_contain_text("report")
@@ -219,7 +219,7 @@ def in_korean(page: Page) -> None:
     page.get_by_label("Language").select_option("ko")
     expect(page.get_by_role("link", name="머신")).to_be_visible()
     page.get_by_role("combobox").first.select_option("en")
-    expect(page.get_by_role("link", name="Machines")).to_be_visible()
+    expect(page.get_by_role("link", name="Nodes")).to_be_visible()
 
 
 def main() -> None:
@@ -230,8 +230,8 @@ def main() -> None:
         images(page, archive)
         one_app(page)
         change(page)
-        kept(page, url)
-        pasted(page)
+        preserves_fields(page, url)
+        import_compose(page)
         a_job(page)
         by_keyboard(page, url)
         in_korean(page)

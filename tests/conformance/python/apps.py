@@ -14,7 +14,7 @@ from support import refused, run, running, settled, until
 SERVE = "echo here >index.html; exec busybox httpd -f -p $PORT0"
 
 
-def a_server_says_who_it_is(client):
+def server_info_is_returned(client):
     # The client asks for JSON and shows the body as it came.
     assert client.ping() == b'"pong"'
     info = client.get_info()
@@ -164,7 +164,7 @@ def several_apps_are_changed_at_once(client):
     assert client.get_app("/py/many/one").cmd == "sleep 2000"
 
 
-def what_is_wrong_is_refused_by_name(client):
+def validation_errors_name_the_field(client):
     bad = MarathonApp(cmd="sleep 1", cpus=-1, mem=16, instances=1)
     error = refused(MarathonHttpError, lambda: client.create_app("/py/bad", bad))
     assert error.status_code == 422, error
@@ -185,14 +185,14 @@ def apps_are_deleted(client):
 if __name__ == "__main__":
     run(
         [
-            a_server_says_who_it_is,
+            server_info_is_returned,
             an_app_with_everything_is_created,
             an_app_is_read_with_every_embed,
             tasks_and_endpoints_are_listed,
             the_whole_app_is_sent_back_changed,
             an_app_is_restarted,
             several_apps_are_changed_at_once,
-            what_is_wrong_is_refused_by_name,
+            validation_errors_name_the_field,
             apps_are_deleted,
         ]
     )

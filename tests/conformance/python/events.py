@@ -1,7 +1,7 @@
 """The event stream through the PyPI client, which makes an object of every event it is sent.
 
-It fails on plans without both groups, as Marathon itself sends them since 1.8: with the plain
-stream it is asked for events without a plan, and with `plan-format=heavy` for all of them.
+The client fails on plans that lack both groups, which Marathon itself has sent since 1.8. The plain
+stream is therefore tested only with events that have no plan, and `plan-format=heavy` with all events.
 """
 
 import http.server
@@ -16,7 +16,7 @@ from support import run, running, settled, until
 
 
 class Listener:
-    """A stream read beside the test."""
+    """An event stream that is read in the background."""
 
     def __init__(self, event_types=None, **parameters):
         session = requests.Session()
@@ -29,11 +29,11 @@ class Listener:
         threading.Thread(target=self.listen, daemon=True).start()
 
     def listen(self):
-        """Keep every event, or what made the client give up."""
+        """Record every event, or the error that stopped the client."""
         try:
             for event in self.stream:
                 self.events.append(event)
-        except Exception as error:  # noqa: BLE001 (told by the next wait)
+        except Exception as error:  # noqa: BLE001 (reported by the next wait)
             self.failure = error
 
     def wait(self, what, good):
@@ -51,7 +51,7 @@ class Listener:
 
 
 def deploy_and_delete(client, app_id):
-    """What makes events of nearly every type."""
+    """Trigger events of nearly every type."""
     app = MarathonApp(
         cmd="exec sleep 1000", cpus=0.05, mem=16, instances=1, task_kill_grace_period_seconds=1
     )
@@ -98,7 +98,7 @@ def all_events_with_heavy_plans(client):
 def only_the_types_asked_for(client):
     by_name = Listener(event_types=["instance_changed_event"])
     by_class = Listener(event_types=[MarathonStatusUpdateEvent])
-    # Nothing else tells that a filtered stream is there.
+    # There is no other way to know that a filtered stream is connected.
     probe = 0
     while not (by_name.events and by_class.events) and probe < 10:
         deploy_and_delete(client, f"/heard/some-{probe}")
@@ -123,7 +123,7 @@ def events_come_to_a_subscribed_url(client):
             self.end_headers()
 
         def log_message(self, *_):
-            """Say nothing."""
+            """Suppress request logging."""
 
     server = http.server.HTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=server.serve_forever, daemon=True).start()

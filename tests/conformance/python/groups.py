@@ -41,7 +41,7 @@ def groups_are_read(client):
 
 
 def a_group_is_replaced(client):
-    # What is left out is destroyed; `groups` is not sent at all, so that it stays.
+    # Omitted apps are destroyed. `groups` is not sent at all, so subgroups are preserved.
     answer = client.update_group("/shop", MarathonGroup(apps=[sleeper("other")]))
     assert answer["deploymentId"], answer
     settled(client)

@@ -1,10 +1,10 @@
-"""Leadership through the PyPI client: who leads, and abdicating."""
+"""Leadership through the PyPI client: querying the leader and stepping down."""
 
 from marathon import MarathonApp, MarathonHttpError
 from support import run, running, settled, until
 
 
-def leads(client):
+def current_leader(client):
     """The leader, once there is one again."""
     try:
         return client.get_leader()["leader"]
@@ -12,14 +12,14 @@ def leads(client):
         return None
 
 
-def a_leader_abdicates_and_leads_again(client):
+def a_leader_steps_down_and_is_reelected(client):
     client.create_app("/web", MarathonApp(cmd="sleep 10000", cpus=0.1, mem=16, instances=1))
     (before,) = running(client, "/web", 1)
     settled(client)
     leader = client.get_leader()["leader"]
     assert client.delete_leader() == {"message": "Leadership abdicated"}
-    # It answers until it lets go; that it does is seen by no answer being given meanwhile or not.
-    assert until("a leader", lambda: leads(client)) == leader
+    # The old leader responds until it steps down, so the test may not observe a gap.
+    assert until("a leader", lambda: current_leader(client)) == leader
     (after,) = running(client, "/web", 1)
     assert (after.id, after.started_at) == (before.id, before.started_at)
 
@@ -35,4 +35,4 @@ def a_leader_abdicates_and_leads_again(client):
     running(client, "/web", 0)
 
 
-run([a_leader_abdicates_and_leads_again])
+run([a_leader_steps_down_and_is_reelected])

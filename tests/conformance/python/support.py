@@ -1,7 +1,7 @@
-"""What the steps share: the client itself, waiting for what can be seen, and running steps.
+"""Shared helpers: the client, polling, and the step runner.
 
 The client is the PyPI package `marathon`, unchanged: it makes an object of every key of every
-answer and raises on a key it does not know, so that each call here judges a whole answer.
+response and raises on unknown keys, so each call validates the whole response.
 """
 
 import collections
@@ -10,7 +10,7 @@ import sys
 import time
 import traceback
 
-# The client names a class of the standard library where Python 3.9 had it last; the package
+# The client uses a standard library alias that was removed after Python 3.9; the package
 # itself stays as its authors published it.
 if not hasattr(collections, "Iterable"):
     collections.Iterable = collections.abc.Iterable
@@ -22,7 +22,7 @@ PATIENCE = 60
 
 
 def until(what, look):
-    """Look until `look` gives something; fail with `what` when it does not in PATIENCE."""
+    """Poll `look` until it returns a value; fail with `what` after PATIENCE seconds."""
     end = time.monotonic() + PATIENCE
     while True:
         found = look()
@@ -34,7 +34,7 @@ def until(what, look):
 
 
 def refused(kind, call):
-    """Make a call that must fail; gives the error, which must be a `kind`."""
+    """Make a call that must fail; return the error, which must be a `kind`."""
     try:
         answer = call()
     except kind as error:
@@ -43,7 +43,7 @@ def refused(kind, call):
 
 
 def running(client, app_id, count):
-    """Wait until exactly `count` tasks of an app run; gives them."""
+    """Wait until exactly `count` tasks of an app run; return them."""
 
     def look():
         tasks = client.list_tasks(app_id)

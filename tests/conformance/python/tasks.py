@@ -68,7 +68,7 @@ def tasks_are_killed_by_app_by_host_and_by_list(client):
 
 
 def a_deployment_locks_and_is_rolled_back(client):
-    # More than any machine has: the deployment cannot end by itself.
+    # More than any node has, so the deployment cannot finish.
     client.update_app("/py/naps", MarathonApp(instances=1, mem=100_000_000))
     deployment = until("a deployment under way", client.list_deployments)[0]
     assert deployment.affected_apps == ["/py/naps"], deployment
@@ -84,7 +84,7 @@ def a_deployment_locks_and_is_rolled_back(client):
     refused(NotFoundError, lambda: client.delete_deployment(deployment.id))
 
 
-def what_waits_is_in_the_queue(client):
+def pending_tasks_are_in_the_queue(client):
     client.create_app("/py/large", sleeper(instances=2, mem=100_000_000))
     items = until("an item in the queue", client.list_queue)
     assert [item.app.id for item in items] == ["/py/large"], items
@@ -104,7 +104,7 @@ def what_waits_is_in_the_queue(client):
     ]
     client.reset_delay("/py/large")
     refused(NotFoundError, lambda: client.reset_delay("/py/naps"))
-    # Force: nothing is restored, so that there is nothing to wait for but its end.
+    # A forced cancellation does not roll back, so there is no new deployment to wait for.
     deployment = client.list_deployments()[0]
     assert client.delete_deployment(deployment.id, force=True) == {}
     settled(client)
@@ -126,7 +126,7 @@ if __name__ == "__main__":
             a_task_is_killed_and_not_replaced,
             tasks_are_killed_by_app_by_host_and_by_list,
             a_deployment_locks_and_is_rolled_back,
-            what_waits_is_in_the_queue,
+            pending_tasks_are_in_the_queue,
             apps_are_deleted,
         ]
     )

@@ -1,5 +1,5 @@
-// What Screen makes of sequences that no program used, and of what real programs wrote: streams.json, with what
-// the terminal emulator pyte showed.
+// Tests Screen with synthetic escape sequences and with recorded output of real programs. streams.json holds the
+// recordings and their rendering by the terminal emulator pyte.
 'use strict';
 const assert = require('node:assert/strict');
 const { test } = require('node:test');
@@ -14,7 +14,7 @@ const shown = (text, height = 4, columns = 10) => {
   return linesOf(screen).join('\n').trimEnd();
 };
 
-/** How many cells follow each other with which style, as pyte tells it: blank cells only have a ground. */
+/** Run-length encodes a row's styles as pyte reports them: blank cells have only a background. */
 function stylesOf(row) {
   const runs = [];
   for (let x = 0; x < 80; x++) {
@@ -66,7 +66,7 @@ test('accents join the character before them, and floods of them end', () => {
   assert.ok(shown(`a${'\u0301'.repeat(10000)}`).length < 30);
 });
 
-test('the other screen leaves the usual one as it was', () => {
+test('the alternate screen preserves the primary screen', () => {
   const screen = new Screen(4, 10);
   screen.write('one\r\ntwo\x1b[31m\x1b[?1049h\x1b[H\x1b[2J\x1b[mother\r\n\r\n\r\n\r\n\r\n');
   assert.equal(linesOf(screen).join(''), '');
@@ -77,7 +77,7 @@ test('the other screen leaves the usual one as it was', () => {
   assert.equal(screen.rows[1][3].style, ' ink-1');
 });
 
-test('lines that leave at the top stay, to a number', () => {
+test('scrollback is kept up to a limit', () => {
   const screen = new Screen(4, 10);
   screen.write([...Array(5000).keys()].join('\r\n'));
   assert.ok(screen.history.length >= 1000 && screen.history.length <= 1100);
@@ -90,7 +90,7 @@ test('lines that leave at the top stay, to a number', () => {
   assert.equal(screen.history.length, 0);
 });
 
-test('regions, and lines that count from them', () => {
+test('scroll regions and origin mode', () => {
   assert.equal(shown('a\r\nb\r\nc\r\nd\x1b[2;3r\x1b[3H\n'), 'a\nc\n\nd');
   assert.equal(shown('a\r\nb\r\nc\r\nd\x1b[2;3r\x1b[2H\x1bM'), 'a\n\nb\nd');
   assert.equal(shown('\x1b[2;3r\x1b[?6hx\x1b[2;2Hy'), '\nx\n y');
@@ -99,7 +99,7 @@ test('regions, and lines that count from them', () => {
   assert.equal(shown('\x1b[9;2r\x1b[99;99rx'), 'x');
 });
 
-test('characters go in, out and again', () => {
+test('characters are inserted, deleted and repeated', () => {
   assert.equal(shown('abc\x1b[2G\x1b[2@'), 'a  bc');
   assert.equal(shown('abcdef\x1b[2G\x1b[2P'), 'adef');
   assert.equal(shown('abcdef\x1b[2G\x1b[2X'), 'a  def');
@@ -123,7 +123,7 @@ test('colours', () => {
   assert.match(styleOf('58;5;1;7'), /^(none-1 )?m-7$/);
 });
 
-test('answers', () => {
+test('terminal reports', () => {
   const screen = new Screen(4, 10);
   assert.equal(screen.write('ab\x1b[6n\x1b[c'), '\x1b[1;3R\x1b[?62;22c');
   assert.equal(screen.write('x\x1b[?1049h'), '');
@@ -131,12 +131,12 @@ test('answers', () => {
   assert.equal(screen.write('\x1b[?1049l'), '');
 });
 
-test('what is unknown leaves no trace', () => {
+test('unknown sequences are ignored', () => {
   assert.equal(shown('a\x1b]0;<b>t</b>\x07b\x1b]8;;http://x\x1b\\c\x1b]8;;\x1b\\d\x1bPq#0\x1b\\e\x1b_x\x1b\\f'), 'abcdef');
   assert.equal(shown('a\x1b[>4;2m\x1b[?2026h\x1b[22;0;0t\x1b[2 q\x1b[!p\x1b=\x1b>\x1b%G\x1b[?$pb\x00\x7f\x9b'), 'ab');
 });
 
-test('what never ends takes no memory, and no noise breaks it', () => {
+test('unterminated sequences use bounded memory, and random input is safe', () => {
   const screen = new Screen(24, 80);
   for (const begin of ['\x1b]0;', '\x1b[']) {
     screen.write(begin);
