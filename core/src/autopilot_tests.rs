@@ -1,11 +1,12 @@
-//! Every situation of the autopilot with its next change, and the rules that every change must
-//! keep.
+//! Table and property tests of the autopilot's Raft membership changes.
 
 use super::*;
 use proptest::prelude::*;
 
-/// `v` voter, `l` learner, `o` outside; upper case: ready; `?` after: unsure; `!`: gone; `-` in
-/// front: no longer admitted. The first is the leader. "V l? -v!" and so on.
+/// Parses a list of masters such as "v l? -v!". The first is the leader.
+///
+/// `v` is a voter, `l` a learner and `o` a non-member. Masters are ready unless followed by `?`
+/// (unsure) or `!` (gone). A leading `-` means no longer admitted.
 fn seen(text: &str) -> Vec<Seen> {
     let words = text.split_whitespace().enumerate();
     words
@@ -54,7 +55,7 @@ fn every_situation_has_its_next_change() {
         ("v v v l l", "voters 0 1 2 3 4"),
         ("v v v l l l l", "voters 0 1 2 3 4"),
         ("v v v v v l", ""),
-        // The vote of a voter that is gone passes to a learner that is ready.
+        // A ready learner replaces a voter that is gone.
         ("v v! v", ""),
         ("v v? v l", ""),
         ("v v! v l", "voters 0 2 3"),
@@ -108,8 +109,8 @@ fn masters() -> impl Strategy<Value = Vec<Seen>> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// Changes come to an end, always leave a voter, never make an odd number of voters even, and
-    /// give a vote only to a master that is ready.
+    /// Changes terminate, always leave a voter, never turn an odd number of voters into an even
+    /// one, and promote only masters that are ready.
     #[test]
     fn changes_end_and_never_lower_availability(start in masters()) {
         let own = NodeId::new("0");
@@ -152,6 +153,6 @@ proptest! {
                 }
             }
         }
-        prop_assert!(false, "it never ends: {masters:?}");
+        prop_assert!(false, "the changes do not terminate: {masters:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Views of states as they could be.
+//! Tests that render the web UI's views from sample states.
 
 use super::*;
 use bramble_core::model::{
@@ -6,7 +6,7 @@ use bramble_core::model::{
     Resources, Rule, Schedule, Task, TaskId, TaskState, Trigger,
 };
 
-/// What somebody could choose as a name to break the page.
+/// A name that would inject HTML if it were not escaped.
 const HOSTILE: &str = "</td><script>alert('1')</script>&\"\u{202e}";
 
 fn state(name: &str) -> State {
@@ -43,7 +43,7 @@ fn state(name: &str) -> State {
     state
 }
 
-/// A job with a past, and one that waits for it.
+/// Adds a job with a past run, and a job that depends on it.
 fn add_jobs(state: &mut State, text: &str) {
     let schedule =
         Schedule { rule: Rule::Cron("0 3 * * *".into()), zone: text.into(), times: None };
@@ -100,18 +100,18 @@ fn shown_to(seen: Seen<'_>, path: &str, language: Language, rights: &Rights) -> 
 fn each_view_shows_what_it_is_about() {
     let state = state("rack");
     for (path, parts) in [
-        ("", &["/ui/apps/shop/web", "pi-1", "does not answer", "unhealthy", "&#10005;"][..]),
+        ("", &["/ui/apps/shop/web", "pi-1", "unreachable", "unhealthy", "&#10005;"][..]),
         ("apps", &["rack=rack", "2 of 2", "/ui/apps?q=/shop/"]),
         ("apps/shop/web", &["data-path=\"/v2/apps/shop/web\"", "31000", "unhealthy", "Destroy"]),
         ("apps/shop/web", &["/ui/terminal/shop_web.instance-1._app.1", "web-shop.marathon.mesos"]),
         ("jobs", &["/ui/jobs/nightly", "0 3 * * *", "Run now", "data-method=\"PUT\"", "<rect"]),
         (
             "jobs/nightly",
-            &["after other jobs", "Switch off", "/ui/jobs/report", "&quot;schedule&quot;"],
+            &["after other jobs", "Disable", "/ui/jobs/report", "&quot;schedule&quot;"],
         ),
         ("machines", &["rack:rack", "/ui/part/join"]),
         ("machines/pi-1", &["/drain", "/v1/bramble/nodes/pi-1", "/shop/web"]),
-        ("deployments", &["Nothing is being changed."]),
+        ("deployments", &["No active deployments."]),
         ("create", &["data-at=\"cmd\"", "name=\"json\"", "/ui/create.js"]),
         ("images", &["/ui/part/images", "type=\"file\""]),
         ("volumes", &["/ui/part/volumes"]),

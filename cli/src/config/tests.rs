@@ -1,4 +1,4 @@
-//! Settings from flags, variables and files.
+//! Tests of resolving settings from flags, environment variables and files.
 
 use super::*;
 

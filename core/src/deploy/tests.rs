@@ -41,7 +41,7 @@ fn plans_follow_the_contract() {
         ("changed and scaled", vec![a(1, "x")], vec![a(2, "y")], &["Restart /a"]),
         ("changed and suspended", vec![a(1, "x")], vec![a(0, "y")], &["Scale /a"]),
         (
-            "all at once, what others need first",
+            "combined changes, dependencies first",
             vec![a(1, "x"), app("/gone", 1, "x", &[]), app("/same", 1, "x", &[])],
             vec![
                 a(1, "y"),
@@ -73,7 +73,7 @@ fn plans_follow_the_contract() {
             &["Start /a, Start /b", "Scale /a, Scale /b"],
         ),
         (
-            "unknown dependencies hold nobody up",
+            "unknown dependencies do not block",
             vec![],
             vec![app("/a", 1, "x", &["/none"])],
             &["Start /a", "Scale /a"],
@@ -107,7 +107,7 @@ fn a_long_chain_is_planned_without_recursion() {
 #[test]
 fn bounds_never_meet() {
     let half = PPM / 2;
-    // (n, min, over, resident, singleton) -> (least working, most)
+    // (n, min, over, resident, singleton) -> (minimum healthy, maximum capacity)
     let cases = [
         ((4, PPM, PPM, false, false), (4, 8)),
         ((4, PPM, 0, false, false), (4, 5)),
@@ -224,8 +224,8 @@ fn what_stops_first() {
     assert_eq!(order(app, rows, 4), ["b3", "a1", "b4", "a2"]);
 }
 
-/// A step waits until new tasks are ready where their app asks for that (Marathon's contract,
-/// sections 5.3 and 8), and ends only then.
+/// A step finishes only when its new tasks pass their readiness checks (Marathon's contract,
+/// sections 5.3 and 8).
 #[test]
 fn steps_wait_for_readiness() {
     let app = App {
@@ -244,7 +244,7 @@ fn steps_wait_for_readiness() {
     let result = |ready| ReadinessResult { name: "r".into(), ready, last_response: None };
     let probes = |readiness| TaskProbes { readiness, ..TaskProbes::default() };
     let cases = [
-        ("nothing said yet", probes(vec![]), false),
+        ("no result yet", probes(vec![]), false),
         ("not ready", probes(vec![result(false)]), false),
         ("ready", probes(vec![result(true)]), true),
     ];

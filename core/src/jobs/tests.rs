@@ -23,7 +23,7 @@ fn schedule(text: &str, zone: &str) -> Schedule {
     parse(text, zone, at("2026-01-01T00:00:00Z")).expect("a schedule")
 }
 
-/// The next due times after `after`, in the zone's own time.
+/// Returns the next due times after `after`, in the zone's local time.
 fn next(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
     let (schedule, mut time) = (schedule(text, zone), at(after));
     let local = TimeZone::get(zone).expect("a zone");
@@ -50,7 +50,7 @@ fn months_leap_days_and_changed_clocks() {
             "2027-01-01T00:00:00Z",
             &["02-28 00:00+00:00", "02-29 00:00+00:00"],
         ),
-        // 02:30 is left out in the night of 29 March, and later than that comes as usual.
+        // DST skips 02:30 on 29 March. Later days are not affected.
         (
             "R/2026-03-27T02:30:00/P1D",
             "Europe/Berlin",
@@ -75,7 +75,7 @@ fn months_leap_days_and_changed_clocks() {
             "2026-03-28T03:00:00Z",
             &["03-29 03:00+02:00", "03-30 02:00+02:00"],
         ),
-        // 02:30 comes twice in the night of 25 October.
+        // 02:30 occurs twice on 25 October.
         (
             "30 2 * * *",
             "Europe/Berlin",
@@ -185,12 +185,12 @@ fn bad_schedules_say_what_is_wrong() {
     assert!(matches!(told("61 * * * *", ""), E::Cron { .. }));
     assert!(matches!(told("0 0 30 2 *", ""), E::Never(_)));
     assert!(matches!(told("0 0 * * *", "Europe/Nowhere"), E::Zone(_)));
-    assert!(told("0 25 * * *", "").to_string().ends_with("'25' is no hour (0-23)"));
+    assert!(told("0 25 * * *", "").to_string().ends_with("'25' is not a valid hour (0-23)"));
     assert!(told("@reboot", "").to_string().contains("@hourly"));
     told("* * * * * *", "");
 }
 
-/// Every minute of some days, looked at one by one: when is the expression due?
+/// Reference implementation that finds the due times by checking every minute of four days.
 fn slowly(
     minutes: &[i8],
     hours: Option<&[i8]>,
@@ -211,7 +211,7 @@ fn slowly(
         let is_due = match hours {
             None => matches(local),
             Some(_) => {
-                // What a gap leaves out comes at its end.
+                // A time that a DST gap skips is due at the end of the gap.
                 let mut skipped = last.checked_add(1.minute()).expect("in range");
                 let mut in_gap = false;
                 while skipped < local {
@@ -232,7 +232,7 @@ fn slowly(
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// Around both changes of the clocks, no due time is early, left out or double.
+    /// Around both DST transitions, no due time is early, skipped or duplicated.
     #[test]
     fn cron_agrees_with_a_look_at_each_minute(
         zone in 0..ZONES.len(),
@@ -250,7 +250,7 @@ proptest! {
         let schedule = schedule(&text, zone.iana_name().unwrap());
         let (minutes, hours): (Vec<i8>, Option<Vec<i8>>) =
             (minutes.into_iter().collect(), hours.map(|hours| hours.into_iter().collect()));
-        // An hour before, as the search may begin in an hour that comes twice.
+        // Start a few hours earlier, because the search may begin in an hour that occurs twice.
         let earlier = from - 3.hours();
         let expected = slowly(&minutes, hours.as_deref(), &zone, earlier);
         let mut time = Time(u64::try_from(from.as_millisecond()).unwrap());
@@ -260,7 +260,7 @@ proptest! {
         }
     }
 
-    /// After a jump of any length, the next repeat is the one that counting them one by one finds.
+    /// After a clock jump of any length, the next repetition equals the one found by iterating.
     #[test]
     fn repeats_agree_with_counting(
         zone in 0..ZONES.len(),

@@ -16,7 +16,7 @@ fn node(id: &str, role: NodeRole) -> Node {
     Node { id, name, role, public_key: vec![1], admitted_at: Time(1) }
 }
 
-/// Two masters and an agent; secret `s` sealed with data key `k`.
+/// Returns a state with two masters, an agent, and secret `s` encrypted with data key `k`.
 fn three() -> State {
     let mut state = State { now: Time(5), ..State::default() };
     for node in [node("a", NodeRole::Full), node("b", NodeRole::Master), node("c", NodeRole::Agent)]

@@ -1,4 +1,4 @@
-//! Table tests of where apps would be placed, and what prevents it.
+//! Table tests of placement forecasts and their blockers.
 
 use super::*;
 use crate::model::*;
@@ -51,7 +51,7 @@ fn landed(forecast: &Forecast) -> Vec<(&str, u32)> {
     forecast.landings.iter().map(|(agent, count)| (agent.as_str(), *count)).collect()
 }
 
-/// Put the app into the state with one running task on each named agent.
+/// Adds the app to the state with one running task on each named agent.
 fn running(state: &mut State, app: &App, agents: &[&str]) {
     for (number, agent) in agents.iter().enumerate() {
         let id = InstanceId::compose(&app.id, &format!("run{number}"));
@@ -131,7 +131,7 @@ fn constraints_count_what_already_runs() {
     let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &wanted);
     assert_eq!((landed(&found), found.unplaced), (vec![("b", 1)], 1));
     for (_, reasons) in &found.in_the_way {
-        assert_eq!(reasons[0].smallest_change(), "change or drop the constraint [hostname UNIQUE]");
+        assert_eq!(reasons[0].smallest_change(), "change or remove the constraint [hostname UNIQUE]");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Table tests of placing: constraints, preference, ports.
+//! Table tests of scheduling: constraints, preferences and ports.
 
 use super::constraint::{Host, Rules, Tally};
 use super::*;
@@ -119,7 +119,7 @@ fn an_agent_without_the_field_is_accepted_by_unlike_alone() {
     }
 }
 
-/// (roles that the app accepts, its own role, roles that the agent lends to, whether they match)
+/// (roles that the app accepts, its own role, roles that the agent offers, whether they match)
 type Roles = (Option<&'static [&'static str]>, Option<&'static str>, &'static [&'static str], bool);
 
 #[test]
@@ -273,7 +273,7 @@ fn an_app_goes_where_its_owner_allows_what_it_needs() {
     let reason = &refused.per_agent[0].1[0];
     assert_eq!(
         reason.describe(),
-        "apps with files or devices of the machine are not allowed there"
+        "apps that use host files or devices are not allowed on this node"
     );
     assert!(reason.smallest_change().contains("--allow-host-volumes"), "{reason:?}");
 }
@@ -337,7 +337,7 @@ fn ports_are_given_by_name_and_in_turn() {
     assert_eq!(ports(&[dynamic], 7), [[103, 100]]);
     assert_eq!(ports(&[dynamic], u64::MAX).len(), 1);
     assert_eq!(ports(&[dynamic, dynamic, dynamic], 0), [[100, 101], [102, 103]]);
-    // Port 101 is kept for the demand that asks for it, although that comes later.
+    // Port 101 is reserved for the later demand that requests it.
     assert_eq!(ports(&[dynamic, pinned, pinned], 0), [vec![100, 102], vec![101]]);
     assert_eq!(ports(&[both, both], 0), [[102, 102]]);
     assert_eq!(ports(&[clash, outside], 0), [[0; 0]; 0]);

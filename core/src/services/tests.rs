@@ -50,7 +50,7 @@ fn names_lead_to_what_is_ready() {
         ("web-prod.marathon.mesos", Some("10.0.0.1 10.0.0.2")),
         ("Web-Prod.Marathon.MESOS.", Some("10.0.0.1 10.0.0.2")),
         ("web-prod.marathon.slave.mesos", Some("10.0.0.1 10.0.0.2")),
-        // Nothing is ready: what runs is better than nothing.
+        // With no ready backend, the name falls back to the starting ones.
         ("slow.marathon.mesos", Some("fd00::1")),
         ("idle.marathon.mesos", Some("")),
         ("leader.mesos", Some("10.0.0.2")),
@@ -91,7 +91,7 @@ fn ports_are_found_by_app_and_by_name() {
     let names = names();
     let found = |name: &str| {
         let targets = names.targets(name)?;
-        // The target's own name leads to the same machine.
+        // The target's own name resolves to the same node.
         for target in &targets {
             assert_eq!(names.addresses(&target.name), Some(vec![target.ip]), "{}", target.name);
         }
@@ -127,7 +127,7 @@ fn a_name_is_made_of_the_path_from_its_end() {
     for (id, want) in rows {
         assert_eq!(label_of(&AppId::new(id)), want);
     }
-    // A task's own name is cut so that it fits, and leads to the task all the same.
+    // A task's own name is truncated to fit, and still resolves to the task.
     let backend = backend("t", "10.0.0.9", &[1], Readiness::Ready);
     let service = Service { ports: vec![port(None, Protocol::Tcp)], backends: vec![backend] };
     let services = [(AppId::new(long.as_str()), Arc::new(service))].into();

@@ -92,7 +92,7 @@ fn the_environment_of_a_plain_task() {
     );
 }
 
-/// Variables of `app` that the plain app does not have.
+/// Returns the variables of `app` that the plain app does not have.
 fn beyond(app: &App, ports: &[u16]) -> Vec<String> {
     let plain = env(&base(), &[]);
     env(app, ports).into_iter().filter(|line| !plain.contains(line)).collect()

@@ -1,5 +1,5 @@
-//! Settings of users for agents: waiting instances are placed at once, misplaced tasks move one
-//! after the other.
+//! Tests of user-defined agent attributes and roles. Pending instances are placed immediately, and
+//! misplaced tasks migrate one at a time.
 
 use crate::bench::{Bench, agent, app, cases};
 use bramble_core::command::{Command, Rejection};
@@ -81,7 +81,7 @@ fn what_waits_is_placed_once_an_agent_suits() {
     bench.create(public);
     bench.settle();
     let reason = bench.place().refused[0].per_agent[0].1[0].clone();
-    assert_eq!(reason.describe(), "role: takes public, the agent lends to *");
+    assert_eq!(reason.describe(), "role mismatch: the app accepts public, the agent offers *");
     change(&mut bench, "n1", says(&[], Some(&["public"])));
     bench.finish();
     assert_eq!(hosts(&bench), ["n1", "n2"]);
@@ -185,8 +185,8 @@ fn working(state: &State) -> usize {
 proptest! {
     #![proptest_config(cases(150))]
 
-    /// Whatever users set, in any order: moves never take the capacity below the minimum, and if
-    /// there is room in the end, no task is misplaced.
+    /// For any sequence of setting changes, migrations never take the capacity below the minimum,
+    /// and no task stays misplaced once another agent fits.
     #[test]
     fn moves_keep_the_bounds_and_come_to_rest(
         count in 1..5u32,

@@ -1,4 +1,5 @@
-//! Agents become unreachable and return: which instances are replaced, forgotten, or wait.
+//! Tests of agents that become unreachable and reconnect: their instances are replaced, expunged or
+//! left waiting.
 
 use crate::bench::{Bench, agent, app};
 use bramble_core::command::Command;
@@ -17,7 +18,7 @@ fn reachable(bench: &mut Bench, agent: &str, reachable: bool) -> Vec<Event> {
     bench.must(Command::SetReachable { agent_id: AgentId::new(agent), reachable })
 }
 
-/// An app of two, one on each agent, with this strategy.
+/// Starts an app with this strategy and two instances, one on each agent.
 fn spread(unreachable: UnreachableStrategy) -> Bench {
     let mut bench = Bench::with(two());
     bench.create(App { unreachable, ..app("/a", 2) });
@@ -43,7 +44,7 @@ fn tasks(bench: &Bench) -> Vec<TaskId> {
     tasks.map(|task| task.id.clone()).collect()
 }
 
-/// Run all loops until nothing changes; agents that are away report nothing.
+/// Runs all loops until nothing changes. Unreachable agents report nothing.
 fn run(bench: &mut Bench) {
     for _ in 0..10 {
         bench.settle();
@@ -65,7 +66,7 @@ fn run(bench: &mut Bench) {
 
 #[test]
 fn a_task_is_replaced_and_forgotten_when_its_app_says() {
-    // (strategy, seconds away, hosts then, forgotten)
+    // (strategy, seconds unreachable, hosts afterwards)
     let rows = [
         (after(0, 0), 0, vec!["n1", "n1"]),
         (after(10, 20), 9, vec!["n1", "n2"]),
@@ -158,9 +159,10 @@ fn what_must_not_run_twice_is_not_replaced_while_it_may_run() {
         app.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
         app
     };
-    // (strategy, seconds away, tasks then on the other agent)
+    // (strategy, seconds unreachable, tasks on the other agent afterwards)
     let rows = [
-        // Never before its lease is certainly over, whatever the app says.
+        // A singleton is never replaced before its lease has certainly expired, whatever the
+        // strategy.
         (after(0, 0), 14, 0),
         (after(0, 0), 15, 1),
         (after(3, 7), 14, 0),
@@ -215,5 +217,5 @@ fn an_absence_that_ended_before_the_command_came_changes_nothing() {
         assert_eq!(bench.must(command), []);
     }
     assert_eq!(hosts(&bench), before);
-    assert_eq!(reachable(&mut bench, "n2", true), [], "said twice is said once");
+    assert_eq!(reachable(&mut bench, "n2", true), [], "a repeated command has no effect");
 }

@@ -1,5 +1,6 @@
-//! A simulated cluster: the test adds log entries, runs the deployer and the placer until nothing
-//! changes, and sets the progress of tasks. Ids count up, and only the test advances the clock.
+//! A simulated cluster. A test applies log entries, runs the deployer and the scheduler until
+//! nothing changes, and reports task statuses. Ids are sequential, and only the test advances the
+//! clock.
 
 use bramble_core::command::{AppChange, Command, Entry, Rejection};
 use bramble_core::deploy::{self, IdSource};
@@ -12,7 +13,7 @@ use proptest::prelude::ProptestConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Largest number of rounds until the loops must have nothing left to do.
+/// Maximum number of rounds in which the loops must converge.
 const ROUNDS_MAX: u32 = 200;
 
 #[derive(Default)]
@@ -31,7 +32,7 @@ pub struct Bench {
     pub clock: u64,
     pub entries: Vec<Entry>,
     pub events: Vec<Event>,
-    /// Whether the deployer balances the load.
+    /// Whether the deployer rebalances tasks.
     pub evens: bool,
     /// The plugged-in devices of each agent.
     pub devices: BTreeMap<AgentId, Vec<OfferedDevice>>,
@@ -51,7 +52,7 @@ pub fn app(id: &str, instances: u32) -> App {
     let mut app = App::with_defaults(AppId::new(id));
     app.cmd = Some("sleep 1000".into());
     app.instances = instances;
-    // Time advances here only when a test does it.
+    // Time advances only when a test advances it.
     app.labels.insert(LABEL_READY_AFTER.into(), "0s".into());
     app.resources =
         Resources { cpus_milli: 100, mem_bytes: 16 * BYTES_PER_MIB, disk_bytes: 0, gpus: 0 };
@@ -225,7 +226,7 @@ impl Bench {
         self.change(vec![AppChange::Update(app)], false).expect("the app is updated")
     }
 
-    /// Take a deployment back.
+    /// Rolls back a deployment.
     pub fn roll_back(
         &mut self,
         id: &DeploymentId,
@@ -287,7 +288,7 @@ impl Bench {
                 look(&before, &command, &self.state);
             }
         }
-        panic!("the deployer does not come to rest");
+        panic!("the deployer does not converge");
     }
 
     pub fn settle(&mut self) {
@@ -300,7 +301,7 @@ impl Bench {
             .values()
             .filter(|a| a.reachable)
             .map(|a| {
-                // Like an agent, which counts its tasks but not the reservations.
+                // Like a real agent, count tasks but not reservations.
                 let tasks = || self.state.tasks_on(&a.id).map(|(_, task)| task);
                 let used = tasks().fold(Resources::default(), |sum, t| sum.plus(&t.resources));
                 let taken: Vec<u16> = tasks().flat_map(|t| t.ports.clone()).collect();
@@ -327,7 +328,7 @@ impl Bench {
             .collect()
     }
 
-    /// Run the placer once.
+    /// Runs the scheduler once.
     pub fn place(&mut self) -> place::Placement {
         let demands = self.state.demands(Time(self.clock));
         let offers = place::without_reserved(&self.state, self.offers());
@@ -379,7 +380,7 @@ impl Bench {
         self.must(Command::RecordStatus { statuses: vec![status] });
     }
 
-    /// Every task follows its assignment: it runs and is healthy, or ends.
+    /// Makes every task follow its assignment: it becomes running and healthy, or is killed.
     pub fn obey(&mut self) {
         let instances: Vec<Instance> = self.state.instances.values().cloned().collect();
         for instance in instances {
@@ -409,7 +410,7 @@ impl Bench {
                 return;
             }
         }
-        panic!("no end: {:#?}", self.state.deployments);
+        panic!("deployments do not finish: {:#?}", self.state.deployments);
     }
 
     pub fn instances(&self, id: &str) -> Vec<&Instance> {

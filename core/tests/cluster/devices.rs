@@ -1,5 +1,5 @@
-//! Apps that need devices: where they are placed, that no two share an exclusive device, and that
-//! they follow their device.
+//! Tests of apps that need devices: placement, exclusive access, and following a device to another
+//! agent.
 
 use crate::bench::{Bench, agent, app, cases};
 use bramble_core::command::{Command, Placed};
@@ -56,8 +56,8 @@ fn an_app_follows_its_stick() {
     let path = Some("/dev/zigbee".to_string());
     assert_eq!(told.spec.devices, [TaskDevice { id: STICK.into(), held, path }]);
 
-    // The stick is pulled out: the agent ends the task, and the instance waits, without a delay,
-    // until an agent has the stick.
+    // The device is unplugged. The agent stops the task, and the instance is pending, without
+    // backoff, until an agent has the device.
     let id = instance.id.clone();
     plug(&mut bench, "n2", vec![]);
     bench.report(&id, TaskState::Killed, None);
@@ -86,7 +86,7 @@ fn a_device_has_one_task_and_what_is_shared_has_many() {
     let told = forecast(&bench.state, bench.offers(), &bench.stored("/two").app);
     assert_eq!(told.in_the_way[0].1, [taken]);
 
-    // Whatever the placer assumed, the state machine checks the assignment again.
+    // The state machine checks the assignment again, whatever the scheduler assumed.
     let id = bench.instances("/two")[0].id.clone();
     let held = |key: &str| HeldDevice { key: key.into(), shared: false };
     for devices in [vec![held("stick")], vec![], vec![held("a"), held("b")]] {

@@ -1,4 +1,5 @@
-//! Drained agents: they get no tasks, and their tasks move away within the bounds of their app.
+//! Tests of draining: a drained agent gets no new tasks, and its tasks migrate within the bounds of
+//! their app.
 
 use crate::bench::{Bench, agent, app, cases, pod, resident};
 use bramble_core::command::{AppChange, Command, Placed, Rejection};
@@ -59,7 +60,7 @@ fn a_drained_agent_takes_nothing_and_says_why() {
     let reasons = bench.place().refused[0].per_agent[0].1.clone();
     assert_eq!(reasons[0].as_str(), "AgentMaintenance");
     assert_eq!(reasons[0].smallest_change(), "bramble undrain n1");
-    // The placer may have chosen before the agent was drained.
+    // The scheduler may have chosen the agent before it was drained.
     let instance_id = bench.instances("/a")[0].id.clone();
     let placed = Placed {
         instance_id: instance_id.clone(),
@@ -127,7 +128,7 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
             ..single(id)
         });
     }
-    // Both tasks are on n1, because n2 is away.
+    // Both tasks are on n1, because n2 is unreachable.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n2"), reachable: false });
     bench.finish();
     bench.must(Command::RegisterAgent { agent: agent("n2", 1000, 16) });
@@ -164,7 +165,7 @@ fn data_stays_and_so_does_what_has_no_other_place() {
     let Stay::NoRoom(agents) = &said[1] else { panic!("{said:?}") };
     assert_eq!(agents[0].1[0].as_str(), "AgentMaintenance");
     assert!(said.iter().all(|stay| !stay.goes()));
-    // For tasks of an agent that is away, other rules apply.
+    // Different rules apply to the tasks of an unreachable agent.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false });
     assert_eq!(stays(&bench, "n1"), [Stay::Data, Stay::Away]);
 }
@@ -264,8 +265,8 @@ fn a_change_of_the_app_comes_first() {
     assert_eq!(hosts(&bench, "/b").iter().filter(|host| *host == "n2").count(), 0);
 }
 
-/// An interrupted change leaves two configurations; a machine that is drained cannot wait until the
-/// user finishes it.
+/// A cancelled deployment leaves two configurations running. A drain cannot wait for the user to
+/// finish the change.
 #[test]
 fn both_sides_of_a_change_that_was_broken_off_move() {
     let mut bench = three();
@@ -312,7 +313,7 @@ fn an_agent_opened_again_keeps_what_has_not_moved() {
     assert_eq!(bench.state.instances, before);
 }
 
-/// Tasks that are stopping for another reason also take room until they have ended.
+/// Tasks that are stopping for another reason count toward the maximum until they have exited.
 #[test]
 fn a_task_that_moves_adds_none_above_the_maximum() {
     let mut bench = three();
@@ -324,7 +325,7 @@ fn a_task_that_moves_adds_none_above_the_maximum() {
     drain(&mut bench, works.as_str());
     bench.settle();
     undrain(&mut bench, works.as_str());
-    assert_eq!(bench.instances("/a").len(), 3, "a successor waits, and so does who failed");
+    assert_eq!(bench.instances("/a").len(), 3, "a replacement and the failed instance are pending");
     bench.clock += 60_000;
     bench.place();
     bench.settle();

@@ -1,4 +1,4 @@
-//! Random histories: after any commands in any order the state is valid.
+//! Property tests: the state stays valid after any sequence of commands.
 
 use crate::bench::{Bench, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command, Placed, Rejection};
@@ -31,7 +31,7 @@ enum Step {
     },
     Decommission(usize),
     Wipe(usize),
-    /// An agent has removed volumes that were given up.
+    /// An agent has deleted released volumes.
     Removed(usize),
     Assign(Vec<(usize, usize, Vec<u16>)>),
     Report {
@@ -50,7 +50,7 @@ enum Step {
     },
     Rebalance(usize),
     Reset(usize),
-    /// Because of its load.
+    /// The autoscaler scales an app.
     Scale {
         app: usize,
         instances: u8,
@@ -206,8 +206,8 @@ fn commands(bench: &mut Bench, step: &Step) -> Vec<Command> {
         }
         Step::Cancel(n) => Command::CancelDeployment { id: deployment(*n) },
         Step::Add { app, count } => {
-            // Like UUIDs, the ids are never used again, because volumes named after them are given
-            // up for good.
+            // Like UUIDs, the ids are never reused, because volumes named after them are released
+            // permanently.
             let name =
                 |k: u8| InstanceId::compose(&id(*app), &format!("{}-{k}", bench.entries.len()));
             Command::AddInstances { app_id: id(*app), ids: (0..*count).map(name).collect() }
@@ -309,7 +309,7 @@ fn status(state: &State, n: usize, to: u8, healthy: Option<bool>, skip: u32) -> 
     }
 }
 
-/// Check what must be true in every state.
+/// Checks the invariants that hold in every state.
 fn sound(state: &State) -> Result<(), TestCaseError> {
     for agent in state.agents.values() {
         let used = state.used_on(&agent.id);
@@ -324,7 +324,7 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
     }
     for instance in state.instances.values() {
         prop_assert!(state.app_of(instance).is_some(), "{} has no definition", instance.id);
-        prop_assert!(state.assigned_app(instance).is_some(), "{} is told nothing", instance.id);
+        prop_assert!(state.assigned_app(instance).is_some(), "{} has no assigned definition", instance.id);
         if let Some(task) = &instance.task {
             prop_assert!(!task.state.is_terminal());
             prop_assert_eq!(&task.id, &instance.id.task(instance.incarnation));
@@ -336,7 +336,7 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
     bound(state)?;
     for id in &state.inactive {
         let task = state.instances.get(id).and_then(|i| i.task.as_ref());
-        prop_assert!(task.is_some_and(|task| state.is_away(task)), "{} is here", id);
+        prop_assert!(task.is_some_and(|task| state.is_away(task)), "{} is reachable", id);
     }
     for id in state.leaving.keys() {
         prop_assert!(!state.apps.contains_key(id));
@@ -357,7 +357,7 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
             let deadline = rollout.deadline.is_some();
             prop_assert!(!deadline || rollout.rollback_after_ms.is_some());
             let at_it = deployment.current_actions().iter().any(|a| a.app_id == *app_id);
-            prop_assert!(at_it || !waiting.contains(&rollout.phase), "{} is not at it", app_id);
+            prop_assert!(at_it || !waiting.contains(&rollout.phase), "{} is not in the current step", app_id);
         }
         prop_assert!((deployment.current_step as usize) < deployment.plan.steps.len());
         for app_id in deployment.affected() {
@@ -373,9 +373,9 @@ fn bound(state: &State) -> Result<(), TestCaseError> {
     let mut volumes: BTreeSet<&VolumeId> = state.given_up.values().flat_map(|v| v.keys()).collect();
     prop_assert!(state.given_up.values().all(|volumes| !volumes.is_empty()));
     for (id, kept) in &state.kept {
-        prop_assert!(!state.instances.contains_key(id), "{} is gone and here", id);
+        prop_assert!(!state.instances.contains_key(id), "{} is both retained and active", id);
         for volume in &kept.reservation.volumes {
-            prop_assert!(volumes.insert(&volume.id), "{} is kept twice", volume.id);
+            prop_assert!(volumes.insert(&volume.id), "{} is retained twice", volume.id);
         }
     }
     for instance in state.instances.values() {
@@ -400,8 +400,8 @@ fn holders(state: &State) -> BTreeMap<InstanceId, Reservation> {
     state.instances.values().filter_map(own).chain(kept).collect()
 }
 
-/// Check that no command takes a volume from an instance that stays, or from kept data; that
-/// volumes given up are removed on their agent; and that removed volumes are never needed again.
+/// Checks that no command takes a volume from a remaining instance or from retained data, that
+/// released volumes are deleted on their agent, and that deleted volumes are never needed again.
 fn nothing_is_lost(
     before: &State,
     after: &State,
@@ -499,14 +499,14 @@ proptest! {
         prop_assert!(bench.state.leaving.is_empty());
         for (id, record) in &bench.state.apps {
             let count = bench.state.instances_of(id).filter(|i| !i.is_parked()).count();
-            // An app with fixed ports can have only two instances on two machines.
+            // An app with fixed ports can have only two instances on two nodes.
             prop_assert_eq!(count, record.app.instances as usize, "{}", id);
         }
     }
 }
 
-/// Run everything until no command is proposed. An app whose fixed ports are not free waits for
-/// ever and keeps its deployment: that also counts as finished.
+/// Runs all loops until no command is proposed. An app whose fixed ports are in use stays pending
+/// and keeps its deployment, which also counts as converged.
 fn rest(bench: &mut Bench) -> Result<(), TestCaseError> {
     for _ in 0..60 {
         bench.settle();

@@ -170,7 +170,7 @@ fn a_status_is_applied_once_and_never_goes_back() {
     assert_eq!(report(status(2, Failed, None)), (0, Some((Running, Some(true), 3))));
     assert_eq!(report(status(4, Starting, None)), (1, Some((Running, None, 4))));
     assert_eq!(report(status(5, Failed, None)), (1, None));
-    // The end is committed: later reports belong to no task.
+    // The exit is committed, so later reports belong to no task.
     assert_eq!(report(status(6, Running, None)), (0, None));
     let instance = only(&bench, "/a");
     assert_eq!((instance.incarnation, instance.since), (2, Time(bench.clock - 10)));
@@ -183,7 +183,7 @@ fn a_status_is_applied_once_and_never_goes_back() {
 #[test]
 fn endings_delay_the_next_launch_but_kills_do_not() {
     use TaskState::*;
-    // (ending, delay afterwards, remembered as failure)
+    // (terminal state, delay afterwards, recorded as a failure)
     let cases = [
         (Finished, 1000, false),
         (Failed, 1000, true),

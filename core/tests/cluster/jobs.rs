@@ -1,4 +1,4 @@
-//! Jobs: when runs start, what follows from their ends, and what one job does for others.
+//! Tests of jobs: scheduling, run outcomes and dependencies.
 
 use crate::bench::{Bench, agent, app};
 use bramble_core::attention::{Concern, Subject, attention};
@@ -19,7 +19,7 @@ fn parents(names: &[&str]) -> Trigger {
     Trigger::Parents(names.iter().copied().map(JobName::new).collect())
 }
 
-/// A job that starts each hour, first when it is made.
+/// Returns a job that runs every hour.
 fn hourly(job: &str) -> Job {
     let read = jobs::parse("R/1970-01-01T01:00:00Z/PT1H", "", Time(0)).expect("a schedule");
     Job::new(name(job), Trigger::Schedule(read), app("/x", 1))
@@ -49,7 +49,8 @@ fn due(state: &State, clock: u64) -> jobs::Look {
     jobs::due(state, Time(clock), Time(clock))
 }
 
-/// What a leader does at this moment; gives how often it had something to do.
+/// Runs the leader's job loop until it is idle, and returns the number of passes that proposed
+/// commands.
 fn lead(bench: &mut Bench) -> usize {
     let mut rounds = 0;
     loop {
@@ -58,7 +59,7 @@ fn lead(bench: &mut Bench) -> usize {
             return rounds;
         }
         rounds += 1;
-        assert!(rounds < 100_000, "it does not come to rest");
+        assert!(rounds < 100_000, "the job loop does not converge");
         look.commands.into_iter().for_each(|command| drop(bench.must(command)));
     }
 }
@@ -92,7 +93,7 @@ fn a_due_time_starts_one_run_whoever_leads() {
     put(&mut bench, hourly("a")).expect("it is made");
     assert_eq!((lead(&mut bench), active(&bench, "a")), (0, 0));
     bench.clock += HOUR;
-    // Two leaders see the same state; what the second proposes comes too late.
+    // Two leaders see the same state, and the second one's commands arrive too late.
     let look = due(&bench.state, bench.clock);
     for command in look.commands.iter().chain(&look.commands) {
         bench.must(command.clone());
@@ -237,7 +238,8 @@ fn jobs_start_after_the_last_of_their_parents() {
     run(&mut bench, "b", TaskState::Finished);
     assert_eq!(active(&bench, "c"), 1);
     end_all(&mut bench, TaskState::Finished);
-    // Both have to succeed again; a failure counts with softError, and so does a person's word.
+    // Both parents must succeed again. A failure with softError counts, and so does a manual
+    // success.
     run(&mut bench, "a", TaskState::Finished);
     assert_eq!(active(&bench, "c"), 0);
     put(&mut bench, Job { soft_error: true, ..hourly("b") }).expect("it is changed");
@@ -306,7 +308,7 @@ fn agents_that_know_no_jobs_get_none() {
     let demands = bench.state.demands(Time(bench.clock));
     let placement = bramble_core::place::place(&offers, &demands, &Default::default());
     assert!(placement.decisions.is_empty());
-    assert!(placement.refused[0].per_agent[0].1[0].describe().contains("knows no jobs"));
+    assert!(placement.refused[0].per_agent[0].1[0].describe().contains("does not support jobs"));
 
     let concerns = |now: u64| attention(&bench.state, &Default::default(), Time(now));
     assert_eq!(concerns(bench.clock + 59_000), []);
@@ -359,7 +361,7 @@ fn a_clock_that_was_decades_ahead_does_not_stop_jobs() {
         (commands, record.counts.successes, record.next.map(|next| next.0 / HOUR))
     };
     assert_eq!(at(11), (1, 1, Some(12)));
-    // Back by an hour: what ran does not run again.
+    // The clock goes back by an hour, and completed runs are not repeated.
     assert_eq!(at(10), (0, 1, Some(12)));
     assert_eq!(at(600_000), (1, 2, Some(600_001)), "one run for all that was missed");
     assert_eq!(at(12), (1, 2, Some(13)), "only the next start is corrected");
@@ -386,7 +388,7 @@ fn a_job_that_is_sent_again_unchanged_has_no_start_twice() {
     let mut bench = cluster();
     let again = |bench: &mut Bench| {
         let job = Box::new(hourly("a"));
-        // What a master computes that has not seen the last start yet.
+        // A master that has not seen the last start yet computes this time.
         let next = Some(Time(bench.clock));
         let counts = RunCounts::default();
         bench.must(Command::PutJob { job, next, left: None, counts });
@@ -423,7 +425,7 @@ fn a_hundred_thousand_overdue_runs_are_never_there_at_once() {
         bench.clock += 100_000 * HOUR;
         lead(&mut bench);
         assert_eq!(active(&bench, "a"), most as usize, "{missed:?}");
-        // Its owner has had enough of them.
+        // The user stops catching up on missed runs.
         put(&mut bench, hourly("a")).expect("it is changed");
         lead(&mut bench);
         assert_eq!(bench.state.jobs[&name("a")].next, Some(Time(bench.clock + HOUR)));
@@ -448,7 +450,8 @@ fn an_end_that_is_reported_while_the_command_runs_counts_for_that_try() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// The date jumps about within two days. The reference looks at each hour.
+    /// The clock jumps back and forth within two days. Every hour that it reached has exactly one
+    /// run.
     #[test]
     fn however_a_clock_jumps_each_hour_that_it_reached_has_one_run(
         dates in prop::collection::vec(10 * HOUR..58 * HOUR, 1..8),

@@ -76,7 +76,7 @@ fn wanted(index: usize) -> impl Strategy<Value = App> {
     )
 }
 
-/// What the second implementation stores of an offer.
+/// The remaining resources of an offer in the reference implementation.
 struct Left {
     free: Resources,
     ports: BTreeSet<u16>,
@@ -86,7 +86,7 @@ fn value<'a>(field: &str, place: &'a TaskPlace) -> Option<&'a String> {
     if field == "hostname" { Some(&place.0) } else { place.1.get(field) }
 }
 
-/// Section 7 implemented again, by counting in lists.
+/// Reference implementation of constraints (Marathon's contract, section 7) that counts in lists.
 pub fn holds(rule: &Constraint, here: &TaskPlace, placed: &[TaskPlace]) -> bool {
     let Some(mine) = value(&rule.field, here) else { return rule.operator == Operator::Unlike };
     let all: Vec<&String> = placed.iter().filter_map(|p| value(&rule.field, p)).collect();

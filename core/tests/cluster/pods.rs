@@ -1,4 +1,5 @@
-//! Pods: placed, deployed and kept like apps, with a status for each container.
+//! Tests of pods, which are scheduled, deployed and reconciled like apps but have a status for each
+//! container.
 
 use crate::bench::{Bench, agent, app, pod};
 use bramble_core::command::{AppChange, Command, Rejection};
@@ -71,8 +72,8 @@ fn containers_have_states_of_their_own() {
     // An agent that has restarted may report earlier states; the stored states do not go back.
     report(&mut bench, &id, [Finished, Starting]);
     assert_eq!(seen(&bench), [(Finished, placed + 30), (Running, placed + 20)]);
-    assert_eq!(bench.instances("/p").len(), 1, "one that is done leaves the others be");
-    // The agent reached no master and has restarted the whole pod: the same task, new containers.
+    assert_eq!(bench.instances("/p").len(), 1, "a finished container does not stop the others");
+    // The agent was disconnected and restarted the whole pod: the same task has new containers.
     bench.clock += 10;
     let task = bench.state.instances[&id].task.clone().expect("it has a task");
     report_of(&mut bench, &id, 1, [Running, Starting]);

@@ -1,5 +1,5 @@
-//! Balancing the load after an agent has arrived: slowly, only if the result is clearly better, and
-//! not for ever.
+//! Tests of rebalancing after an agent arrives. Tasks migrate gradually, only for a clear
+//! improvement, and only for a limited time.
 
 use crate::bench::{Bench, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command};
@@ -11,7 +11,8 @@ use bramble_core::model::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// A cluster whose last agent is away while `apps` start on the others, and then returns.
+/// Returns a cluster whose last agent was unreachable while `apps` started and has just
+/// reconnected.
 fn returned(names: &[&str], apps: &[App]) -> Bench {
     let mut bench = Bench::with(names.iter().map(|name| agent(name, 1000, 1000)).collect());
     let last = AgentId::new(*names.last().expect("a name"));
@@ -145,7 +146,7 @@ fn what_may_not_move_stays() {
     bench.must(Command::Undrain { agent_id: AgentId::new("n2") });
     assert_eq!(wish(&bench), None);
     bench.clock += REBALANCE_AFTER_MS;
-    assert!(wish(&bench).is_some(), "opened again, it has come anew");
+    assert!(wish(&bench).is_some(), "undraining counts as an arrival");
     let more = App { instances: 4, ..app("/a", 3) };
     bench.change(vec![AppChange::Update(more)], false).expect("it grows");
     assert_eq!(wish(&bench), None);
@@ -189,7 +190,7 @@ fn a_change_of_the_app_ends_a_move() {
 proptest! {
     #![proptest_config(cases(60))]
 
-    /// Balancing ends, and after that nothing moves, however often it runs.
+    /// Rebalancing terminates, and further passes move nothing.
     #[test]
     fn evening_out_comes_to_an_end(
         sizes in prop::collection::vec((500..4000u64, 100..2000u64), 2..5),

@@ -1,5 +1,5 @@
-//! Instances with volumes: they return to the agent with their data, and nothing frees it without a
-//! request.
+//! Tests of instances with persistent volumes. They return to the agent that holds their data, and
+//! the data is released only on request.
 
 use crate::bench::{Bench, agent, app, node, resident};
 use bramble_core::command::{AppChange, Command, Placed, Rejection};
@@ -21,7 +21,7 @@ fn given_up(bench: &Bench) -> BTreeSet<VolumeId> {
     bench.state.given_up.values().flat_map(|v| v.keys().cloned()).collect()
 }
 
-/// The volumes that are kept of removed apps.
+/// Returns the retained volumes of removed apps.
 fn kept(bench: &Bench) -> BTreeSet<VolumeId> {
     let volumes = bench.state.kept.values().flat_map(|kept| &kept.reservation.volumes);
     volumes.map(|volume| volume.id.clone()).collect()
@@ -95,14 +95,15 @@ fn a_wipe_and_the_end_of_the_app_give_the_volumes_up() {
     bench.finish();
     let (all, before) = (ids(&bench), volumes(&bench));
     bench.must(Command::Wipe { ids: all });
-    // The volume of the parked instance is given up at once, that of the running one after its end.
+    // The parked instance's volume is released immediately, and the running instance's after its
+    // task exits.
     assert_eq!(given_up(&bench).len(), 1);
     bench.finish();
     assert_eq!(given_up(&bench), before);
     let fresh = volumes(&bench);
     assert_eq!((fresh.len(), fresh.is_disjoint(&before)), (1, true));
 
-    // Volumes that were given up take space until they are removed.
+    // Released volumes use disk space until they are deleted.
     let used = |bench: &Bench| bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
     assert_eq!(used(&bench), 30 * BYTES_PER_MIB);
     for (agent_id, volumes) in bench.state.given_up.clone() {
@@ -211,7 +212,7 @@ fn kept_data_has_its_share_of_a_disk() {
         assert_eq!(kept(&bench).len(), left, "after {size}");
         assert!(kept(&bench).is_superset(&latest));
     }
-    // An app does not wait for a machine that is away.
+    // An app does not wait for retained data on an unreachable node.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false });
     bench.must(Command::AdmitNode { node: node("n2") });
     bench.must(Command::RegisterAgent { agent: agent("n2", 1000, 1024) });
@@ -315,7 +316,7 @@ fn one_volume_is_given_up_by_name_unless_a_task_uses_it() {
 
 #[test]
 fn a_trial_of_an_app_with_volumes_that_also_shrinks_comes_to_rest() {
-    // No instance was placed, so stopped ones leave no volumes that the trial could reuse.
+    // No instance was placed, so stopped instances leave no volumes for the canary to reuse.
     let mut bench = Bench::with(vec![]);
     let id = bench.create(resident("/a", 4, 10));
     bench.must(Command::CancelDeployment { id });
@@ -324,7 +325,7 @@ fn a_trial_of_an_app_with_volumes_that_also_shrinks_comes_to_rest() {
     smaller.cmd = Some("two".into());
     smaller.labels.insert(LABEL_CANARY.into(), "1".into());
     bench.update(smaller);
-    // With the error, `settle` would never end.
+    // `settle` panics if the deployer does not converge.
     bench.settle();
     let current = |i: &&Instance| bench.state.is_current(i);
     let running = bench.state.instances.values().filter(|i| i.goal == Goal::Running);

@@ -1,4 +1,5 @@
-//! Changes of only the size: running tasks are resized where possible, and replaced where not.
+//! Tests of resource-only changes: running tasks are resized in place if possible, and replaced
+//! otherwise.
 
 use crate::bench::{Bench, agent, app};
 use bramble_core::command::{AppChange, Command};
@@ -30,7 +31,7 @@ fn used_mib(bench: &Bench, agent: &str) -> u64 {
     bench.state.used_on(&AgentId::new(agent)).resources.mem_bytes / MIB
 }
 
-/// Let agents report on all resizes; `refused` is the reason of a failure.
+/// Reports the result of every pending resize. `refused` is the reason for a failure.
 fn answer(bench: &mut Bench, refused: Option<&str>) {
     let instances: Vec<Instance> = bench.state.instances.values().cloned().collect();
     for instance in instances {
@@ -66,8 +67,8 @@ fn running_tasks_keep_their_ids_and_get_the_new_size() {
     larger.resource_limits = Some(ResourceLimits { cpus: None, mem: Some(Limit::At(64 * MIB)) });
     bench.update(larger);
     bench.settle();
-    // During the resize: the room is reserved, the agents have the new assignment, and no task has
-    // its new size yet.
+    // During the resize, the resources are reserved and the agents have the new assignment, but no
+    // task has its new size yet.
     assert_eq!((ids(&bench), used_mib(&bench, "n1")), (before.clone(), 64));
     let version = bench.stored("/a").app.version;
     for told in taskenv::assignments_on(&bench.state, &AgentId::new("n1")) {
@@ -213,7 +214,7 @@ fn a_change_while_another_is_on_its_way_wins() {
         last_words: String::new(),
     };
     bench.must(Command::RecordStatus { statuses: vec![status] });
-    assert_eq!(bench.state.deployments.len(), 1, "that was the earlier one's answer");
+    assert_eq!(bench.state.deployments.len(), 1, "the report was for the earlier resize");
     bench.finish();
     assert_eq!((ids(&bench), used_mib(&bench, "n1")), (before, 32));
 }

@@ -1,4 +1,4 @@
-//! Rolling changes with tasks that start, fail and stop at random.
+//! Property tests of rolling updates with tasks that start, fail and stop at random.
 
 use crate::bench::{Bench, agent, app, cases, health_check, pod, resident};
 use bramble_core::command::{AppChange, Command};
@@ -37,7 +37,7 @@ fn turn() -> impl Strategy<Value = Turn> {
     ]
 }
 
-/// The additional requests of users while a new version is on trial.
+/// Adds the requests that users make during a canary or blue/green rollout.
 fn word() -> impl Strategy<Value = Turn> {
     prop_oneof![
         12 => turn(),
@@ -64,7 +64,7 @@ struct Change {
     labels: Vec<(&'static str, String)>,
 }
 
-/// Labels for trials of new versions.
+/// Generates labels for canary, blue/green and automatic rollback.
 fn trial() -> impl Strategy<Value = Vec<(&'static str, String)>> {
     let after = prop::option::of(1..200u32);
     let how = prop_oneof![
@@ -119,15 +119,15 @@ impl Change {
         app
     }
 
-    /// The same app with the labels for a trial.
+    /// Returns the same app with the rollout labels.
     fn tried(&self, instances: u32, cmd: &str) -> App {
         let mut app = self.app(instances, cmd);
         app.labels = self.labels.iter().map(|(k, v)| (k.to_string(), v.clone())).collect();
         app
     }
 
-    /// (least working instances, most instances), from Marathon's contract. During a trial the
-    /// larger count applies; a second set may double it.
+    /// Returns (minimum ready instances, maximum instances) according to Marathon's contract.
+    /// During a staged rollout the larger count applies, and blue/green may double it.
     fn bounds(&self, state: &State) -> (usize, usize) {
         let id = AppId::new("/a");
         let wanted = state.apps[&id].app.instances;
@@ -170,7 +170,7 @@ fn running(state: &State, current: bool) -> usize {
     all.filter(|i| state.is_current(i) == current).count()
 }
 
-/// Check one command of the deployer. The bounds are those of a restart: scaling has none.
+/// Checks one command of the deployer. The bounds apply only to restarts, not to scaling.
 fn judge(change: &Change, before: &State, command: &Command, after: &State) {
     let actions = before.deployments.values().flat_map(|deployment| deployment.current_actions());
     if !actions.into_iter().any(|action| action.kind == ActionKind::Restart) {
@@ -302,8 +302,8 @@ proptest! {
         prop_assert!(bench.instances("/a").len() <= most as usize);
     }
 
-    /// Whatever users request meanwhile, the bounds hold, and the trial ends once users answer
-    /// every waiting phase.
+    /// The bounds hold whatever users request, and the rollout finishes once users promote every
+    /// waiting phase.
     #[test]
     fn a_version_on_trial_keeps_its_bounds_and_ends(
         (change, labels) in (change(), trial()),
@@ -405,7 +405,8 @@ proptest! {
     }
 }
 
-/// The numbers of a rolling change at its beginning, from Marathon's contract.
+/// The first pass of a rolling update stops and starts as many instances as Marathon's contract
+/// specifies.
 #[test]
 fn the_first_moves_of_a_restart() {
     // (n, min, over, stopped at once, started at once)
@@ -443,8 +444,8 @@ fn the_first_moves_of_a_restart() {
     }
 }
 
-/// A task works during its resize: of surplus tasks, one whose resize has not begun is stopped
-/// first.
+/// A task keeps serving while it is resized, so surplus tasks whose resize has not begun are
+/// stopped first.
 #[test]
 fn of_too_many_those_that_take_a_new_size_stay() {
     let sized = |instances, mib| {

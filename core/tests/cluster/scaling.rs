@@ -1,4 +1,4 @@
-//! Apps that scale themselves, and what people find of their past.
+//! Tests of autoscaling and its audit records.
 
 use crate::bench::{Bench, agent, app};
 use bramble_core::command::{Command, Rejection};
@@ -35,14 +35,14 @@ fn only_the_version_that_was_looked_at_is_scaled() {
     let (version, _) = present(&bench);
     scale(&mut bench, old, 3).expect("nothing happens");
     assert_eq!(present(&bench), (version, 1));
-    // The change is under way, and not by the load.
+    // A deployment that the autoscaler did not start is in progress.
     let refused = scale(&mut bench, version, 3);
     assert!(matches!(refused, Err(Rejection::Locked(_))), "{refused:?}");
     bench.finish();
     scale(&mut bench, version, 3).expect("it is scaled");
     assert_eq!(present(&bench).1, 3);
     let (scaled, _) = present(&bench);
-    // Its own deployment may go on with another number.
+    // The autoscaler may override its own deployment with another count.
     bench.clock += 1000;
     scale(&mut bench, scaled, 4).expect("it is scaled");
     bench.finish();
@@ -59,7 +59,7 @@ fn a_number_that_a_person_chose_stays_for_a_while() {
         let record = bench.stored("/a");
         is_held(record, record.app.version.plus_ms(after_ms))
     };
-    assert!(!held(&bench, 0), "a new app has no number that somebody chose against its load");
+    assert!(!held(&bench, 0), "a new app has no manual override");
     bench.update(app("/a", 2));
     bench.finish();
     assert!(held(&bench, 60_000) && !held(&bench, 600_000));
@@ -130,7 +130,7 @@ fn an_app_that_went_to_zero_sleeps_until_a_request_or_a_person_ends_it() {
     assert!(!sleeps(&bench), "a person has stopped it");
 }
 
-/// An app that went to zero by itself, and its definition with another command.
+/// Returns an app that has scaled to zero, and its definition with another command.
 fn asleep() -> (Bench, App) {
     let mut bench = started();
     let mut idle = app("/a", 1);
@@ -177,7 +177,7 @@ fn going_back_keeps_the_instances_that_the_load_needs() {
     let (version, instances) = present(&bench);
     assert_eq!(instances, 1, "a new version starts");
     scale(&mut bench, version, 4).expect("it is scaled");
-    // That deployment is under way, and keeps nobody out.
+    // The autoscaler's deployment is in progress but does not lock the app.
     assert_eq!(bench.state.deployments.len(), 1);
     bench.update(slept.clone());
     bench.finish();

@@ -94,5 +94,5 @@ fn a_task_is_told_where_it_finds_which_secret() {
     );
     assert!(!told.spec.env.iter().any(|(name, _)| name == "DB" || name == "AGAIN"));
     bench.must(Command::RemoveSecret { name: "db".into() });
-    assert!(bench.instances("/web")[0].task.is_some(), "what runs keeps it");
+    assert!(bench.instances("/web")[0].task.is_some(), "a running task is not affected");
 }

@@ -1,4 +1,4 @@
-//! Service ports that several apps want.
+//! Tests of service port conflicts and backend weights.
 
 use crate::bench::{Bench, agent, app};
 use bramble_core::model::{App, AppId, PortDefinition, Protocol, Time};
@@ -71,6 +71,6 @@ fn a_version_on_trial_gets_its_part_of_the_connections() {
     weights.sort_unstable();
     assert_eq!(weights, [1, 3, 3, 3]);
     assert_eq!(tried(("BRAMBLE_CANARY", "2")), [1, 1, 1, 1, 1]);
-    // The second set waits.
+    // The new blue/green instances get no traffic before promotion.
     assert_eq!(tried(("BRAMBLE_BLUEGREEN", "true")), [1, 1, 1]);
 }

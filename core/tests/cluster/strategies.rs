@@ -1,5 +1,5 @@
-//! New versions on trial: canaries, a second set, automatic rollback, and what users may do
-//! meanwhile. Bounds under random turns are in `rolling`.
+//! Tests of canaries, blue/green deployments, automatic rollback, and user requests during a
+//! rollout. `rolling` checks the bounds under random events.
 
 use crate::bench::{Bench, agent, app, health_check};
 use bramble_core::command::{AppChange, Command, Rejection};
@@ -63,7 +63,7 @@ fn run_unhealthy(bench: &mut Bench) {
     bench.settle();
 }
 
-/// (instances of the command "one", of "two", of "three"), whatever they do.
+/// Counts the instances with the commands "one", "two" and "three", in any state.
 fn crowd(bench: &Bench) -> [usize; 3] {
     let of = |cmd: &str| {
         let named =
@@ -119,7 +119,7 @@ fn canaries_wait_for_a_word() {
         let name = format!("{label} of {instances}, {min_health_ppm} {max_over_ppm}");
         assert_eq!(crowd(&bench), [beside, canaries, 0], "{name}");
         assert_eq!(phase(&bench), Some(Phase::Waiting), "{name}");
-        // The trial waits for any length of time.
+        // The canary waits indefinitely.
         bench.clock += 1_000_000_000;
         run(&mut bench);
         assert_eq!(crowd(&bench), [beside, canaries, 0], "{name}");
@@ -167,7 +167,7 @@ fn what_is_withdrawn_leaves_the_old_tasks_alone() {
         assert!(bench.state.deployments.is_empty());
         let stored = &bench.stored("/a").app;
         assert_eq!((stored.cmd.as_deref(), stored.instances), (Some("one"), 3));
-        // The app is unlocked for the next trial, which has its own version.
+        // The app is unlocked for the next rollout, which has its own version.
         let next = bench.update(version(3, "two", &[label]));
         run(&mut bench);
         bench.must(Command::Promote { id: next });
@@ -237,7 +237,7 @@ fn a_version_that_never_turns_healthy_goes_by_itself() {
             matches!(event, Event::DeploymentUndone { id, reason: r, .. }
                 if *id == failed && *r == reason)
         });
-        assert!(told, "the end of the failed one is told");
+        assert!(told, "the rollback emits an event");
         run(&mut bench);
         assert_eq!(ids(&bench), before, "{labels:?}: the old instances were never touched");
         assert!(bench.state.deployments.is_empty());
@@ -353,7 +353,7 @@ fn what_is_not_a_new_version_is_not_on_trial() {
     assert!(none(&bench), "its labels ask for nothing");
 }
 
-/// What users do while a trial waits.
+/// Covers the requests that users can make while a rollout awaits promotion.
 #[test]
 fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
     for label in [CANARY, BLUE_GREEN] {
@@ -369,7 +369,7 @@ fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
         let scaled = AppChange::Update(version(6, "two", &[label]));
         assert_eq!(bench.change(vec![scaled], false), locked);
 
-        // Another version replaces the one on trial, not the stable one.
+        // Another version replaces the unpromoted version, not the stable one.
         force(&mut bench, version(4, "three", &[label]));
         run(&mut bench);
         assert_eq!(crowd(&bench), [4, 0, fresh]);
@@ -379,7 +379,7 @@ fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
         assert_eq!(ids(&bench), before, "withdrawn, the stable version is back");
         assert_eq!(bench.stored("/a").app.cmd.as_deref(), Some("one"));
 
-        // After forced scaling, the stable version has the new count and the trial continues.
+        // After forced scaling, the stable version has the new count and the rollout continues.
         bench.update(version(4, "two", &[label]));
         run(&mut bench);
         force(&mut bench, version(6, "two", &[label]));
@@ -391,7 +391,7 @@ fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
         assert_eq!(crowd(&bench), [6, 0, 0]);
         assert!(before.iter().all(|id| bench.state.instances.contains_key(id)));
 
-        // A version without trial labels is rolled out directly.
+        // A version without rollout labels is deployed directly.
         bench.update(version(4, "two", &[label]));
         run(&mut bench);
         force(&mut bench, version(4, "three", &[]));
@@ -432,7 +432,7 @@ fn a_trial_ends_with_its_deployment_or_its_app() {
         run(&mut bench);
         assert!(bench.state.instances.is_empty() && bench.state.deployments.is_empty());
 
-        // The app is suspended with force: the trial ends.
+        // Suspending the app with force ends the rollout.
         let mut bench = running(4);
         bench.update(version(4, "two", &[label]));
         run(&mut bench);
@@ -465,7 +465,7 @@ fn the_stable_version_is_kept_up_while_another_is_tried() {
     assert_eq!(crowd(&bench), [2, 2, 0]);
     assert!(stable(&bench).contains(&failing) && !stable(&bench).contains(&killed));
     assert_eq!(phase(&bench), Some(Phase::Waiting));
-    // Never more than before, whoever requests them; none once the trial is over.
+    // Stable instances never exceed their earlier count, and none are added after promotion.
     let add = |name: &str| Command::AddStable {
         app_id: id(),
         ids: vec![InstanceId::compose(&id(), name)],
@@ -478,7 +478,7 @@ fn the_stable_version_is_kept_up_while_another_is_tried() {
     assert_eq!(bench.apply(elsewhere), Err(Rejection::AppUnknown(AppId::new("/b"))));
 }
 
-/// Each layer has its own trial, which begins when its turn comes.
+/// Each dependency layer has its own rollout, which begins when its step is reached.
 #[test]
 fn layers_are_tried_one_after_the_other() {
     let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
@@ -504,7 +504,7 @@ fn layers_are_tried_one_after_the_other() {
     bench.must(Command::Promote { id: trial.clone() });
     run(&mut bench);
     assert_eq!(phases(&bench), [(Phase::Proven, false), (Phase::Waiting, false)]);
-    // If the second layer is withdrawn, the first goes back too: both are one change.
+    // Withdrawing the second layer also rolls back the first, because both are one deployment.
     withdraw(&mut bench);
     run(&mut bench);
     assert!(bench.state.deployments.is_empty());
@@ -514,7 +514,7 @@ fn layers_are_tried_one_after_the_other() {
     }
 }
 
-/// Earlier snapshots have no data on trials.
+/// Snapshots from earlier versions have no rollout data.
 #[test]
 fn deployments_of_earlier_snapshots_are_read() {
     let mut bench = running(1);
@@ -537,7 +537,7 @@ fn deployments_of_earlier_snapshots_are_read() {
 #[test]
 fn the_way_back_is_kept_however_many_trials_follow_one_another() {
     let mut bench = running(1);
-    // No room beside the old version: none of its instances runs during the trials.
+    // With no over-capacity allowed, no old instance runs during the rollouts.
     for number in 0..APP_VERSIONS_MAX + 5 {
         let mut trial = version(1, &format!("trial {number}"), &[(LABEL_CANARY, "100%")]);
         trial.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };

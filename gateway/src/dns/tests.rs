@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 const AT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// `web` with so many tasks.
+/// Returns a DNS server that knows the app `web` with `tasks` tasks.
 fn dns(tasks: u8) -> Dns {
     let backend = |number: u8| Backend {
         task_id: TaskId::new(format!("web.instance-{number}")),
@@ -63,7 +63,7 @@ async fn names_of_the_cluster_are_answered_and_only_those_are_for_everybody() {
             (answers, more),
             "{name} {kind}"
         );
-        // Without an answer, clients learn how long to remember that.
+        // An empty response has an authority record that sets the negative caching time.
         let ours = code != Refused;
         assert_eq!(answer.authorities.len(), usize::from(ours && answers == 0), "{name} {kind}");
     }
@@ -123,12 +123,12 @@ fn other_machines_get_no_names_of_others() {
 }
 
 proptest! {
-    /// Bytes of any kind are answered with less than they could do harm with, or not at all.
+    /// Arbitrary input gets a response of bounded size, or none.
     #[test]
     fn any_bytes_are_borne(bytes in proptest::collection::vec(any::<u8>(), 0..600), kept in 0..60_usize) {
         let dns = dns(1);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        // Also a good question with a damaged end.
+        // Also try a valid query with a corrupted end.
         let good = question("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
         let damaged = [&good[..kept.min(good.len())], &bytes].concat();
         for bytes in [&bytes, &damaged] {

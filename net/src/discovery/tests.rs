@@ -11,7 +11,7 @@ const BOTH: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 7443
 /// A QUIC socket for IPv4 only.
 const IPV4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7443);
 
-/// Longer than probing and announcing take: turns a test that hangs into one that fails.
+/// Timeout that makes a hanging test fail. It is longer than probing and announcing take.
 const HANG: Duration = Duration::from_secs(20);
 
 fn skip(why: &str) {
@@ -19,7 +19,7 @@ fn skip(why: &str) {
     assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "skipped in CI: {why}");
 }
 
-/// A host's network card with an IPv4 and an IPv6 address.
+/// Commands that create a network interface with an IPv4 and an IPv6 address.
 const LAN: &[&str] = &[
     "link set lo up",
     "link add lan0 type veth peer name lan1",
@@ -83,7 +83,7 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
         let announced = one.announce(announcement("pi-7")).await.expect("announces");
         let found = tokio::time::timeout(HANG, async {
             loop {
-                // The first answer may hold only a link-local IPv6 address.
+                // The first response may contain only a link-local IPv6 address.
                 let found = browse.next().await.expect("discovery goes on");
                 if found.addresses.iter().any(SocketAddr::is_ipv4) {
                     return found;
@@ -149,7 +149,7 @@ fn candidates_are_heard_until_they_go_and_are_no_nodes() {
         }
         let mut said = one.said();
         let known = tokio::time::timeout(HANG, said.wait_for(Option::is_some)).await;
-        assert!(known.is_ok_and(|said| said.is_ok()), "it knows that it was said");
+        assert!(known.is_ok_and(|said| said.is_ok()), "the announcement is confirmed");
         drop(standing);
         let gone = tokio::time::timeout(HANG, async {
             while candidates.ahead_of(&later).is_some() {
@@ -159,7 +159,7 @@ fn candidates_are_heard_until_they_go_and_are_no_nodes() {
         gone.await.expect("gone in time");
         one.shutdown().await;
         two.shutdown().await;
-        assert!(nodes.next().await.is_none(), "it was no node");
+        assert!(nodes.next().await.is_none(), "a candidate is not a node");
     });
 }
 

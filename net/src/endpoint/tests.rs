@@ -84,7 +84,7 @@ async fn another_cluster_is_refused_by_both_sides() {
         Err(other) => panic!("refused otherwise: {other}"),
     }
 
-    // `accept` gives no refused link: the first one is that of the allowed node.
+    // `accept` never returns a rejected link, so the first link is that of the allowed node.
     let (friend, peer) = endpoint(&ours, NodeRole::Full);
     let (link, answered) =
         tokio::join!(friend.connect(addr(&master), Alpn::Raft, None), master.accept());
@@ -98,8 +98,8 @@ async fn roles_are_held_to_on_both_sides() {
     let (master, _) = endpoint(&ca, NodeRole::Master);
     let (agent, _) = endpoint(&ca, NodeRole::Agent);
     let (full, _) = endpoint(&ca, NodeRole::Full);
-    // Connecting side, answering side, protocol, and who refuses: `Some(true)` the connecting side,
-    // `Some(false)` the answering side.
+    // (client, server, protocol, rejecting side): `Some(true)` is the client and `Some(false)` the
+    // server.
     let cases = [
         (&agent, &master, Alpn::Agent, None),
         (&full, &master, Alpn::Agent, None),
@@ -119,7 +119,7 @@ async fn roles_are_held_to_on_both_sides() {
             }
             Some(true) => {
                 assert!(matches!(dialled, Err(EndpointError::Role { .. })), "{at}: {dialled:?}");
-                // The answering side accepts the link, which the other side then closes.
+                // The server accepts the link, which the client then closes.
                 to.accept().await;
             }
             Some(false) => {
@@ -244,7 +244,7 @@ async fn a_stalled_handshake_holds_up_nobody() {
     let mut first = [0; 2048];
     let (length, _) = wire.recv_from(&mut first).await.expect("the first word");
     wire.send_to(&first[..length], addr(&master)).await.expect("passed on");
-    // The master's answer proves that this handshake has begun.
+    // The master's response proves that this handshake has begun.
     wire.recv_from(&mut first).await.expect("the answer, not passed on");
 
     agent.connect(addr(&master), Alpn::Agent, None).await.expect("connects");
@@ -258,8 +258,8 @@ fn certified(ca: &ClusterCa, key: &NodeKey) -> Identity {
     Identity::new(key.clone(), certificate, ca.certificate().to_vec()).expect("fits")
 }
 
-/// A node that was off while the CA was replaced still finds its masters, and trusts only those.
-/// They trust the node while they know the earlier CA, and give it a new certificate.
+/// A node that was off while the CA was replaced still trusts its pinned masters, and no others.
+/// They trust the node as long as they know the previous CA, and issue it a new certificate.
 #[tokio::test]
 async fn a_master_is_believed_by_its_key_after_the_ca_was_replaced() {
     let (old, new) = (ClusterCa::mint("c1").expect("mints"), ClusterCa::mint("c1").expect("mints"));
@@ -313,14 +313,14 @@ async fn the_links_of_a_killed_process_end_when_it_is_back() {
     let at = addr(&first);
     let (agent, _) = endpoint(&ca, NodeRole::Agent);
     let link = agent.connect(at, Alpn::Agent, None).await.expect("connects");
-    // Its tasks end without closing links, as after a signal that cannot be caught.
+    // Drop the endpoint's tasks without closing its links, as SIGKILL would.
     let over = std::thread::spawn(move || life.shutdown_timeout(Duration::from_secs(10)));
     over.join().expect("is over");
     drop(first);
     let again = Endpoint::bind_with(at, Some(identity), options).expect("binds again");
     let (mut send, _receive) = link.connection.open_bi().await.expect("nothing is known yet");
     write_frame(&mut send, &"anyone there?".to_string()).await.expect("is queued");
-    // With a long silence the reason would be a timeout.
+    // Without a stateless reset, the link would close with a timeout.
     assert_eq!(link.connection.closed().await, ConnectionError::Reset);
     assert!(agent.connect(addr(&again), Alpn::Agent, None).await.is_ok());
 }

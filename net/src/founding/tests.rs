@@ -21,13 +21,13 @@ fn a_founding_file_survives_its_text() {
     assert_eq!(read.ca.certificate(), made.ca.certificate());
     assert_eq!(read.ca.private_key(), made.ca.private_key());
     assert!(read.token == made.token && read.cluster_id.len() == 36);
-    // With the line ends of an editor on a PC.
+    // Windows line endings are accepted.
     parsed(&written.replace('\n', "\r\n")).expect("whole");
     let other = FoundingFile::mint("home").expect("mints");
     assert!(other.cluster_id != made.cluster_id && other.token != made.token);
 }
 
-/// Files in this format must be readable for ever: people keep them on cards.
+/// This format must stay readable, because users keep bootstrap files on SD cards.
 #[test]
 fn the_format_stays() {
     let golden = include_str!("golden.founding");
@@ -46,10 +46,10 @@ fn what_is_wrong_is_named_with_the_file_and_the_fix() {
     };
     let (key, name) = (line(&good, "key"), line(&good, "name"));
     let cases = [
-        (String::new(), "no founding file"),
-        ("BRAMBLE-1-ab-cd".into(), "no founding file"),
-        (good.replace("version 1", "version 2"), "version 2; this bramble understands version 1"),
-        (good[..good.len() / 2].into(), "damaged: it has no"),
+        (String::new(), "is not a bootstrap file"),
+        ("BRAMBLE-1-ab-cd".into(), "is not a bootstrap file"),
+        (good.replace("version 1", "version 2"), "version 2, but this bramble supports only version 1"),
+        (good[..good.len() / 2].into(), "corrupt: it has no"),
         (good[..good.len() - 9].into(), "checksum does not match"),
         (good.replace(&key, &line(&other, "key")), "checksum does not match"),
         (good.replace(&name, "name: work"), "checksum does not match"),
@@ -58,12 +58,12 @@ fn what_is_wrong_is_named_with_the_file_and_the_fix() {
     for (text, want) in cases {
         let said = parsed(&text).err().expect(want).to_string();
         assert!(said.contains(want) && said.contains("/boot/f"), "{want}: {said}");
-        assert!(said.contains("copy it again") || said.contains("upgrade"), "{said}");
+        assert!(said.contains("copy it again") || said.contains("Upgrade bramble"), "{said}");
     }
     let mut bytes = good.into_bytes();
     bytes[200] = 0xff;
     let said = FoundingFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
-    assert!(said.contains("no text"), "{said}");
+    assert!(said.contains("not valid UTF-8"), "{said}");
     let said = FoundingFile::read(Path::new("/nowhere/f")).err().expect("none").to_string();
     assert!(said.contains("/nowhere/f"), "{said}");
 }
@@ -74,7 +74,7 @@ fn parts_of_two_clusters_found_nothing() {
         (FoundingFile::mint("a").expect("mints"), FoundingFile::mint("a").expect("mints"));
     let mixed = FoundingFile { token: other.token, ..one };
     let said = parsed(&text(&mixed)).err().expect("refused").to_string();
-    assert!(said.contains("do not belong together"), "{said}");
+    assert!(said.contains("fields are inconsistent"), "{said}");
 }
 
 #[test]

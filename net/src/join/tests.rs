@@ -3,7 +3,7 @@ use crate::authority::ClusterCa;
 use crate::identity::Identity;
 use std::sync::Mutex;
 
-/// Admits machines that know the secret, and records all requests.
+/// Admits hosts that know the secret, and records all requests.
 struct Cluster {
     ca: ClusterCa,
     token: JoinToken,
@@ -96,7 +96,7 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
     let long = "x".repeat(64);
     for (token, name, reason) in [
         (&stale, "pi-7", "not this cluster's"),
-        (&cluster.token, "", "1 to 63 bytes, not 0"),
+        (&cluster.token, "", "1 to 63 bytes long, not 0"),
         (&cluster.token, long.as_str(), "not 64"),
         (&cluster.token, "pi 7\n", "not ' '"),
     ] {
@@ -109,8 +109,8 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
     }
 }
 
-/// A node of another cluster, and one that sends our CA's certificate without being certified by
-/// it, get no link, and so no secret.
+/// The joining node never connects, and so never sends its secret, to a node of another cluster or
+/// to one that presents our CA certificate without being certified by it.
 #[tokio::test]
 async fn nothing_is_said_to_another_cluster() {
     let (cluster, honest, honest_addr) = cluster();
@@ -174,7 +174,7 @@ async fn a_proof_of_another_session_or_key_is_refused() {
         };
         let (reply, ()) = tokio::join!(ask, answer_next(&endpoint, &cluster));
         match reply {
-            JoinReply::Refused { reason } => assert!(reason.contains("proof"), "{reason}"),
+            JoinReply::Refused { reason } => assert!(reason.contains("signature of the node's key is invalid"), "{reason}"),
             other => panic!("{other:?} (forged: {forged})"),
         }
     }

@@ -23,7 +23,7 @@ impl Side {
         self.endpoint.local_addr().expect("bound")
     }
 
-    /// Answer every call with twice its number.
+    /// Responds to every call with twice its number.
     fn answer(&self) {
         let endpoint = self.endpoint.clone();
         tokio::spawn(async move {

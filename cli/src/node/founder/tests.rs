@@ -67,23 +67,25 @@ fn a_node_with_nothing_founds_only_with_a_file() {
     assert_eq!(may_found(place.prepared(true), &place), Some((true, false)));
 }
 
-/// After a power cut at any point, the node continues to found or to join, and never forgets which.
+/// After a power cut at any point, the node resumes either the bootstrap or the join, whichever was
+/// in progress.
 #[test]
 fn a_founding_that_was_cut_off_goes_on() {
-    // Between writing the mark and the authority.
+    // Interrupted between writing the marker and writing the CA.
     let place = Place::new();
     place.begin();
     place.remove("master/ca.key");
     assert_eq!(may_found(place.prepared(true), &place), Some((true, false)));
     let founder = place.prepared(false).expect("it knows the token");
     assert!(!founder.can_found && founder.token == place.made.token);
-    // Before the certificate, with and without the file: its content is in the data directory now.
+    // Interrupted before the certificate was written. The bootstrap file is no longer needed,
+    // because its content is in the data directory.
     let place = Place::new();
     place.begin();
     for with_file in [true, false] {
         assert_eq!(may_found(place.prepared(with_file), &place), Some((true, false)));
     }
-    // The cluster is founded, but perhaps no other node has noticed.
+    // The cluster is bootstrapped, but perhaps no other node has noticed.
     Keys::load_or_make(&place.data(), NodeRole::Full).expect("founds");
     for with_file in [true, false] {
         assert_eq!(may_found(place.prepared(with_file), &place), Some((true, true)));
@@ -102,11 +104,11 @@ fn giving_up_that_was_cut_off_goes_on() {
     let place = Place::new();
     place.begin();
     Keys::load_or_make(&place.data(), NodeRole::Full).expect("founds");
-    // Interrupted before the new certificate was written: it must join, and not use its own
-    // authority.
+    // Interrupted before the new certificate was written: the node must join instead of using its
+    // own CA.
     place.remove("master/ca.key");
     assert_eq!(may_found(place.prepared(false), &place), Some((false, false)));
-    // Interrupted before the mark was removed: it has joined.
+    // Interrupted before the marker was removed: the node has joined.
     place.remove("master/join-token");
     assert!(place.prepared(false).is_none());
     assert!(!place.data().join("master/provisional").exists());
@@ -118,7 +120,7 @@ fn keys_of_another_founding_are_not_overwritten() {
     Keys::load_or_make(&place.data(), NodeRole::Full).expect("founds without a file");
     place.remove("identity/node.crt");
     let refused = prepare(&place.config(true), NodeRole::Full).err().expect("refused");
-    assert!(refused.to_string().contains("leave out --founding"), "{refused}");
+    assert!(refused.to_string().contains("Omit --founding"), "{refused}");
 }
 
 #[test]

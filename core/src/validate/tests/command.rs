@@ -51,7 +51,7 @@ fn what_runs_is_checked() {
         (
             with(app(), |a| drop(a.secrets.insert("s".into(), "a/../b".into()))),
             "/secrets/s/source",
-            "must name a secret",
+            "must be a secret name",
         ),
         (fetch("", None), "/fetch(0)/uri", "URI has invalid syntax."),
         (fetch("http://a b", None), "/fetch(0)/uri", "URI has invalid syntax."),
@@ -257,7 +257,7 @@ fn containers_and_volumes_are_checked() {
     ]);
 }
 
-/// Disk types that no agent lends are refused, and their other errors are reported too.
+/// Unsupported disk types are rejected, and their other errors are reported too.
 #[test]
 fn volumes_of_other_disks_are_refused() {
     let other = |disk: &str, most: Option<u64>, rules: Vec<Constraint>| {

@@ -1,4 +1,4 @@
-//! A valid app, invalid changes of it, and tests that concern all rules.
+//! Shared fixtures, and tests that cover all validation rules.
 
 mod command;
 mod connections;
@@ -252,7 +252,7 @@ fn sound_apps_break_no_rule() {
     }
 }
 
-/// Every app in `cases` breaks exactly one rule, at exactly this path.
+/// Asserts that every app in `cases` violates exactly one rule, at the given path.
 fn assert_breaks(cases: Vec<(App, &str, &str)>) {
     for (app, path, message) in cases {
         let found = validate(&app);

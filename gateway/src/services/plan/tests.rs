@@ -16,7 +16,7 @@ fn machine() -> Machine {
     }
 }
 
-/// A service with one port, and a task with the port `.1` at each of these machines.
+/// Returns a service with one port, and a task at each (address, port).
 fn service(port: ServicePort, tasks: &[([u8; 4], u16)]) -> Service {
     let backend = |(ip, port): &([u8; 4], u16)| Backend {
         task_id: TaskId::new(format!("t.{port}")),
@@ -54,7 +54,8 @@ fn a_port_leads_to_tasks_and_to_nothing_else_of_this_machine() {
         ([127, 0, 0, 1], 31_002),
     ];
     let found = plan(vec![service(tcp(80), &tasks)], &machine(), &Seen::default());
-    // A container is reached at its own address; 8080 is no task's port, and loopback is every machine's own.
+    // A container is reached at its own address. Port 8080 belongs to no task, and a loopback
+    // address differs per host.
     let want = ["10.0.0.2:31005", "10.228.0.2:80", "10.0.0.1:31002"].map(String::from);
     assert_eq!(servers(&found, 80), Some(want.to_vec()));
 
@@ -74,7 +75,7 @@ fn ports_of_the_machine_stay_its_own() {
         assert_eq!(servers(&plan, port).is_some(), answers, "{port}");
         assert_eq!(plan.occupied.contains(&port), !answers, "{port}");
     }
-    // The app's own task has the port here: nothing is in its way.
+    // The app's own task holds the port on this node, so there is no conflict.
     let own = of(8000, &[(HERE, 8000)]);
     assert!(servers(&own, 8000).is_none() && own.occupied.is_empty());
     let off = Machine { services: None, ..machine() };

@@ -1,4 +1,4 @@
-//! Tests that written pods can be read again, and that errors are reported.
+//! Tests of pod serialization round trips and parse errors.
 
 use super::super::error::FieldError;
 use super::super::parse::pod_update;
