@@ -1,4 +1,4 @@
-//! Tests of second lives of a node.
+//! Tests that distinguish a restarted node from a clone with the same key.
 
 use super::*;
 use bramble_core::model::NodeRole;
@@ -27,7 +27,7 @@ impl Lab {
         endpoint(&self.ca, self.key.clone())
     }
 
-    /// Both ends of a new link to the master: the node's and the master's.
+    /// Connects to the master and returns the node's end and the master's end.
     async fn link(&self, from: &Endpoint) -> (Connection, Connection) {
         let at = self.master.local_addr().unwrap();
         let (dialled, answered) =
@@ -69,7 +69,8 @@ async fn a_restart_is_no_clone() {
     let process = lab.process();
     let (_dialled, one) = lab.link(&process).await;
     assert!(callers.is_the_one(&lab.node(), 1, &one).await);
-    // From the same port, as after a kill: the earlier link still seems to be open.
+    // The node reconnects from the same port, as after a kill, while the old connection still
+    // appears open.
     let (_again, two) = lab.link(&process).await;
     assert!(callers.is_the_one(&lab.node(), 2, &two).await);
     assert!(callers.is_the_one(&lab.node(), 0, &two).await, "one that tells no life");

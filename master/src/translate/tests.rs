@@ -1,4 +1,4 @@
-//! What people paste, and the apps that it becomes.
+//! Tests of translating `docker run` commands and Compose files into apps.
 
 mod compose;
 mod files;
@@ -7,7 +7,7 @@ mod run;
 use crate::translate::{FormError, Translation};
 use serde_json::{Value, json};
 
-/// An app with what all have in common. `more` replaces and adds keys; in `container`, too.
+/// Builds an app with the common defaults. `more` is merged in recursively.
 fn app(id: &str, image: &str, more: Value) -> Value {
     let mut app = json!({
         "id": id,
@@ -34,7 +34,7 @@ fn lay(under: &mut Value, over: Value) {
     }
 }
 
-/// Published ports, and what follows from fixed ones.
+/// Builds the port mappings, and the upgrade strategy that fixed host ports imply.
 fn published(ports: &[(u16, u16)]) -> Value {
     let door = |(inside, host): &(u16, u16)| {
         let host = *host;
@@ -46,7 +46,7 @@ fn published(ports: &[(u16, u16)]) -> Value {
     })
 }
 
-/// Both together.
+/// Merges `second` into `first`.
 fn with(mut first: Value, second: Value) -> Value {
     lay(&mut first, second);
     first
@@ -62,7 +62,7 @@ fn kept(path: &str) -> Value {
     json!({ "containerPath": path, "persistent": { "size": 1024 } })
 }
 
-/// That some note has all of these words.
+/// Asserts that one note contains all of `words`.
 fn noted(done: &Translation, words: &[&str]) {
     let fits = |note: &String| words.iter().all(|word| note.contains(word));
     assert!(done.notes.iter().any(fits), "{words:?} in {:#?}", done.notes);

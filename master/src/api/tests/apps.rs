@@ -1,4 +1,4 @@
-//! `/v2/apps` from create to delete, and the golden replies byte for byte.
+//! Tests of `/v2/apps` from creation to deletion, including byte-exact golden responses.
 
 use crate::api::testing::Node;
 use crate::api::testing::state;
@@ -13,7 +13,7 @@ const HELLO_REPLY: &str = r#"{"id":"/hello","cmd":"echo hello world; sleep 30","
 const NGINX: &str = r#"{"container":{"type":"DOCKER","docker":{"image":"feuyeux/nginx","network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":0,"servicePort":80,"protocol":"tcp"}]}},"id":"nginx","instances":1,"cpus":0.25,"mem":256,"uris":[]}"#;
 const NGINX_REPLY: &str = r#"{"id":"/nginx","cmd":null,"args":null,"user":null,"env":{},"instances":1,"cpus":0.25,"mem":256.0,"disk":0.0,"executor":"","constraints":[],"uris":[],"storeUrls":[],"ports":[],"requirePorts":false,"backoffSeconds":1,"backoffFactor":1.15,"container":{"type":"DOCKER","volumes":[],"docker":{"image":"feuyeux/nginx","network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":0,"servicePort":80,"protocol":"tcp"}],"privileged":false,"parameters":{}}},"healthChecks":[],"dependencies":[],"upgradeStrategy":{"minimumHealthCapacity":1.0},"version":"VERSION"}"#;
 
-/// The bytes of the answer, from the status line on.
+/// Posts an app and returns the raw HTTP response, including the status line.
 async fn raw(node: &Node, body: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
     let request = format!(
@@ -27,7 +27,7 @@ async fn raw(node: &Node, body: &str) -> String {
     answer
 }
 
-/// The app's version in an answer.
+/// Returns the app version in a response.
 fn version_in(answer: &str) -> &str {
     let (_, rest) = answer.rsplit_once(r#""version":""#).unwrap();
     &rest[..24]
@@ -52,7 +52,7 @@ async fn the_golden_requests_get_the_golden_replies() {
         let named = lines.iter().find_map(|l| l.strip_prefix("Marathon-Deployment-Id: "));
         assert_eq!(named.map(str::len), Some(36), "{head}");
     }
-    // What was stored is the same version, now in the canonical form with its service port.
+    // The stored app has the same version, in canonical form and with its service port.
     let app = node.get("/v2/apps/hello").await.json();
     assert_eq!(app["app"]["portDefinitions"][0]["port"], 10_000);
     assert_eq!(app["app"]["networks"], json!([{ "mode": "host" }]));

@@ -1,4 +1,4 @@
-//! Draining an agent: requested twice, shown everywhere, ended.
+//! Tests of starting, inspecting and cancelling an agent drain.
 
 use crate::api::testing::Node;
 use crate::api::testing::agent::Agents;
@@ -49,14 +49,14 @@ async fn an_agent_is_drained_and_opened_again() {
         assert_eq!((&view["agentId"], &view["host"]), (&json!(AGENT), &json!("node1")));
         assert_eq!(view["state"], "draining");
         assert!(view["since"].as_str().is_some_and(|since| since.ends_with('Z')), "{view}");
-        let alone = (false, "stays, because there is no other agent");
+        let alone = (false, "cannot migrate: there is no other agent");
         assert_eq!(messages(&view), [alone, alone]);
         assert_eq!(view["tasks"][1]["app"], "/p");
     }
     assert_eq!(node.get("/v1/bramble/agents/node1").await.json()["drain"], "draining");
     assert_eq!(node.get("/v1/bramble/status").await.json()["agents"][0]["drain"], "draining");
     let why = node.get("/v1/bramble/why/a").await.json();
-    let words = "moves when it finds another place: its agent is drained";
+    let words = "will move when another node is available: its agent is drained";
     assert_eq!(why["progress"][0][1], words);
 
     node.edit(|all| {
@@ -64,20 +64,20 @@ async fn an_agent_is_drained_and_opened_again() {
     });
     let view = node.get(PATH).await.json();
     let said = messages(&view)[1];
-    let short = "stays, because no other agent takes it: node2: cpus: needs 1, 0.05 free";
+    let short = "cannot migrate: no other agent can run it: node2: cpus: needs 1, 0.05 free";
     assert!(!said.0 && said.1.starts_with(short), "{said:?}");
     node.edit(|all| {
         let big = Resources { cpus_milli: 4000, ..other().total };
         let ports = vec![PortRange { begin: 31000, end: 32000 }];
         all.agents.insert(AgentId::new("agent-2"), Agent { total: big, ports, ..other() });
     });
-    let goes = (true, "goes as soon as its app can spare it");
+    let goes = (true, "will migrate as soon as its app can spare it");
     assert_eq!(messages(&node.get(PATH).await.json()), [goes, goes]);
-    // The answer names the deployment for which the task waits.
+    // The response names the deployment that blocks the migration.
     let change = json!({ "cmd": "sleep 200" }).to_string();
     let answer = node.ask("PUT", "/v2/apps/a", &change).await.json();
     let deployment = answer["deploymentId"].as_str().expect("an id").to_string();
-    let held = format!("goes once deployment {deployment} has ended");
+    let held = format!("will migrate after deployment {deployment} finishes");
     assert_eq!(messages(&node.get(PATH).await.json()), [(false, held.as_str()), goes]);
 
     node.edit(|all| all.instances.clear());
@@ -104,7 +104,7 @@ async fn what_cannot_be_drained_is_refused() {
         assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
     }
     assert!(node.memory.commands.lock().unwrap().is_empty());
-    // The start of an id that two agents share drains neither of them.
+    // An ambiguous id prefix drains neither agent.
     node.edit(|all| {
         all.agents.insert(AgentId::new("agent-2"), other());
     });
@@ -129,8 +129,8 @@ async fn data_stays_and_says_so() {
     });
     let view = node.ask("POST", PATH, "").await.json();
     let said = messages(&view)[1];
-    assert_eq!(said, (false, "stays, because its data is there: its app has a persistent volume"));
+    assert_eq!(said, (false, "cannot migrate: its app has a persistent volume on this node"));
     let why = node.get("/v1/bramble/why/p").await.json();
-    let words = "stays, because its data is there, although its agent is drained";
+    let words = "cannot move because its data is on this node, although its agent is drained";
     assert_eq!(why["progress"][0][1], words);
 }

@@ -1,4 +1,4 @@
-//! What the API refuses before any handler runs: methods, formats, sizes, clients; and its
+//! Tests of the checks that run before any handler (method, media type, size, origin), and of
 //! shutdown.
 
 use crate::api::limits::{BODY_BYTES_MAX, REQUESTS_MAX};
@@ -37,7 +37,7 @@ async fn paths_methods_and_forms_that_are_none() {
             "/v2/apps/a",
             &[("Origin", "http://evil.example")],
             403,
-            "a page of http://evil.example may not change this cluster",
+            "cross-origin changes from http://evil.example are not allowed",
         ),
     ];
     for (method, path, headers, status, message) in rows {
@@ -90,7 +90,7 @@ async fn what_is_allowed_is_told_and_true() {
 async fn the_whole_api_answers_on_the_local_socket() {
     let node = Node::start().await;
     let mut client = node.unix().await;
-    // No browser header blocks the local socket: its file mode proves the right to use it.
+    // Origin checks do not apply to the local socket, because its file mode controls access.
     let headers = [("Content-Type", "application/json"), ("Origin", "http://evil.example")];
     let body = r#"{"id":"a","cmd":"sleep 1"}"#;
     let made = client.ask("POST", "/v2/apps", &headers, body).await;
@@ -103,8 +103,8 @@ async fn the_whole_api_answers_on_the_local_socket() {
 async fn a_body_of_100_mb_is_refused_and_the_client_hears_it() {
     let node = Node::start().await;
     let message =
-        format!(r#"{{"message":"the request body is over the limit of {BODY_BYTES_MAX} bytes"}}"#);
-    // With its length, without it (chunked), and with `Expect` before the body is sent.
+        format!(r#"{{"message":"the request body exceeds the limit of {BODY_BYTES_MAX} bytes"}}"#);
+    // The body is sent with Content-Length, then chunked, then announced with `Expect`.
     let length = (100 << 20).to_string();
     let announced = [("Content-Length", length.as_str())];
     for headers in [&announced[..], &[]] {
@@ -140,7 +140,7 @@ async fn too_many_requests_at_once_are_sent_away() {
     let all_in = node.memory.arrived.acquire_many(REQUESTS_MAX as u32).await.unwrap();
     let refused = node.get("/ping").await;
     assert_eq!((refused.status, refused.header("retry-after")), (503, "1"));
-    assert_eq!(refused.text, r#"{"message":"too many requests at once; try again"}"#);
+    assert_eq!(refused.text, r#"{"message":"too many concurrent requests. Try again"}"#);
     drop(all_in);
     node.memory.gate.add_permits(REQUESTS_MAX);
     for request in waiting {

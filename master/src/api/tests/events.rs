@@ -32,7 +32,7 @@ impl Reader {
         Reader { body: answer.into_body(), _client: client, text: String::new() }
     }
 
-    /// Type and data of the next frame; also checks its form.
+    /// Returns the type and data of the next frame, and checks its format.
     async fn frame(&mut self) -> (String, Value) {
         let frame = loop {
             if let Some((frame, rest)) = self.text.split_once("\r\n\r\n") {
@@ -113,7 +113,8 @@ async fn a_creation_is_told_in_order() {
     assert!(info["plan"]["original"]["apps"].as_array().unwrap().is_empty());
     assert_eq!(info["plan"]["target"]["apps"][0]["id"], "/g/web");
     assert_eq!(info["currentStep"]["actions"][0]["action"], "StartApplication");
-    // A refused change gives an event too; requests for many apps or none post nothing.
+    // A rejected change also emits an event. Requests for many apps or none emit no
+    // `api_post_event`.
     assert_eq!(node.ask("POST", "/v2/apps", WEB).await.status, 409);
     let (kind, failed) = reader.frame().await;
     assert_eq!((kind.as_str(), &failed["groupId"]), ("group_change_failed", &"/g".into()));
@@ -154,7 +155,7 @@ async fn silence_is_broken_by_empty_lines() {
     let mut reader = Reader::open(&node, "").await;
     assert_eq!(reader.frame().await.0, "event_stream_attached");
     tokio::time::pause();
-    // The wait for the first one began before the test stopped the clock.
+    // The first keepalive timer started before the test paused the clock.
     reader.more().await;
     let begun = tokio::time::Instant::now();
     for _ in 0..2 {
@@ -175,7 +176,7 @@ async fn a_client_that_does_not_read_is_cut_off() {
     while node.hub.listeners() < 2 {
         tokio::task::yield_now().await;
     }
-    // The kernel decides how much the sockets hold besides the events in the queue.
+    // The socket buffers hold a kernel-dependent amount in addition to the event queue.
     while node.hub.listeners() == 2 {
         node.hub.publish(EventBody::GroupChangeFailed {
             group_id: "/".into(),

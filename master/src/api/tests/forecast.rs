@@ -1,4 +1,4 @@
-//! Dry runs and `why`: answers that change nothing.
+//! Tests of dry runs and `why`, neither of which changes the state.
 
 use crate::api::testing::Node;
 use crate::api::testing::state::{self, AGENT};

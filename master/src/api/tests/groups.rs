@@ -1,4 +1,4 @@
-//! `/v2/groups`, row by row.
+//! Tests of `/v2/groups`.
 
 use crate::api::testing::Node;
 use crate::api::testing::client::Answer;
@@ -22,7 +22,7 @@ async fn app_ids(node: &Node) -> Vec<String> {
     all["apps"].as_array().unwrap().iter().map(|a| a["id"].as_str().unwrap().into()).collect()
 }
 
-/// Remove deployments: they would lock the apps of the next request, and no loop ends them here.
+/// Removes all deployments. No deployer runs in these tests, so they would lock the apps forever.
 fn settle(node: &Node) {
     node.edit(|state| state.deployments.clear());
 }
@@ -192,7 +192,7 @@ async fn every_mistake_is_named_at_its_place() {
         });
         assert!(named, "{body}: {details}");
     }
-    // Only cycles are found by the state machine; other errors are found before.
+    // Only cycles reach the state machine; the other errors are caught by validation.
     assert_eq!(node.memory.commands.lock().unwrap().len(), before + 3);
     assert_eq!(app_ids(&node).await, ["/g/a"], "nothing of them was done");
 }
@@ -345,7 +345,7 @@ async fn definitions_of_others_deploy() {
         let answer = node.ask(method, path, body).await;
         assert_eq!(answer.status, status, "{}", answer.text);
         assert_eq!(app_ids(&node).await, ids);
-        // The same request again changes nothing, so the deployment under way does not matter.
+        // Repeating the request changes nothing, so the running deployment does not block it.
         let repeat = if method == "POST" { "PUT" } else { method };
         let again = node.ask(repeat, path, body).await;
         assert_eq!(again.status, 200, "{}", again.text);
@@ -385,7 +385,7 @@ async fn a_group_in_the_body_is_one_below_the_path() {
     assert_eq!(app_ids(&node).await, [""; 0]);
 }
 
-/// curl labels posted data as a form, and Marathon's endpoints for groups accept that.
+/// curl sends data with a form content type by default, and Marathon's group endpoints accept it.
 #[tokio::test]
 async fn groups_are_taken_whatever_they_are_called() {
     let node = node_with(json!({"id": "/g", "apps": [app("a")]})).await;

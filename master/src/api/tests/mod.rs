@@ -1,4 +1,5 @@
-//! The API over real sockets: every endpoint's row, the golden replies, access, limits, streams.
+//! Tests of the API over real sockets: endpoints, golden responses, access control, limits and
+//! streams.
 
 mod apps;
 mod drain;

@@ -1,4 +1,4 @@
-//! `/v2/pods`, row by row, and that pods are not shown as apps, or apps as pods.
+//! Tests of `/v2/pods`, and of the separation between pods and apps.
 
 use crate::api::testing::Node;
 use crate::api::testing::client::Answer;
@@ -30,7 +30,7 @@ async fn post(node: &Node, body: &Value) -> Answer {
     node.ask("POST", "/v2/pods", &body.to_string()).await
 }
 
-/// Remove deployments: they would lock the pods of the next request, and no loop ends them here.
+/// Removes all deployments. No deployer runs in these tests, so they would lock the pods forever.
 fn settle(node: &Node) {
     node.edit(|state| state.deployments.clear());
 }
@@ -48,7 +48,7 @@ impl IdSource for Counter {
     }
 }
 
-/// Place every wanted instance of a pod on the agent, with port 31000.
+/// Places every desired pod instance on the agent, with port 31000.
 async fn place(node: &Node) -> Vec<InstanceId> {
     settle(node);
     node.edit(state::add_agent);
@@ -68,7 +68,7 @@ async fn place(node: &Node) -> Vec<InstanceId> {
     ids
 }
 
-/// Let an agent report the status of a pod's containers.
+/// Records an agent's status update for the containers of a pod.
 async fn report(node: &Node, id: &InstanceId, healthy: Option<bool>, states: [TaskState; 2]) {
     let task = node.store.read(|state| state.instances[id].task.clone().unwrap());
     let container = |(name, state, healthy): (&str, TaskState, Option<bool>)| ContainerStatus {
@@ -341,7 +341,7 @@ async fn everything_wrong_is_named_at_once() {
     wrong["scheduling"] = json!({"upgrade": {"minimumHealthCapacity": 2}});
     let answer = post(&node, &wrong).await;
     assert_eq!(answer.status, 422);
-    // Ids are checked first: with a wrong one nothing else can be checked.
+    // The id is checked first, because the other checks depend on it.
     assert_eq!(answer.json()["details"][0]["path"], "/id");
     wrong["id"] = json!("pair");
     let answer = post(&node, &wrong).await.json();

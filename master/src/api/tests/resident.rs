@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 const DB: &str = r#"{"id":"/db","cmd":"sleep 1000","instances":2,"cpus":0.1,"mem":16,"container":
     {"type":"MESOS","volumes":[{"containerPath":"data","mode":"RW","persistent":{"size":10}}]}}"#;
 
-/// The app with one instance that runs and one that is parked.
+/// Starts a node with the app, with one running and one stopped instance.
 async fn node() -> Node {
     node_with(Agents::default()).await
 }
@@ -70,7 +70,7 @@ async fn a_kill_keeps_the_volumes_and_a_wipe_does_not() {
     assert_eq!(given_up(&node), 0);
     let wiped = node.ask("DELETE", "/v2/apps/db/tasks?wipe=true", "").await;
     assert_eq!(wiped.json()["tasks"].as_array().map(Vec::len), Some(1));
-    // The running instance is removed once its task has ended.
+    // The running instance is removed once its task has exited.
     assert_eq!((goals(&node), given_up(&node)), (vec![Goal::Decommissioned], 1));
     let both = node.ask("DELETE", "/v2/apps/db/tasks?wipe=true&scale=true", "").await;
     assert_eq!(both.status, 400);
@@ -132,7 +132,7 @@ async fn what_is_reserved_may_not_change() {
     assert_eq!(fine.status, 200, "{}", fine.text);
 }
 
-/// The change as a complete definition, because groups contain complete definitions.
+/// Applies `change` to the full definition, because groups only accept full definitions.
 fn whole(change: &Value) -> Value {
     let mut app: Value = serde_json::from_str(DB).unwrap();
     for (key, value) in change.as_object().unwrap() {
@@ -199,7 +199,7 @@ async fn volumes_are_listed_and_given_up_by_name() {
         assert_eq!(answer.status, status, "{id}: {}", answer.text);
     }
     let unknown = node.ask("DELETE", "/v1/bramble/volumes/x", "").await;
-    assert_eq!((unknown.status, unknown.text.contains("there is no volume 'x'")), (404, true));
+    assert_eq!((unknown.status, unknown.text.contains("volume 'x' does not exist")), (404, true));
     let gone = ["db#data#2 - node1 givenUp 10485760 0", "old#data#9 - node1 givenUp 0 7"];
     assert_eq!(rows(&node).await, [one, gone[0], gone[1]]);
     assert_eq!((goals(&node), given_up(&node)), (vec![Goal::Running], 2));

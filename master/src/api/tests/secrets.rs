@@ -1,5 +1,4 @@
-//! Secrets over the API: which values are accepted, the answers, and that no answer contains a
-//! value.
+//! Tests of the secrets API: accepted values, responses, and that no response contains a value.
 
 use crate::api::testing::{Node, state};
 use crate::findings::QueueEntry;
@@ -64,16 +63,16 @@ async fn what_is_no_secret_is_refused_without_repeating_it() {
     let node = Node::start().await;
     let rows: [(&str, &str, Vec<u8>, u16, &str); 8] = [
         ("a", "", vec![], 422, "empty"),
-        ("a", "application/json", format!("\"{VALUE}\"").into(), 422, "send {"),
-        ("a", "application/json", format!("{{\"value\":\"{VALUE}\"").into(), 422, "send {"),
+        ("a", "application/json", format!("\"{VALUE}\"").into(), 422, "expected {"),
+        ("a", "application/json", format!("{{\"value\":\"{VALUE}\"").into(), 422, "expected {"),
         (
             "a",
             "application/json",
             json!({ "value": VALUE, "x": 1 }).to_string().into(),
             422,
-            "send",
+            "expected {",
         ),
-        ("a", "application/json", json!({ "value": [VALUE] }).to_string().into(), 422, "send {"),
+        ("a", "application/json", json!({ "value": [VALUE] }).to_string().into(), 422, "expected {"),
         ("a", "", vec![b'x'; SECRET_BYTES_MAX + 1], 413, "65536 bytes"),
         ("a%20b", "", VALUE.into(), 422, "letters, digits"),
         ("..", "", VALUE.into(), 422, "letters, digits"),

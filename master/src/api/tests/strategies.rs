@@ -1,4 +1,5 @@
-//! Versions on trial through the API: what is shown, the requests that end them, what is refused.
+//! Tests of canary and blue/green deployments over the API: status, promotion, withdrawal and
+//! validation.
 
 use crate::api::testing::Node;
 use crate::api::testing::client::Answer;
@@ -41,7 +42,7 @@ async fn settle(node: &Node) {
     }
 }
 
-/// A node on which `/a` runs twice, and a new version of it on trial.
+/// Starts a node with two instances of `/a`, and deploys a new version with `labels`.
 async fn on_trial(labels: Value) -> (Node, String) {
     let node = Node::start().await;
     node.edit(|all| {
@@ -87,7 +88,7 @@ async fn a_canary_is_shown_and_promoted() {
     assert_eq!(set(&app["old"]), (Some(2), Some(2), Some(2), Some(true)));
     assert_eq!(set(&app["new"]), (Some(1), Some(1), Some(1), Some(true)));
     assert_eq!(app.get("deadline"), None, "{app}");
-    // Marathon's own list of deployments shows nothing of trials.
+    // Marathon's own deployment list has no rollout fields.
     let plain = node.get("/v2/deployments").await.json();
     let mut keys: Vec<&String> = plain[0].as_object().unwrap().keys().collect();
     keys.sort();
@@ -138,13 +139,13 @@ async fn what_is_withdrawn_is_told_with_its_reason() {
     assert_eq!((&all[0]["id"], &all[0]["waiting"]), (&json!(back), &json!(false)));
     let reason = "The deployment was withdrawn";
     assert_eq!(all[0]["undoes"], json!({ "deploymentId": id, "reason": reason }));
-    // The new deployment is not a trial itself.
+    // The rollback is not a canary deployment itself.
     let refused = word(&node, &back, "withdraw").await;
     assert_eq!(refused.status, 409, "{}", refused.text);
-    assert!(refused.text.contains("neither canary nor blue-green"), "{}", refused.text);
+    assert!(refused.text.contains("not a canary or blue/green deployment"), "{}", refused.text);
     let app = node.get("/v2/apps/a").await.json()["app"].clone();
     assert_eq!((&app["cmd"], &app["labels"]), (&json!("sleep 100"), &json!({})));
-    // The tasks of the old version have the present configuration again.
+    // The tasks of the old version have the latest configuration again.
     settle(&node).await;
     let stats = node.get("/v2/apps/a?embed=app.taskStats").await.json();
     let running = &stats["app"]["taskStats"]["withLatestConfig"]["stats"]["counts"]["running"];

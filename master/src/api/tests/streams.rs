@@ -169,14 +169,14 @@ async fn exec_needs_an_upgrade_a_command_and_a_running_task() {
     });
     type Row<'a> = (&'a str, &'a [(&'a str, &'a str)], u16, &'a str);
     let rows: [Row<'_>; 4] = [
-        ("a/exec?arg=ls", &[], 426, "upgrade the connection to bramble-exec/1 to use this"),
+        ("a/exec?arg=ls", &[], 426, "this endpoint requires a connection upgrade to bramble-exec/1"),
         (
             "a/exec?arg=ls",
             &[("Connection", "Upgrade"), ("Upgrade", "websocket")],
             426,
-            "upgrade the connection to bramble-exec/1 to use this",
+            "this endpoint requires a connection upgrade to bramble-exec/1",
         ),
-        ("a/exec", &UPGRADE, 422, "give the command as one or more arg= values"),
+        ("a/exec", &UPGRADE, 422, "no command given. Pass it as one or more arg= parameters"),
         ("a.instance-0/exec?arg=ls", &UPGRADE, 409, "task a.instance-0._app.1 is not running"),
     ];
     for (path, headers, status, message) in rows {
@@ -245,7 +245,7 @@ async fn a_bad_archive_is_refused_while_it_still_comes() {
     assert_eq!(lines, [LoadLine::Failed("not an archive".into())]);
     let nobody = node.ask("POST", "/v1/bramble/images?agent=nobody", "").await;
     assert_eq!(nobody.status, 422);
-    assert_eq!(nobody.json()["message"], "there is no agent 'nobody'");
+    assert_eq!(nobody.json()["message"], "agent 'nobody' does not exist");
 }
 
 #[tokio::test]

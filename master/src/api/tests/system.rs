@@ -117,7 +117,7 @@ async fn backups_are_given_on_the_local_socket_only() {
     assert_eq!(answer.header("content-type"), "application/octet-stream");
     let answer = node.get("/v1/bramble/backup").await;
     assert_eq!(answer.status, 403);
-    assert!(answer.text.contains("local socket only"), "{}", answer.text);
+    assert!(answer.text.contains("only served on the local socket"), "{}", answer.text);
     assert_eq!(node.unix().await.ask("POST", "/v1/bramble/backup", &[], "").await.status, 405);
 }
 
@@ -127,12 +127,12 @@ async fn of_two_nodes_with_one_name_the_one_that_is_away_is_told() {
     node.edit(|all| {
         state::add_agent(all);
         let mut old = all.agents[&AgentId::new(AGENT)].clone();
-        // Not recorded as away yet: a missing session is enough.
+        // The agent is not recorded as unreachable yet; a missing session is enough.
         old.id = AgentId::new("older-self");
         all.agents.insert(old.id.clone(), old);
     });
     let refused = node.unix().await.ask("DELETE", "/v1/bramble/nodes/node1", &[], "").await;
     let answer: serde_json::Value = serde_json::from_str(&refused.text).unwrap();
     assert_eq!((refused.status, &answer["candidates"]), (409, &json!([AGENT, "older-self"])));
-    assert_eq!(answer["message"], "'node1' could be any of: agent-1, older-self (away)");
+    assert_eq!(answer["message"], "'node1' could be any of: agent-1, older-self (unreachable)");
 }

@@ -1,4 +1,4 @@
-//! Users: their passwords, tokens and rights.
+//! Tests of users, passwords, tokens and permissions.
 
 use crate::api::testing::Node;
 use crate::api::testing::client::{Answer, Client};
@@ -94,7 +94,7 @@ async fn users_change_their_groups_and_see_no_others() {
     let group = r#"{"id": "/shop/new", "apps": [{"id": "a", "cmd": "true", "instances": 0}]}"#;
     let made = with(&node, &joe, "POST", "/v2/groups", group).await;
     assert_eq!(made.status, 201, "{made:?}");
-    // A secret belongs to the group with which its name begins.
+    // A secret belongs to the group that prefixes its name.
     let reads = |secret: &str| {
         json!({"id": "/shop/reads", "cmd": "true", "env": {"PW": {"secret": "pw"}},
             "secrets": {"pw": {"source": secret}}})
@@ -104,12 +104,12 @@ async fn users_change_their_groups_and_see_no_others() {
         let answer = with(&node, &joe, "POST", "/v2/apps", &reads(secret)).await;
         assert_eq!(answer.status, status, "{secret}: {answer:?}");
     }
-    // What an administrator gave the app stays with it.
+    // The app retains secrets that an administrator gave it.
     let given: serde_json::Value = serde_json::from_str(&reads("db/password")).expect("JSON");
     assert_eq!(root(&node, "PUT", "/v2/apps/shop/reads?force=true", &given).await.status, 200);
     let scaled = with(&node, &joe, "PUT", "/v2/apps/shop/reads?force=true", r#"{"instances": 2}"#);
     assert_eq!(scaled.await.status, 200);
-    // A part of a name means no task of others.
+    // A name prefix never matches tasks in other groups.
     node.edit(|state| {
         add_app(state, "/shopping/cart", 1);
         running(state, "/shopping/cart", "1");
@@ -162,7 +162,7 @@ async fn tokens_and_passwords_prove_who_somebody_is() {
     ] {
         assert_eq!(who(&login).await, "joe", "{login}");
     }
-    // Root on the machine stays root, whatever its client sends along.
+    // Root on the host stays root, whatever credentials its client sends.
     for login in [basic("joe", "wrong"), basic("ann", &token), "Bearer x".into()] {
         assert!(who(&login).await.is_null(), "{login}");
     }
@@ -177,7 +177,7 @@ async fn tokens_and_passwords_prove_who_somebody_is() {
     assert!(who(&format!("Bearer {token}")).await.is_null());
     assert_eq!(root(&node, "DELETE", "/v1/bramble/users/joe", &json!({})).await.status, 204);
     assert!(who(&basic("joe", "another-password")).await.is_null());
-    // Somebody else of this name has another password.
+    // A new user with the same name does not inherit the old password.
     let next = json!({"password": "a-third-password", "rights": {"/": "view"}});
     assert_eq!(root(&node, "PUT", "/v1/bramble/users/joe", &next).await.status, 201);
     assert!(who(&basic("joe", "another-password")).await.is_null());
@@ -192,7 +192,7 @@ async fn the_page_has_a_login_of_its_own() {
     let form = "user=joe&password=joe-password&next=%2Fui%2Fapps";
     let wrong = form.replace("joe-password", "wrong-password");
     let refused = client.ask("POST", "/ui/login", &[html], wrong).await;
-    assert!(refused.status == 403 && refused.text.contains("wrong"), "{refused:?}");
+    assert!(refused.status == 403 && refused.text.contains("Incorrect username or password"), "{refused:?}");
     let entered = client.ask("POST", "/ui/login", &[html], form).await;
     assert_eq!((entered.status, entered.header("location")), (303, "/ui/apps"), "{entered:?}");
     let cookie = entered.header("set-cookie").to_string();
@@ -201,7 +201,7 @@ async fn the_page_has_a_login_of_its_own() {
     let page = client.ask("GET", "/ui/", &[("Cookie", cookie), html], "").await;
     assert!(page.status == 200 && page.text.contains("<span>joe</span>"), "{page:?}");
     assert!(page.header("content-security-policy").contains("default-src 'none'"));
-    // Another site can make a browser send the cookie, but not say that it is this page.
+    // Another site can make a browser send the cookie, but cannot forge the Origin header.
     let app = r#"{"id": "/shop/web", "cmd": "true"}"#;
     for (origin, status) in
         [("", 403), ("http://evil.example", 403), ("http://localhost:8080", 201)]
@@ -257,11 +257,11 @@ async fn users_that_cannot_be_are_refused_with_the_reason() {
     assert_eq!(put("joe", good.clone()).await.status, 409, "not all masters know users");
     node.edit(|state| state.level = level::USERS);
     for (name, body, told) in [
-        ("a:b", good.clone(), "cannot be a name"),
+        ("a:b", good.clone(), "invalid name"),
         ("joe", json!({"password": "short", "rights": {"/": "view"}}), "8 characters"),
         ("joe", json!({"password": "long enough"}), "rights"),
         ("joe", json!({"password": "hidden-word", "right": 1}), "operate"),
-        ("joe", json!({"rights": {"/a b": "view"}}), "no group"),
+        ("joe", json!({"rights": {"/a b": "view"}}), "invalid group"),
         ("joe", json!({"rights": {"/": "root"}}), "operate"),
     ] {
         let answer = put(name, body).await;
@@ -275,7 +275,7 @@ async fn users_that_cannot_be_are_refused_with_the_reason() {
 async fn who_gives_up_while_his_password_is_checked_gets_in_later() {
     let node = node_with_users().await;
     let joe = basic("joe", "joe-password");
-    // A check takes longer than this, as this program is not optimised.
+    // Verifying a password takes longer than this in an unoptimized build.
     let patience = Duration::from_millis(30);
     for _ in 0..200 {
         let asked = timeout(patience, with(&node, &joe, "GET", "/v2/apps", "")).await;

@@ -1,4 +1,4 @@
-//! Tests with three voters and a link in memory that encodes every message.
+//! Tests with three voters and an in-memory transport that encodes every message.
 
 use super::*;
 use crate::proof::Proof;
@@ -59,7 +59,7 @@ async fn start(mesh: &Arc<Mesh>, dir: &Path, n: u64) -> Voter {
     Voter { consensus, store }
 }
 
-/// Propose a command to the present leader until it is committed.
+/// Proposes a command to the current leader until it is committed.
 async fn commit(voters: &[&Voter], command: Command) -> u64 {
     let attempts = async {
         loop {
@@ -150,7 +150,7 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     commit(&[&a, &b], put("together", 1)).await;
 
     let (leader, other, n) = if a.consensus.is_leader() { (&a, &b, 2) } else { (&b, &a, 1) };
-    // For leases, a master must prove that it leads; its own assumption is not enough.
+    // To grant leases, a master must confirm its leadership with a quorum.
     assert!(leader.consensus.prove().await && !other.consensus.prove().await);
     mesh.set(n, None);
     assert!(!leader.consensus.prove().await, "nobody says so");

@@ -1,4 +1,4 @@
-//! openraft's own test suite for log stores and state machines, run on this crate's.
+//! Runs openraft's storage test suite against this crate's log store and state machine.
 
 use super::*;
 use crate::consensus::log_store::LogStore;

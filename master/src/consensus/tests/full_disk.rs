@@ -55,7 +55,8 @@ async fn a_failed_sync_is_never_acknowledged_and_is_reported() {
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// `None` with a message if mounting is not allowed; with `CI=true` that fails the test.
+    /// Returns `None` and prints a notice if mounting is not permitted. With `CI=true`, the test
+    /// fails instead.
     fn mount(megabytes: usize) -> Option<Self> {
         let dir = tempfile::tempdir().expect("a directory");
         let options = format!("size={megabytes}m");
@@ -104,7 +105,7 @@ async fn a_full_disk_refuses_and_recovers_by_itself() {
     propose(&voter, put("a", 1000)).await.expect("commits");
     let filler = disk.fill("filler");
     let mut more = filler.clone();
-    // More than the headroom, while a task takes every block that becomes free.
+    // Write more than the headroom, while a task takes every block that becomes free.
     for round in 0..40 {
         let removal = Command::RemoveSecret { name: "x".repeat(100_000) };
         let error =
@@ -124,8 +125,8 @@ async fn a_full_disk_refuses_and_recovers_by_itself() {
     voter.shutdown().await;
 }
 
-/// Without the early check (reserve 0 and a disk that becomes full during a write) raft stops; all
-/// acknowledged changes are there again once there is space.
+/// With a reserve of 0, the disk can fill up during a write, which stops Raft. All acknowledged
+/// changes are recovered once there is space again.
 #[tokio::test]
 async fn a_disk_that_fills_under_a_write_loses_nothing_acknowledged() {
     let Some(disk) = SmallDisk::mount(64) else { return };

@@ -1,4 +1,4 @@
-//! Tests of stored formats: later versions must read the files of this one.
+//! Tests of stored formats: later versions must be able to read the files that this version writes.
 
 use super::snapshot::Contents;
 use super::types::LogId;

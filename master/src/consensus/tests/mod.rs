@@ -1,5 +1,5 @@
-//! Tests of the whole voter, and the code that they share: names, a state machine, a voter in a
-//! directory.
+//! Tests of a complete voter, and their shared helpers: ids, a minimal state machine and voter
+//! setup.
 
 mod cluster;
 mod conformance;
@@ -18,7 +18,7 @@ use bramble_core::event::Event;
 use bramble_core::model::{Node, NodeRole, State, Time};
 use std::path::Path;
 
-/// Longer than any step takes on a busy machine; a test that reaches it fails.
+/// Longer than any step takes on a busy host. A test that reaches this timeout fails.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The node id whose Raft id is `n`.
@@ -62,7 +62,7 @@ pub fn config(dir: &Path, n: u64) -> ConsensusConfig {
     config
 }
 
-/// A single voter that leads.
+/// Starts a single voter and waits until it is the leader.
 pub async fn single(config: ConsensusConfig) -> (Arc<Consensus>, Arc<Store>) {
     let (voter, store) =
         Consensus::open_with(config, Arc::new(NoPeers), APPLY).await.expect("opens");

@@ -1,4 +1,4 @@
-//! Tests of voters made from a backup, and of the last voter of a cluster.
+//! Tests of restoring a voter from a backup, and of recovering a cluster from its last voter.
 
 use super::cluster::{Mesh, MeshLink};
 use super::*;
@@ -44,8 +44,8 @@ async fn opened(config: ConsensusConfig, link: Arc<dyn PeerLink>) -> (Arc<Consen
     Consensus::open(config, link).await.expect("opens")
 }
 
-/// A cluster of masters 1, 2 and 3 and an agent, whose directories are in `dir`; all are stopped.
-/// Returns the last index that the quorum of 1 and 2 has stored, which 3 may not have.
+/// Creates a cluster of masters 1, 2 and 3 and an agent in `dir`, and stops it. Returns the index
+/// of the last committed entry.
 async fn three_that_stopped(dir: &Path) -> u64 {
     let mesh = Arc::new(Mesh::default());
     let mut voters = Vec::new();
@@ -130,8 +130,7 @@ async fn others_can_join_a_survivor() {
     let (survivor, _store) = opened(config.clone(), link).await;
     mesh.set(1, Some(survivor.clone()));
     survivor.wait_for_leader(PATIENCE).await.expect("leads alone");
-    // One of the lost masters joins again without data: the log that it gets begins with the
-    // remaining master's snapshot.
+    // A lost master rejoins without data. Its log starts with the survivor's snapshot.
     config.dir = dir.path().join("wiped");
     config.node = node_id(4);
     config.founds = false;
@@ -200,7 +199,7 @@ async fn an_image_grows_into_another_voter() {
     }
     old.shutdown().await;
 
-    // Two restores of one image: the second begins after all entries of the first.
+    // Restore the same image twice. The second restore starts after all entries of the first.
     for (life, name) in [(1, "first"), (2, "second")] {
         let at = dir.path().join(name);
         let image = Image::decode(&image).expect("decodes");

@@ -1,4 +1,4 @@
-//! Tests of the data that is there after a restart or a crash.
+//! Tests of durability across restarts and crashes.
 
 use super::*;
 

@@ -163,7 +163,7 @@ async fn an_oversized_command_is_refused_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, store) = single(config(dir.path(), 1)).await;
     let error = propose(&voter, put("big", 5_000_000)).await.expect_err("too big");
-    assert!(error.to_string().contains("takes 4 MB at once"), "{error}");
+    assert!(error.to_string().contains("exceeds the limit of 4 MB"), "{error}");
     propose(&voter, put("a", 1_000_000)).await.expect("commits");
     assert_eq!(names(&store), ["a"]);
     voter.shutdown().await;

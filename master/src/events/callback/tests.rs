@@ -34,7 +34,7 @@ fn only_what_can_be_posted_to_is_a_callback() {
     }
 }
 
-/// Accept one request, answer it with `status`, and return its head and body.
+/// Accepts one request, responds with `status`, and returns the request's head and body.
 async fn take(listener: &TcpListener, status: &str) -> (String, String) {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut bytes = Vec::new();
@@ -81,7 +81,7 @@ impl Bench {
         self.store.write(|state| (state.callbacks.insert(url.to_string()), Vec::new()));
     }
 
-    /// Wait until that many callbacks listen.
+    /// Waits until the hub has `count` listeners.
     async fn listening(&self, count: usize) {
         while self.hub.listeners() != count {
             tokio::task::yield_now().await;

@@ -78,8 +78,7 @@ fn samples_mean_something_and_survive_a_round_trip() {
     assert_eq!(seen, 26);
 }
 
-/// The body from a client that reads an app, changes it and writes it back: without the fields that
-/// the server sets.
+/// Removes the fields that the server sets, as a client does in a read-modify-write cycle.
 fn written_back(written: &Value) -> Value {
     let mut body = written.clone();
     for key in ["version", "versionInfo"] {
@@ -124,8 +123,7 @@ fn classic_requests_get_the_old_form_byte_for_byte() {
         let request: Value = serde_json::from_str(&text).unwrap();
         assert!(is_classic(&request), "{name}");
         let app = create(&request).unwrap_or_else(|e| panic!("{name}: {e:?}"));
-        // One definition uses an option that is not supported here: it must be refused in every
-        // form.
+        // One definition uses an unsupported option, which must be rejected in every form.
         let refused = validate::validate(&app);
         let unknown = refused.iter().all(|found| found.message.contains("\"volumes-from\""));
         assert!(unknown && refused.len() <= 1, "{name}: {refused:?}");

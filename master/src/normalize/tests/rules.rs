@@ -1,4 +1,4 @@
-//! Separate tests of defaults, legacy keys, mixtures and merging.
+//! Tests of defaults, legacy keys, conflicting fields and merging.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Services of compose files.
+//! Tests of translating Compose services.
 
 use super::*;
 use crate::translate::compose;
@@ -11,7 +11,7 @@ fn translated(text: &str) -> Translation {
     compose(text, "shop", &value).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-/// The only service, which is called `a`.
+/// Translates a file with a single service named `a`.
 fn one(keys: &str) -> (Value, Translation) {
     let text = format!("services:\n  a:\n    image: x\n    {}\n", keys.replace('\n', "\n    "));
     let done = translated(&text);
@@ -49,7 +49,7 @@ fn a_whole_file_becomes_a_group() {
     let apps = [app("/shop/db", "mariadb:lts", db), app("/shop/app", "nextcloud:2", web)];
     assert_eq!(done.apps, apps);
     assert_eq!(done.notes.len(), 1, "{:?}", done.notes);
-    noted(&done, &["db:3306", "only one app"]);
+    noted(&done, &["db:3306", "Service ports are unique"]);
 }
 
 #[test]
@@ -186,9 +186,9 @@ fn what_is_different_is_noted_with_its_place() {
             "extends: {file: b.yaml, service: b}",
             vec!["services.a.extends", "docker compose config"],
         ),
-        ("networks: [front]\nenvironment: [NO]", vec!["NO", "no value"]),
-        ("restart: 'no'", vec!["services.a.restart no", "again"]),
-        ("colour: red", vec!["services.a.colour", "no such key"]),
+        ("networks: [front]\nenvironment: [NO]", vec!["NO", "not set"]),
+        ("restart: 'no'", vec!["services.a.restart no", "restarts a container"]),
+        ("colour: red", vec!["services.a.colour", "unknown Compose key"]),
         ("gpus: all", vec!["services.a.gpus", "/dev/dri"]),
         ("pid: host", vec!["services.a.pid"]),
         ("deploy: {mode: global}", vec!["UNIQUE"]),
@@ -197,9 +197,9 @@ fn what_is_different_is_noted_with_its_place() {
             vec!["placement", "constraints"],
         ),
         ("command: a && b", vec!["services.a.command", "sh"]),
-        ("network_mode: 'service:vpn'", vec!["service:vpn", "0 instances"]),
+        ("network_mode: 'service:vpn'", vec!["service:vpn", "instances is set to 0"]),
         ("volumes: [./data:/data]", vec!["./data of a", "hostPath"]),
-        ("volumes: [./a.log:/a.log]", vec!["./a.log", "left out"]),
+        ("volumes: [./a.log:/a.log]", vec!["./a.log", "ignored"]),
         ("healthcheck: {test: x}", vec!["health check of a"]),
     ] {
         noted(&one(keys).1, &words);

@@ -1,4 +1,4 @@
-//! Compose files as a whole: their forms, and their mistakes.
+//! Tests of whole Compose files: format variants and errors.
 
 use super::*;
 use crate::translate::compose;
@@ -61,7 +61,7 @@ fn services_with_the_same_port_are_told_apart() {
     let done = translate(text).unwrap();
     assert_eq!(done.apps[0]["container"]["portMappings"][0]["servicePort"], 80);
     assert_eq!(done.apps[1]["container"]["portMappings"][0].get("servicePort"), None);
-    noted(&done, &["b:80 is not reached", "b-shop.marathon.mesos"]);
+    noted(&done, &["b:80 is not reachable", "b-shop.marathon.mesos"]);
     let shared = "services: {a: {image: x, volumes: [v:/a]}, b: {image: x, volumes: [v:/b]}}";
     noted(&translate(shared).unwrap(), &["v of a and b", "own"]);
 }
@@ -69,37 +69,37 @@ fn services_with_the_same_port_are_told_apart() {
 #[test]
 fn every_mistake_is_named_with_its_place() {
     for (text, want) in [
-        ("", "this is nothing"),
-        ("[1]", "this is a list"),
-        ("a: b", "the key `services`"),
-        ("services:", "the key `services`"),
-        ("services: [a]", "services: write a name"),
-        ("services: {}", "services: write 1 to 100"),
+        ("", "found nothing"),
+        ("[1]", "found a list"),
+        ("a: b", "missing top-level key `services`"),
+        ("services:", "missing top-level key `services`"),
+        ("services: [a]", "services: expected a mapping of service names"),
+        ("services: {}", "services: expected 1 to 100"),
         ("apiVersion: v1\nkind: Pod", "Kubernetes"),
-        ("services:\n  a: x", "services.a: write its keys below it"),
-        ("services:\n  a: {ports: ['80']}", "services.a: name an image"),
-        ("services:\n  a:\n\timage: x", "line 3: the line begins with a tab"),
-        ("services:\n  a:\n    image: x\n    image: y", "line 4: image: y is there twice"),
-        ("services:\n  a:\n    image: [x]", "services.a.image: write a text; this is a list"),
-        ("services:\n  a: {image: x, ports: {a: b}}", "services.a.ports: write a list"),
-        ("services:\n  a: {image: x, ports: ['x:80']}", "services.a.ports x:80: \"x\" is no port"),
-        ("services:\n  a: {image: x, environment: y}", "services.a.environment: write a table"),
-        ("services:\n  a: {image: x, volumes: ['a:b']}", "\"b\" is no absolute path"),
-        ("services:\n  a: {image: x, scale: two}", "services.a.scale: write a number"),
-        ("services:\n  a: {image: x, depends_on: [a]}", "cannot wait for itself"),
-        ("services:\n  a: {image: 'x:$TAG'}", "These variables have no value: TAG"),
+        ("services:\n  a: x", "services.a: expected a mapping with keys"),
+        ("services:\n  a: {ports: ['80']}", "services.a: missing image"),
+        ("services:\n  a:\n\timage: x", "line 3: the line is indented with a tab"),
+        ("services:\n  a:\n    image: x\n    image: y", "line 4: duplicate key in image: y"),
+        ("services:\n  a:\n    image: [x]", "services.a.image: expected a string, found a list"),
+        ("services:\n  a: {image: x, ports: {a: b}}", "services.a.ports: expected a list"),
+        ("services:\n  a: {image: x, ports: ['x:80']}", "services.a.ports x:80: invalid port \"x\""),
+        ("services:\n  a: {image: x, environment: y}", "services.a.environment: expected a mapping"),
+        ("services:\n  a: {image: x, volumes: ['a:b']}", "container path \"b\" is not absolute"),
+        ("services:\n  a: {image: x, scale: two}", "services.a.scale: expected a number"),
+        ("services:\n  a: {image: x, depends_on: [a]}", "cannot depend on itself"),
+        ("services:\n  a: {image: 'x:$TAG'}", "These variables are not set: TAG"),
         (
             "services:\n  a:\n    image: ${TAG:?set it}",
-            "line 3: the variable TAG has no value: set it",
+            "line 3: variable TAG is not set: set it",
         ),
-        ("services:\n  a: {image: x, extends: b}", "there is no service b"),
-        ("services: {a: {extends: b}, b: {extends: a}}", "extend each other"),
+        ("services:\n  a: {image: x, extends: b}", "unknown service b"),
+        ("services: {a: {extends: b}, b: {extends: a}}", "circular or too deeply nested `extends`"),
         ("services: {a_b: {image: x}, a-b: {image: x}}", "same id"),
-        ("services:\n  a: {image: x, <<: 5}", "<< needs an alias"),
+        ("services:\n  a: {image: x, <<: 5}", "<< requires an alias"),
         ("services:\n  a: {image: x", "line"),
         ("services: {a: *b}", "line 1"),
-        ("services: {a: {image: x, profiles: [p]}}", "all have profiles"),
-        ("services: {a: {image: x, healthcheck: {test: [curl]}}}", "begin the list with CMD"),
+        ("services: {a: {image: x, profiles: [p]}}", "every service has an inactive profile"),
+        ("services: {a: {image: x, healthcheck: {test: [curl]}}}", "the list must start with CMD"),
         ("services: {a: {image: x, entrypoint: ''}}", "needs a command"),
     ] {
         refused(translate(text), text, want);
@@ -122,6 +122,6 @@ fn large_files_take_little_time() {
     let base =
         format!("services:\n  a0: {{image: x, labels: [{}]}}\n", "'yyyyyyyyyyyy', ".repeat(50_000));
     let more = (1..100).map(|n| format!("  a{n}: {{extends: a0}}\n"));
-    refused(translate(&format!("{base}{}", more.collect::<String>())), "copies", "too long");
+    refused(translate(&format!("{base}{}", more.collect::<String>())), "copies", "too large after resolving");
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }

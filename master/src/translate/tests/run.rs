@@ -1,4 +1,4 @@
-//! `docker run` lines.
+//! Tests of translating `docker run` commands.
 
 use super::*;
 use crate::translate::{looks_like_run, run_line, run_words};
@@ -172,10 +172,10 @@ fn what_only_the_writers_machine_knows_is_noted() {
         "container": { "volumes": volumes },
     });
     assert_eq!(found, app("/web", "web", want));
-    noted(&done, &["--user $(id -u)", "left out"]);
+    noted(&done, &["--user $(id -u)", "ignored"]);
     noted(&done, &["$PWD/data", "~/site", "C:\\Users\\me", "hostPath"]);
-    noted(&done, &["TOKEN", "no value"]);
-    noted(&done, &["HOST=`hostname`", "left out"]);
+    noted(&done, &["TOKEN", "not set"]);
+    noted(&done, &["HOST=`hostname`", "ignored"]);
     noted(&done, &["bramble secret put web/nginx.conf ./nginx.conf"]);
     noted(&done, &["$X in the command"]);
 }
@@ -185,8 +185,8 @@ fn what_is_different_is_noted() {
     for (line, words) in [
         ("docker run -d -p 8080:80 x", vec!["8080:80", "API", "--http"]),
         ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
-        ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host's network"]),
-        ("docker run -d -v /var/run/docker.sock:/var/run/docker.sock x", vec!["no Docker here"]),
+        ("docker run -d -p 10000-20000:10000-20000/udp x", vec!["10000-20000", "host networking"]),
+        ("docker run -d -v /var/run/docker.sock:/var/run/docker.sock x", vec!["no Docker daemon"]),
         ("docker run -d -v /etc/localtime:/etc/localtime:ro x", vec!["TZ"]),
         ("docker run -d -v /srv:/srv x", vec!["/srv of x", "allow-host-volumes"]),
         ("docker run -d --device /dev/ttyUSB0 x", vec!["/dev/ttyUSB0", "allow-host-volumes"]),
@@ -196,13 +196,13 @@ fn what_is_different_is_noted() {
         ("docker run -d --env-file .env x", vec!["--env-file .env", "env"]),
         ("docker run -d --network my x", vec!["network my"]),
         ("docker run -d --sysctl vm.max_map_count=1 x", vec!["vm.max_map_count", "sysctl -w"]),
-        ("docker run -d --restart no x", vec!["--restart no", "again"]),
-        ("docker run --rm x", vec!["--rm", "again"]),
+        ("docker run -d --restart no x", vec!["--restart no", "restarts a container"]),
+        ("docker run --rm x", vec!["--rm", "restarts a container"]),
         ("docker run -it x", vec!["--interactive", "exec -t /x"]),
         ("docker run -d --link pg:db x", vec!["--link pg", "db"]),
         ("docker run -d postgres", vec!["postgres.marathon.mesos:5432"]),
         ("docker run -d postgres", vec!["postgres", "data is lost"]),
-        ("docker run -d --network container:vpn x", vec!["0 instances", "pod"]),
+        ("docker run -d --network container:vpn x", vec!["instances is set to 0", "pod"]),
     ] {
         noted(&one(line).1, &words);
     }
@@ -239,7 +239,7 @@ fn words_come_as_a_shell_gives_them() {
     let words = ["--name", "a", "-e", "A=$B `c`", "x", "-p", "1"].map(str::to_string);
     let want = app("/a", "x", json!({ "env": { "A": "$B `c`" }, "args": ["-p", "1"] }));
     assert_eq!(run_words(&words).unwrap().apps, [want]);
-    refused(run_words(&[]), "nothing", "names no image");
+    refused(run_words(&[]), "nothing", "has no image");
 }
 
 #[test]
@@ -247,19 +247,19 @@ fn mistakes_are_named() {
     for (line, want) in [
         ("", "no `docker run`"),
         ("docker ps", "no `docker run`"),
-        ("docker run", "names no image"),
-        ("docker run -d -p 80:80", "names no image"),
+        ("docker run", "has no image"),
+        ("docker run -d -p 80:80", "has no image"),
         ("docker run --name", "--name needs a value"),
-        ("docker run --bogus x", "--bogus is no option"),
-        ("docker run -x y", "-x is no option"),
-        ("docker run -e 'A=b x", "' is opened"),
-        ("docker run -p a:80 x", "--publish a:80: \"a\" is no port"),
-        ("docker run -m lots x", "--memory: \"lots\" cannot be"),
-        ("docker run -v /a:b x", "--volume: \"b\" is no absolute path"),
-        ("docker run -w app x", "--workdir: \"app\" cannot be"),
+        ("docker run --bogus x", "unknown `docker run` option --bogus"),
+        ("docker run -x y", "unknown `docker run` option -x"),
+        ("docker run -e 'A=b x", "unclosed '"),
+        ("docker run -p a:80 x", "--publish a:80: invalid port \"a\""),
+        ("docker run -m lots x", "--memory: invalid value \"lots\""),
+        ("docker run -v /a:b x", "--volume: container path \"b\" is not absolute"),
+        ("docker run -w app x", "--workdir: invalid value \"app\""),
         ("docker run -e =a x", "has no name"),
         ("docker run web:$TAG", "$TAG"),
-        ("docker run web:", "no name of an image"),
+        ("docker run web:", "invalid image name"),
         ("docker run --tty=maybe x", "true or false"),
     ] {
         refused(run_line(line), line, want);

@@ -1,5 +1,5 @@
-//! Leaders that disappear: before their answer, after its head, and with a link that stays open but
-//! silent.
+//! Tests of losing the leader before its response, after the response head, and on a connection
+//! that stays open but silent.
 
 use super::{APP, Pair, at, follower};
 use crate::api::testing::Node;
@@ -8,15 +8,15 @@ use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-/// A leader that reads the head of each request and answers with `words`; then it keeps the
-/// connection open if `stays`, else closes it.
+/// Starts a fake leader that reads each request head and responds with `words`. It keeps the
+/// connection open if `stays` is set, and closes it otherwise.
 async fn leader_that_says(node: &Node, words: &'static str, stays: bool) -> mpsc::Receiver<String> {
     let (way, mut relayed) = mpsc::channel::<Relayed>(8);
     let (heard, hears) = mpsc::channel(8);
     node.wire.join("doomed", &way);
     node.wire.set(at("doomed"));
     tokio::spawn(async move {
-        // Kept, so that it is always possible to connect to the node.
+        // Holding the sender keeps the node connectable.
         let _way = way;
         let mut standing = Vec::new();
         while let Some(Relayed { mut pipe, .. }) = relayed.recv().await {
@@ -40,7 +40,7 @@ async fn a_write_whose_leader_vanishes_is_told_so_and_not_repeated() {
     let mut heard = leader_that_says(&node, "", false).await;
     let answer = node.ask("POST", "/v2/apps", APP).await;
     assert_eq!(answer.status, 502, "{}", answer.text);
-    assert!(answer.text.contains("it may have been done"), "{}", answer.text);
+    assert!(answer.text.contains("The change may have been applied"), "{}", answer.text);
     assert!(heard.recv().await.unwrap().starts_with("POST /v2/apps HTTP/1.1\r\n"));
     assert!(heard.try_recv().is_err(), "asked once");
 }

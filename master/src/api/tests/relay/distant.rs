@@ -1,4 +1,5 @@
-//! A node that is no master: a master answers its requests, or it can only show its own tasks.
+//! Tests of an agent-only node. It forwards requests to a master, and shows only its own tasks when
+//! no master is reachable.
 
 use super::{APP, JSON, Pair, at, follower};
 use crate::api::testing::agent::Agents;
@@ -35,7 +36,7 @@ async fn agent_with(masters: &[&str], agents: Agents) -> Node {
 #[tokio::test]
 async fn any_master_will_do() {
     let Pair { leader, follower: other } = Pair::start().await;
-    // The first master is gone, the second does not lead and passes the request on.
+    // The first master is down. The second is a follower and forwards the request.
     let node = agent(&["gone", "other", "leader"]).await;
     node.wire.join("other", &other.relay);
     node.wire.join("leader", &leader.relay);
@@ -97,7 +98,7 @@ async fn alone_it_tells_of_its_own_tasks_only() {
     let text = [("Accept", "text/plain")];
     assert_eq!(node.tcp().await.ask("GET", "/v2/tasks", &text, "").await.status, 503);
     assert_eq!(node.get("/ping").await.text, "pong");
-    // This node never answers requests that other nodes pass on.
+    // This node never serves requests that other nodes forward.
     let other = follower("other").await;
     other.wire.join("agent", &node.relay);
     other.wire.set(at("agent"));

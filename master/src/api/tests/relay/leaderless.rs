@@ -1,4 +1,5 @@
-//! No leader, for a short or a long time; and a leader that cannot confirm that it still leads.
+//! Tests of short and long periods without a leader, and of a leader that cannot confirm its
+//! leadership.
 
 use super::{APP, Pair, follower};
 use crate::api::limits::LEADER_TIME_MAX;
@@ -39,7 +40,7 @@ async fn a_removed_node_asks_nobody_and_says_that_nothing_was_done() {
     follower.verdict.send_replace(Some(Dismissal::Removed));
     let refused = follower.ask("POST", "/v2/apps", APP).await;
     assert_eq!(refused.status, 503, "{}", refused.text);
-    for word in ["nothing was done", "removed from the cluster", "`bramble reset-identity`"] {
+    for word in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"] {
         assert!(refused.text.contains(word), "{word:?}: {}", refused.text);
     }
     assert!(leader.memory.commands.lock().unwrap().is_empty());
@@ -73,7 +74,7 @@ async fn a_leader_that_lost_its_quorum_answers_nothing_as_fresh() {
     *node.wire.closed.lock().unwrap() = Some(ReadError::NoQuorum);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
-    // The answer that an app does not exist also comes from the state.
+    // A 404 is also derived from the state, so it needs a quorum too.
     let missing = node.ask("DELETE", "/v2/apps/x/tasks", "").await;
     assert_eq!(missing.status, 503, "{}", missing.text);
     *node.wire.closed.lock().unwrap() = None;

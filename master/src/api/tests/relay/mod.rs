@@ -1,4 +1,4 @@
-//! Requests that another node answers: nodes in this process, connected by pipes in memory.
+//! Tests of request forwarding, with in-process nodes that are connected by in-memory pipes.
 
 mod broken;
 mod distant;
@@ -14,7 +14,7 @@ use bramble_core::model::NodeId;
 const APP: &str = r#"{"id":"a","cmd":"sleep 1"}"#;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
-/// A master that leads, and another one that knows the leader.
+/// A leader and a follower that knows it.
 struct Pair {
     leader: Node,
     follower: Node,

@@ -1,4 +1,4 @@
-//! Complete requests and answers, and which headers are trusted.
+//! Tests of forwarding complete requests and responses, and of which headers are trusted.
 
 use super::{APP, JSON, Pair, at, follower};
 use crate::api::limits::BODY_BYTES_MAX;
@@ -21,7 +21,7 @@ async fn the_leader_answers_what_another_master_is_asked() {
     assert_eq!(made.header("x-marathon-leader"), leads);
     assert_eq!(made.header("x-marathon-via"), format!("1.1 follower:{}", follower.http.port()));
     assert!(made.headers.contains_key("marathon-deployment-id"));
-    // This master stores nothing itself: its store gets the app from the log.
+    // The follower stores nothing itself: it only gets the app from the Raft log.
     assert!(follower.store.read(|state| state.apps.is_empty()));
     let mut client = follower.tcp().await;
     for _ in 0..2 {
@@ -64,20 +64,20 @@ async fn what_is_of_a_node_is_not_passed_on() {
 #[tokio::test]
 async fn bodies_of_every_kind_pass() {
     let Pair { leader, follower } = Pair::start().await;
-    // Sent without its length, in pieces.
+    // A chunked body.
     let pieces = APP.as_bytes().chunks(5).map(|piece| Ok::<_, String>(Bytes::from(piece)));
     let body = Body::from_stream(futures_util::stream::iter(pieces));
     let made = follower.tcp().await.ask("POST", "/v2/apps", &[JSON], body).await;
     assert_eq!(made.status, 201, "{}", made.text);
-    // Longer than the bodies that are kept to be sent again.
+    // A body that is too large to buffer for a retry.
     let long = format!(r#"{{"id":"b","cmd":"true","labels":{{"x":"{}"}}}}"#, "x".repeat(1 << 20));
     let made = follower.ask("POST", "/v2/apps", &long).await;
     assert_eq!(made.status, 201, "{}", made.text);
     let listed = follower.get("/v2/apps/b").await;
     assert_eq!(listed.json()["app"]["labels"]["x"].as_str().map(str::len), Some(1 << 20));
-    // Longer than allowed, with and without its length in the head.
+    // A body over the limit, with and without Content-Length.
     let message =
-        format!(r#"{{"message":"the request body is over the limit of {BODY_BYTES_MAX} bytes"}}"#);
+        format!(r#"{{"message":"the request body exceeds the limit of {BODY_BYTES_MAX} bytes"}}"#);
     for announced in [true, false] {
         let piece = Bytes::from(vec![b'x'; 1 << 20]);
         let pieces = std::iter::repeat_n(piece, 20).map(Ok::<_, String>);
@@ -109,7 +109,7 @@ async fn answers_are_compressed_once() {
     assert_eq!(text, plain.text);
 }
 
-/// A connection as another node makes one.
+/// Opens a node-to-node connection to `to`.
 async fn as_node(to: &Node) -> Client {
     let from = follower("other").await;
     from.wire.join("to", &to.relay);
@@ -123,7 +123,7 @@ async fn only_nodes_say_for_whom_they_ask() {
     // A request over the local socket counts as local, whatever its headers say.
     let token = follower.unix().await.ask("GET", "/v1/bramble/token", &far, "").await;
     assert_eq!((token.status, &token.json()["token"]), (200, &"BRAMBLE-1-aa-bb".into()));
-    // A client's headers cannot prevent a master from passing the request on.
+    // A client's headers cannot prevent a master from forwarding the request.
     let list = follower.tcp().await.ask("GET", "/v2/apps", &far, "").await;
     assert_ne!(list.header("x-marathon-via"), "");
 
@@ -132,7 +132,7 @@ async fn only_nodes_say_for_whom_they_ask() {
         (&far, "/v1/bramble/token", 403),
         (&far, "/v2/apps", 200),
         (&[("X-Bramble-Peer", "unix"), ("X-Bramble-Aim", "leader")], "/v1/bramble/token", 200),
-        // The answer contains every key of the cluster, so the word of another node is not enough.
+        // A backup contains every key of the cluster, so a forwarded request is not trusted.
         (&[("X-Bramble-Peer", "unix"), ("X-Bramble-Aim", "leader")], "/v1/bramble/backup", 403),
         (&[("X-Bramble-Peer", "unix")], "/v2/apps", 404),
         (&[], "/v2/apps", 404),
@@ -175,7 +175,7 @@ async fn nothing_goes_in_circles() {
 #[tokio::test]
 async fn a_request_reaches_the_leader_that_comes_after() {
     let Pair { leader, follower } = Pair::start().await;
-    // This master no longer leads, and answers that.
+    // This master is no longer the leader, and responds accordingly.
     let deposed = super::follower("deposed").await;
     follower.wire.join("deposed", &deposed.relay);
     follower.wire.set(at("deposed"));

@@ -1,4 +1,4 @@
-//! Long bodies, streams without an end and upgraded connections, through another master.
+//! Tests of forwarding large bodies, endless streams and upgraded connections.
 
 use super::Pair;
 use crate::api::testing::agent::{Agents, Upload};
@@ -90,7 +90,7 @@ async fn events_arrive_as_they_happen_and_name_the_client() {
     until("\"remoteAddress\":\"127.0.0.1\"").await;
     leader.hub.publish(EventBody::SchedulerDisconnected {});
     until("scheduler_disconnected_event").await;
-    // An endless stream does not delay the shutdown of the node that passes it on.
+    // An endless stream does not delay the shutdown of the forwarding node.
     follower.stop.cancel();
     follower.served.await.unwrap();
     while let Some(frame) = body.frame().await {

@@ -3,7 +3,7 @@
 use super::*;
 use serde_json::json;
 
-/// Keys of the canonical form of `/web`, with what an AppInfo always adds.
+/// Keys of the canonical form of `/web`, plus the keys that every AppInfo has.
 const INFO: &str = "backoffFactor backoffSeconds cmd cpus disk env executor \
     gpus id instances killSelection labels maxLaunchDelaySeconds mem networks portDefinitions \
     requirePorts unreachableStrategy upgradeStrategy version versionInfo deployments tasksHealthy \

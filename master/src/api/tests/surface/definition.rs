@@ -1,20 +1,20 @@
-//! Sections 3 to 5: fields of an app, legacy forms, limits; as a client sends and gets them.
+//! Sections 3 to 5: app fields, legacy forms and limits, as seen by a client.
 
 use super::*;
 use serde_json::json;
 
-/// `/x` with these fields, as it is shown after its creation.
+/// Creates `/x` with these fields and reads it back.
 pub(super) fn made(name: &'static str, fields: Value) -> Line {
     line(name, "GET /v2/apps/x", 200).after("POST /v2/apps", whole(fields))
 }
 
-/// `/x` with these fields is refused, naming this path.
+/// Expects `/x` with these fields to be rejected with an error that contains `path`.
 pub(super) fn refused(name: &'static str, fields: Value, path: &'static str) -> Line {
     let refused = line(name, "POST /v2/apps", 422).body(whole(fields));
     refused.part(path)
 }
 
-/// With `id`, and a command unless the fields have one or a container.
+/// Adds `id`, and a command unless the fields include a command or a container.
 fn whole(fields: Value) -> Value {
     let mut body = json!({ "id": "/x" });
     let fields = fields.as_object().unwrap();

@@ -87,7 +87,7 @@ async fn errors_of_every_kind() {
     .await;
 }
 
-/// Wrong types and schema limits, by their codes and paths.
+/// Type and schema violations are reported with their error codes and paths.
 #[tokio::test]
 async fn codes_of_wrong_types() {
     let rows = [

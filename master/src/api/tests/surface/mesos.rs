@@ -1,4 +1,4 @@
-//! The answers for tools for Mesos and mesos-dns.
+//! The endpoints that Mesos and mesos-dns tools use.
 
 use super::*;
 use serde_json::json;

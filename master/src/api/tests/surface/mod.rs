@@ -1,8 +1,7 @@
-//! Marathon's contract, sections 1 and 2, row by row: one test for each endpoint and method, named
-//! after them.
+//! Tests of sections 1 and 2 of Marathon's API contract, with one test per endpoint and method.
 //!
-//! Every line of a table is a request to a new node in the state of [`seed`]; a failed test lists
-//! all errors of its table.
+//! Each row of a table is sent to a new node in the state of [`seed`]. A failed test lists all
+//! mismatches in its table.
 
 mod apps;
 mod corners;
@@ -21,7 +20,7 @@ use crate::api::testing::{Node, Setup, state};
 use bramble_core::model::*;
 use serde_json::Value;
 
-/// One line of a table: a request, and what its answer must be.
+/// One table row: a request and its expected response.
 struct Line {
     name: &'static str,
     before: Vec<(String, String)>,
@@ -33,7 +32,7 @@ struct Line {
 }
 
 enum Want {
-    /// At a JSON pointer.
+    /// The value at a JSON pointer.
     Is(&'static str, Value),
     Has(&'static str),
     Lacks(&'static str),
@@ -63,7 +62,7 @@ impl Line {
         self
     }
 
-    /// A request that is sent before, and must succeed.
+    /// Adds a setup request that is sent first and must succeed.
     fn after(mut self, ask: &str, body: impl ToString) -> Self {
         self.before.push((ask.into(), body.to_string()));
         self
@@ -107,7 +106,7 @@ impl Line {
         self.want(Want::Header(name, value.into()))
     }
 
-    /// The body and header of a deployment's start.
+    /// Expects the body and header of a newly started deployment.
     fn deploys(self) -> Self {
         self.keys("", "deploymentId version").header("marathon-deployment-id", UUID)
     }

@@ -1,4 +1,4 @@
-//! Section 2.6: info, leader, ping, metrics, logging, plugins, artifacts, and the pages.
+//! Section 2.6: info, leader, ping, metrics, logging, plugins, artifacts and the web UI.
 
 use super::*;
 use crate::log_levels::LogLevel;
@@ -184,8 +184,9 @@ const FORM: (&str, &str) = ("Content-Type", "multipart/form-data; boundary=X");
 
 #[tokio::test]
 async fn v2_artifacts_without_a_store() {
-    let off = "this node keeps no artifacts; start bramble with --artifact-store (a node on a card \
-        of its own: `bramble-image configure CARD --set artifact-store=true`)";
+    let off = "the artifact store is disabled on this node; start bramble with --artifact-store \
+         (for a node booted from a bramble image: `bramble-image configure CARD --set \
+         artifact-store=true`)";
     let asks = [
         "POST /v2/artifacts",
         "PUT /v2/artifacts/a",
@@ -212,7 +213,7 @@ async fn v2_artifacts() {
             put("by path, posted", "POST /v2/artifacts//x", 201)
                 .header("location", "http://localhost:8080/v2/artifacts/x"),
             put("out of the store", "PUT /v2/artifacts/a/../../b", 422)
-                .part("cannot name an artifact"),
+                .part("invalid artifact path"),
             put("out of it, encoded", "PUT /v2/artifacts/%2e%2e/b", 422),
             put("no such field", "PUT /v2/artifacts/a", 400)
                 .body(upload("files", "a"))

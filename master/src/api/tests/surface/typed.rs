@@ -19,7 +19,7 @@ const LISTS: &str = "acceptedResourceRoles actions affectedApps affectedPods app
 const OBJECTS: &str = "container delay docker env labels lastTaskFailure processedOffersSummary \
     unreachableStrategy upgradeStrategy versionInfo";
 
-/// Collect the values in an answer whose type is wrong for their key.
+/// Collects the values in a response that have the wrong type for their key.
 fn wrong(at: &str, value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
