@@ -1,4 +1,4 @@
-//! Who on a machine may use the API of its node.
+//! Access control for local clients of a node's API.
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use serde_json::json;
@@ -24,7 +24,7 @@ fn tasks_and_other_users_of_the_machine_are_refused() {
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", ASK];
     let refused = node.inside("setpriv").args(other).output().expect("setpriv runs");
     let said = String::from_utf8_lossy(&refused.stdout);
-    assert!(said.contains("user 65534 of this machine") && said.contains("--open-api"), "{said}");
+    assert!(said.contains("local user 65534") && said.contains("--open-api"), "{said}");
 }
 
 #[test]
@@ -46,10 +46,10 @@ fn who_holds_a_port_is_named() {
         assert!(node.tasks(id).is_empty(), "nothing was started to fail");
     };
     app("own", 8080);
-    why("own", "port 8080 is bramble's own");
+    why("own", "port 8080 is used by bramble");
     why("own", "--http");
     app("first", 8085);
     node.running("first", 1);
     app("second", 8085);
-    why("second", "host port 8085 is held by /first");
+    why("second", "host port 8085 is in use by /first");
 }

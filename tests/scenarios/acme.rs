@@ -1,4 +1,4 @@
-//! Certificates for HTTPS from a server for ACME.
+//! HTTPS certificates from an ACME server.
 
 use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use std::path::Path;
 /// Seconds for which the server's certificates are valid.
 const VALID_S: u64 = 12;
 
-/// A certificate that names itself, and its key.
+/// Creates a self-signed certificate and its key.
 fn own_certificate(node: &Node, directory: &Path) {
     let mut openssl = node.inside("openssl");
     openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "9"]);
@@ -19,7 +19,7 @@ fn own_certificate(node: &Node, directory: &Path) {
     succeed(openssl);
 }
 
-/// A server for ACME at port 14000 that finds each host at this node, with the names that it asks.
+/// Starts an ACME server on port 14000, and a DNS server that resolves every host to this node.
 fn servers(node: &Node, directory: &Path) -> [Server; 2] {
     let config = json!({"pebble": {
         "listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
@@ -32,7 +32,7 @@ fn servers(node: &Node, directory: &Path) -> [Server; 2] {
     names.args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
     let mut pebble = Server::command(node, "pebble");
     pebble.arg("-config").arg(&file).args(["-dnsserver", "127.0.0.1:8053"]);
-    // It would wait for some seconds before each look.
+    // By default, Pebble sleeps for several seconds before each validation.
     pebble.env("PEBBLE_VA_NOSLEEP", "1");
     let start = |command, name: &str, url| Server::start(node, command, &directory.join(name), url);
     [
@@ -68,7 +68,7 @@ fn hosts_get_certificates_from_a_server_for_acme() {
             "labels": {"HAPROXY_0_VHOST": host, "HAPROXY_0_REDIRECT_TO_HTTPS": "true"}});
         node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     };
-    // The server finds no machine for the second one.
+    // The ACME server cannot reach the second host.
     let mut curl = node.inside("curl");
     let nowhere = json!({"host": "away.example.com.", "addresses": ["192.0.2.1"]});
     curl.args(["-sSf", "-d", &nowhere.to_string(), "http://127.0.0.1:8055/add-a"]);
@@ -96,7 +96,7 @@ fn hosts_get_certificates_from_a_server_for_acme() {
     let line = said.lines().find(|line| line.starts_with("away.example.com")).expect("a line");
     assert!(line.contains("192.0.2.1"), "{said}");
 
-    // Before its end there is another one.
+    // The certificate is renewed before it expires.
     eventually("a new certificate", || {
         let now = certificate(&node, "shop.example.com")?;
         (now["validUntil"] != first["validUntil"]).then_some(())

@@ -1,4 +1,4 @@
-//! What users set on agents while everything runs: attributes, roles, and tasks that follow them.
+//! Changing agent attributes and roles at runtime, and the task moves that follow.
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;
@@ -38,7 +38,7 @@ fn attributes_set_while_running_place_and_move_tasks() {
     node.api("POST", "/v2/apps", Some(RACKED)).expect(201);
     eventually("a reason", || {
         let said = good(&node, &["why", "racked"]);
-        said.contains("constraint [rack IS r1] does not hold").then_some(())
+        said.contains("constraint [rack IS r1] is not satisfied").then_some(())
     });
     let said = good(&node, &["agents", "set", &second.name, "rack=r1"]);
     assert!(said.contains("rack=r1"), "{said}");
@@ -50,7 +50,7 @@ fn attributes_set_while_running_place_and_move_tasks() {
     good(&node, &["agents", "unset", "second", "rack"]);
     until_on(&node, "racked", &name);
 
-    // What users set is kept over a restart, and overrides the node's arguments.
+    // The attributes survive a restart and override the node's flags.
     node.stop(Signal::SIGKILL);
     node.up();
     let agent = node.get(&format!("/v1/bramble/agents/{name}"));
@@ -88,7 +88,7 @@ fn roles_set_while_running_are_matched() {
     let summary = &item["processedOffersSummary"]["rejectSummaryLastOffers"][0];
     assert_eq!((&summary["reason"], &summary["declined"]), (&json!("UnfulfilledRole"), &json!(1)));
     let why = good(&node, &["why", "edge"]);
-    assert!(why.contains("takes edge, the agent lends to *"), "{why}");
+    assert!(why.contains("the app accepts edge, the agent offers *"), "{why}");
     assert!(why.contains(r#"add "*" to acceptedResourceRoles"#), "{why}");
 
     let table = good(&node, &["agents", "set", &name, "--role", "edge"]);
@@ -106,8 +106,8 @@ fn roles_set_while_running_are_matched() {
     });
     good(&node, &["agents", "unset", &name, "--roles"]);
     assert_eq!(host(&node, "other"), name.as_str());
-    // The app has no other place: its task stays where it may not be, rather than nowhere.
+    // No other node is eligible, so the task keeps running here instead of being stopped.
     assert_eq!(host(&node, "edge"), name.as_str());
     let why = good(&node, &["why", "edge"]);
-    assert!(why.contains("moves when it finds another place"), "{why}");
+    assert!(why.contains("will move when another node is available"), "{why}");
 }

@@ -1,5 +1,5 @@
-//! Without any master, agents go on, start crashed tasks again, start tasks after a power cut, and
-//! stop those that must not run while cut off.
+//! Disconnected agents keep running tasks, restart crashed tasks, start tasks after a power cut,
+//! and stop tasks that must not run without a master.
 
 use bramble_tests::{
     JoinedAgent, Node, alive, can_run_containers, cgroup_processes, children_named, eventually,

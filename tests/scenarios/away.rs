@@ -1,4 +1,4 @@
-//! A machine loses its network and gets it back.
+//! A node becomes unreachable and reconnects.
 
 use bramble_tests::{Node, can_run_containers, cgroup_processes, eventually};
 use serde_json::Value;
@@ -86,7 +86,7 @@ fn tasks_move_when_a_machine_is_cut_off_and_nothing_stays_twice_when_it_returns(
     assert_eq!(first.get("/v2/apps/waits")["app"]["tasksRunning"], 1);
     let why = first.bramble(&["why", "waits"]);
     let why = String::from_utf8_lossy(&why.stdout).into_owned();
-    assert!(why.contains("its agent is away; waits for it to return"), "{why}");
+    assert!(why.contains("its agent is unreachable; waiting for it to reconnect"), "{why}");
     // The machine itself still runs its tasks.
     assert!(cgroup_processes(&home.cgroup_parent).len() >= 3);
 
@@ -99,8 +99,7 @@ fn tasks_move_when_a_machine_is_cut_off_and_nothing_stays_twice_when_it_returns(
         let states = states(&first, "back");
         (states.len() == 2 && states.iter().all(|(_, s)| s == "TASK_RUNNING")).then_some(())
     });
-    // Tasks that the master gave up end on the machine, too: only those that the API shows run
-    // there.
+    // The node stops the tasks that the master expunged, so it runs only those that the API lists.
     eventually(&format!("no forgotten container\n{}", first.log()), || {
         let shown: usize =
             ["gone", "back", "waits"].iter().map(|id| ids(&first.tasks(id), FAR).len()).sum();

@@ -75,14 +75,14 @@ fn a_backup_becomes_the_cluster_again() {
     refused(&node.bramble(&["backup", &path]), "--passphrase-file FILE");
     let nowhere = node.root().join("nowhere");
     let astray = nowhere.join("b").display().to_string();
-    refused(&node.bramble(&["backup", &astray, "--unencrypted"]), "is no directory");
+    refused(&node.bramble(&["backup", &astray, "--unencrypted"]), "is not a directory");
     assert!(!nowhere.exists());
     let url = ["--url", "http://127.0.0.1:8080", "backup", &path, "--unencrypted"];
-    refused(&node.bramble(&url), "on the local socket only");
+    refused(&node.bramble(&url), "only served on the local socket");
     assert!(!file.exists());
     let with = right.display().to_string();
     let said = good(&node.bramble(&["backup", &path, "--passphrase-file", &with]));
-    assert!(said.contains("holds cluster"), "{said}");
+    assert!(said.contains(": cluster "), "{said}");
     assert_eq!(std::fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
     let plain = node.root().join("plain.backup");
     let output = node.bramble(&["backup", &plain.display().to_string(), "--unencrypted"]);
@@ -92,17 +92,17 @@ fn a_backup_becomes_the_cluster_again() {
     node.running("later", 1);
 
     let running = restore(&node, &file, &right, true);
-    refused(&running, "is not empty: it holds");
+    refused(&running, "is not empty: it contains");
     good(&node.down());
     std::fs::rename(node.data_dir(), node.root().join("lost")).expect("moves");
-    refused(&restore(&node, &file, &right, false), "say --yes");
-    refused(&restore(&node, &file, &wrong, true), "another passphrase");
+    refused(&restore(&node, &file, &right, false), "rerun with --yes");
+    refused(&restore(&node, &file, &wrong, true), "wrong passphrase");
     let said = good(&restore(&node, &file, &right, true));
-    assert!(said.contains("agents that may return as they are: second"), "{said}");
-    assert!(said.contains("unless a master was removed (rm-node) after"), "{said}");
+    assert!(said.contains("agents that can reconnect automatically: second"), "{said}");
+    assert!(said.contains("if a master was removed (rm-node) after"), "{said}");
     assert!(said.contains("`bramble reset-identity --yes`"), "{said}");
-    assert!(said.contains(&format!("wiped before they join again: {}", node.name)), "{said}");
-    refused(&restore(&node, &file, &right, true), "it holds identity, master");
+    assert!(said.contains(&format!("(wipe them before they rejoin): {}", node.name)), "{said}");
+    refused(&restore(&node, &file, &right, true), "it contains identity, master");
 
     node.up();
     assert_eq!(good(&node.bramble(&["token"])), token);
@@ -133,18 +133,18 @@ fn recovering_is_refused_where_it_makes_no_sense() {
         command.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         command.output().expect("bramble recover runs")
     };
-    refused(&recover(&node, &["--yes"]), "there is nothing to recover");
+    refused(&recover(&node, &["--yes"]), "nothing to recover");
     good(&node.down());
-    refused(&recover(&node, &[]), "say --yes");
-    refused(&recover(&node, &["--yes"]), "only master already");
+    refused(&recover(&node, &[]), "rerun with --yes");
+    refused(&recover(&node, &["--yes"]), "already the only master");
     let absent = ["--yes", "--data-dir", "/nonexistent"];
     let mut command = node.inside(&bramble().display().to_string());
     let output = command.arg("recover").args(absent).output().expect("runs");
-    refused(&output, "is no node of a cluster");
+    refused(&output, "does not belong to a cluster node");
     node.up();
 }
 
-/// A further master in the node's network, with ports of its own. It is killed when dropped.
+/// An additional master in the node's network, with its own ports. It is killed when dropped.
 struct FurtherMaster {
     data: PathBuf,
     name: String,
@@ -172,8 +172,8 @@ impl FurtherMaster {
         let (port, root) = (8080 + self.number, node.root().join(&self.name));
         eventually(&format!("{} knows all", self.name), || {
             if self.process.try_wait().ok().flatten().is_some() {
-                // As a service manager does: the cluster may still have been busy with the master
-                // before.
+                // Restart it like a service manager: the cluster may still have been adding the
+                // previous master.
                 let mut again =
                     FurtherMaster::command(node, &root, &self.name, self.number, Some(token));
                 self.process = again.spawn().expect("a master starts");
@@ -211,7 +211,7 @@ impl Drop for FurtherMaster {
     }
 }
 
-/// The answer of the master on `port` of the node's network.
+/// Sends a GET request to the master on `port` in the node's network.
 fn ask(node: &Node, port: u16, path: &str) -> Option<Value> {
     let url = format!("http://127.0.0.1:{port}{path}");
     let output = node.inside("curl").args(["-sS", "-m", "10", &url]).output().expect("curl runs");
@@ -235,7 +235,7 @@ fn the_last_of_three_masters_goes_on_alone() {
         let seen = machines.as_array().expect("a list").iter().find(|seen| seen["host"] == master);
         let seen = seen.unwrap_or_else(|| panic!("no {master} in {machines}"));
         let said = seen["message"].as_str().unwrap_or_default();
-        assert!(seen["masterOnly"] == true && said.contains("not started from a"), "{seen}");
+        assert!(seen["masterOnly"] == true && said.contains("not booted from a"), "{seen}");
     }
     second.kill();
     node.stop(Signal::SIGKILL);

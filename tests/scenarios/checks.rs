@@ -1,4 +1,4 @@
-//! Health checks over TLS, and health checks while no master answers.
+//! Health checks over TLS, and health checks while no master is reachable.
 
 use bramble_tests::{Node, bramble, can_run_containers, eventually};
 use nix::sched::{CloneFlags, setns};

@@ -1,4 +1,4 @@
-//! Wall clocks that are decades wrong, ahead and behind: nothing waits for ever.
+//! The cluster keeps making progress when the wall clock is decades ahead or behind.
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;

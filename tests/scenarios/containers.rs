@@ -1,5 +1,5 @@
-//! Containers: limits, how they end, and what they cannot see or do. `make test-vm` also runs these
-//! tests in a guest with only cgroup v2.
+//! Container limits, termination and isolation. `make test-vm` also runs these tests in a guest
+//! with only cgroup v2.
 
 use bramble_tests::{Node, alive, can_run_containers, cgroup_processes, eventually};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ fn too_much_memory_is_named_as_the_reason() {
         return;
     }
     let node = Node::start();
-    // The shell keeps a text in its own memory that grows.
+    // The shell grows a string in its own memory.
     let eat = "x=0123456789abcdef; while :; do x=$x$x; done";
     let failure = failure(&node, "eater", eat, json!({"mem": 16}));
     assert_eq!(failure["state"], "TASK_FAILED");

@@ -87,7 +87,7 @@ fn an_app_has_its_stick_to_itself_and_follows_it() {
         "user": "nobody",
         "labels": {"BRAMBLE_DEVICES": "usb:10C4:EA60=/dev/zigbee"}});
     node.api("POST", "/v2/apps", Some(&zigbee.to_string())).expect(201);
-    why(&node, "zigbee", "no device usb:10c4:ea60 there (plug usb:10c4:ea60 in there)");
+    why(&node, "zigbee", "device usb:10c4:ea60 not found (connect usb:10c4:ea60 to this node)");
 
     plug(&there);
     let task = running_on(&node, "zigbee", "second");
@@ -102,19 +102,19 @@ fn an_app_has_its_stick_to_itself_and_follows_it() {
     let other = json!({"id": "other", "cpus": 0.1, "mem": 16, "cmd": "sleep 100000",
         "labels": {"BRAMBLE_DEVICES": "serial:AB01"}});
     node.api("POST", "/v2/apps", Some(&other.to_string())).expect(201);
-    why(&node, "other", "second: device serial:AB01 is held by another task");
+    why(&node, "other", "second: device serial:AB01 is in use by another task");
     node.api("DELETE", "/v2/apps/other", None).expect(200);
     // A container has only the devices that its label names.
     let seen = good(&node, &["exec", "zigbee", "--", "sh", "-c", "ls -l /dev"]);
     assert!(seen.contains("zigbee") && !seen.contains("ttyUSB0"), "{seen}");
 
     unplug(&there);
-    why(&node, "zigbee", "no device usb:10c4:ea60 there");
+    why(&node, "zigbee", "device usb:10c4:ea60 not found");
     plug(&here);
     let moved = running_on(&node, "zigbee", &node.name);
     assert_ne!(moved["id"], id.as_str());
     let log = fs::read_to_string(node.root().join("second/log")).unwrap_or_default();
-    assert!(log.contains("device usb:10c4:ea60: it is not plugged in here any more"), "{log}");
+    assert!(log.contains("device usb:10c4:ea60: no longer connected to this node"), "{log}");
 
     // A restarted agent takes over its task again, and notices that a device was removed meanwhile.
     drop(second);
@@ -165,7 +165,7 @@ fn machines_tell_how_they_do() {
     let output = node.bramble(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    for part in ["supply voltage was too low now", "slowed down now", "82 degrees", "90 % of its"] {
+    for part in ["undervoltage detected now", "CPU throttling detected now", "82 degrees", "90% of its"] {
         let own = format!("{}: ", node.name);
         let line = said.lines().find(|line| line.contains(part));
         assert!(line.is_some_and(|line| line.starts_with(&own)), "{part} in {said}");

@@ -1,4 +1,4 @@
-//! What people have for Docker runs as it is.
+//! Compose files and `docker run` command lines work unchanged.
 
 use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually, succeed};
 
@@ -20,7 +20,7 @@ fn a_compose_file_and_a_line_of_docker_run() {
         return;
     }
     let mut node = Node::builder().prepare();
-    // Service ports are answered at an address of the machine.
+    // Service ports are served on an address of the host.
     node.connect("10.97.0.1/24");
     node.up();
     node.load(&BusyboxImage::new("app", &["sleep", "1000"]).file("www/none", b""));
@@ -32,7 +32,7 @@ fn a_compose_file_and_a_line_of_docker_run() {
     succeed(node.verb(&["deploy", &file.display().to_string(), "--wait"]));
     let app = node.get("/v2/apps/blog/web");
     assert_eq!(app["app"]["env"]["GREETING"], "hello", "{app}");
-    // The one found the other by its name in the file.
+    // `web` reaches `db` by its service name.
     eventually("the answer of both", || {
         let mut curl = node.inside("curl");
         curl.args(["-sS", "-m", "3", "http://10.97.0.1:9000/"]);
@@ -41,7 +41,7 @@ fn a_compose_file_and_a_line_of_docker_run() {
     });
     let run = ["run", "-d", "--name", "one", "-e", "A=b", "app", "sleep", "500"];
     let said = succeed(node.verb(&run));
-    assert!(said.contains("/one runs on"), "{said}");
+    assert!(said.contains("/one is running on"), "{said}");
     let again = node.bramble(&run);
     let said = String::from_utf8_lossy(&again.stderr).into_owned();
     assert!(!again.status.success() && said.contains("--name"), "{said}");

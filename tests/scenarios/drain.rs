@@ -1,4 +1,4 @@
-//! Machines are drained for maintenance, opened again, and slowly filled again.
+//! Draining, undraining and rebalancing nodes.
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;
@@ -83,10 +83,10 @@ fn a_drained_machine_empties_while_capacity_is_kept() {
         (own["reason"][0] == "AgentMaintenance").then_some(())
     });
     let why = good(&node, &["why", "bound"]);
-    assert!(why.contains(&format!("it takes no tasks (bramble undrain {from})")), "{why}");
+    assert!(why.contains(&format!("node is draining (bramble undrain {from})")), "{why}");
 
     let said = good(&node, &["undrain", &from]);
-    assert_eq!(said, format!("{from} is open: tasks may come to it\n"));
+    assert_eq!(said, format!("{from} is schedulable\n"));
     assert_eq!(node.running("bound", 1)[0]["host"], from.as_str());
     assert!(
         good(&node, &["agents"]).lines().any(|l| l.starts_with(&from) && l.contains("connected"))
@@ -116,7 +116,7 @@ fn what_cannot_move_is_named_and_stays() {
     let (told, error) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(told.starts_with(&format!("{name}: 2 tasks left\n")), "{told}");
-    for words in ["its data is there", "there is no other agent"] {
+    for words in ["its app has a persistent volume on this node", "there is no other agent"] {
         assert!(told.contains(words) && error.contains(words), "{told}{error}");
     }
     let ids = |tasks: &[Value]| tasks.iter().map(|t| t["id"].clone()).collect::<Vec<_>>();

@@ -16,7 +16,7 @@ fn run(program: &str, directory: &Path, arguments: &[&str]) {
     assert!(status.expect("it runs").success(), "{program} {arguments:?}");
 }
 
-/// The directory for the web server: one script, packed in every format.
+/// Creates the web server's directory, with one script archived in every format.
 fn packed(node: &Node) -> std::path::PathBuf {
     let www = node.root().join("www");
     std::fs::create_dir_all(www.join("bin")).expect("a directory");
@@ -97,7 +97,7 @@ fn what_cannot_be_fetched_is_named() {
     assert_eq!(failure["state"], "TASK_FAILED");
     let message = failure["message"].as_str().unwrap_or_default();
     assert!(message.contains(uri) && message.contains("404"), "{message}");
-    // No machine here allows its own files: no task is started that could only fail.
+    // No node allows host files, so a task that could only fail is not started.
     for (id, uri) in [("secret", "file:///etc/hostname"), ("bare", "/etc/hostname")] {
         fetching(id, uri);
         eventually("why it waits", || {

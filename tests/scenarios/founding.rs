@@ -1,11 +1,11 @@
-//! Founding files that cannot be used: the error says how to fix them, and nothing is left.
+//! Unusable bootstrap files: the error explains the fix, and nothing is left behind.
 
 use bramble_tests::{Node, bramble, can_run_containers};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Run `bramble cluster new` for a directory; returns the founding file and the token.
+/// Runs `bramble cluster new` in a directory and returns the bootstrap file and the token.
 fn made(directory: &Path, name: &str) -> (PathBuf, String) {
     let mut new = Command::new(bramble());
     let output = new.args(["cluster", "new", name, "--json", "--out"]).arg(directory).output();
@@ -36,13 +36,13 @@ fn a_founding_file_of_no_use_is_named_with_the_fix_and_stops_the_node() {
     let other = write("other", "token = 1\n");
     let token = ["--token", foreign.as_str()];
     let cases: [(&str, &Path, &[&str], &[&str]); 7] = [
-        ("up", &missing, &[], &["once it was used, it is removed", "--token", "cluster new"]),
-        ("up", &directory, &[], &["cannot be read"]),
-        ("up", &damaged, &[], &["damaged", "copy it again"]),
-        ("master", &newer, &[], &["version 7", "upgrade"]),
-        ("up", &other, &[], &["no founding file", "copy it again"]),
-        ("agent", &file, &[], &["an agent founds no cluster", "`bramble up`"]),
-        ("up", &file, &token, &["the token is not that of the founding file", "the token alone"]),
+        ("up", &missing, &[], &["it is deleted after use", "--token", "cluster new"]),
+        ("up", &directory, &[], &["failed to read bootstrap file"]),
+        ("up", &damaged, &[], &["is corrupt", "copy it again"]),
+        ("master", &newer, &[], &["version 7", "Upgrade bramble"]),
+        ("up", &other, &[], &["is not a bootstrap file", "copy it again"]),
+        ("agent", &file, &[], &["an agent cannot bootstrap a cluster", "`bramble up`"]),
+        ("up", &file, &token, &["the token does not match bootstrap file", "the token is enough"]),
     ];
     for (role, path, arguments, wanted) in cases {
         let node = Node::builder().role(role).prepare();
@@ -79,7 +79,7 @@ fn a_node_of_a_cluster_ignores_founding_files() {
         assert_eq!(of(&node), own);
         node.stop(nix::sys::signal::Signal::SIGTERM);
     }
-    assert!(file.exists() && node.log().contains("that of another cluster"), "{}", node.log());
+    assert!(file.exists() && node.log().contains("belongs to another cluster"), "{}", node.log());
 
     // A foreign token only shows that it names another CA, and the cluster's own CA may have been
     // replaced.
@@ -91,7 +91,7 @@ fn a_node_of_a_cluster_ignores_founding_files() {
     let log = node.log();
     let warned = log.lines().find(|line| line.contains("has NOT joined")).unwrap_or_default();
     let own = own.as_str().expect("an id");
-    for word in ["WARN", own, &foreign[10..22], "bramble reset-identity", "leave --token out"] {
+    for word in ["WARN", own, &foreign[10..22], "bramble reset-identity", "omit --token"] {
         assert!(warned.contains(word), "{word:?} is missing: {log}");
     }
 }

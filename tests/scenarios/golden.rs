@@ -1,4 +1,4 @@
-//! The requests of 2015 and their answers, byte for byte.
+//! Marathon requests from 2015 and their responses, byte for byte.
 
 use bramble_tests::{Node, can_run_containers};
 use std::path::Path;
@@ -52,7 +52,7 @@ fn every_classic_request_gets_its_classic_answer() {
         let answer = node.api("POST", "/v2/apps", Some(&read(&path)));
         asked += 1;
         if read(&path).contains("volumes-from") {
-            assert!(answer.expect(422).body.contains("give each app the volume itself"));
+            assert!(answer.expect(422).body.contains("add the volume to each app"));
             continue;
         }
         let answer = answer.expect(201);

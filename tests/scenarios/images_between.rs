@@ -1,4 +1,4 @@
-//! It is enough that one node has an image: others fetch it from there, without any registry.
+//! Nodes fetch images from peers that have them, without a registry.
 
 use bramble_tests::{BusyboxImage, JoinedAgent, Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;

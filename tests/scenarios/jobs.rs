@@ -44,7 +44,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     assert!(code == Some(125) && out.is_empty() && err.contains("no-such-program"), "{err}");
     let (code, _, err) = run(&["-v", "data:/data", "tool", "true"]);
     assert!(code == Some(125) && err.contains("/container"), "{err}");
-    // Two are remembered; the first one asked to be forgotten.
+    // Two runs are retained; the first was started with `--rm`.
     let all = node.get("/v1/bramble/jobs");
     assert_eq!(all.as_array().map(Vec::len), Some(2), "{all}");
     assert_eq!(node.get("/v1/scheduler/jobs"), json!([]));
@@ -91,12 +91,12 @@ fn people_see_and_start_their_jobs() {
 
     std::fs::write(&file, r#"{"name":"bad","command":"true","schedule":"0 0 30 2 *"}"#).unwrap();
     let refused = said(&node.bramble(&["deploy", &file.display().to_string()])).2;
-    assert!(refused.contains("never comes"), "{refused}");
+    assert!(refused.contains("never matches"), "{refused}");
     succeed(node.verb(&["job", "rm", "report"]));
     let gone = said(&node.bramble(&["job", "run", "report"]));
     assert!(gone.0 == Some(1) && gone.2.contains("'report' not found"), "{gone:?}");
 
-    // What fails is told to people.
+    // A failed run raises an alert.
     put(&node, "broken", &json!({"command": "exit 3", "retries": 0}));
     assert_eq!(node.bramble(&["job", "run", "broken"]).status.code(), Some(3));
     let status = succeed(node.verb(&["status"]));
@@ -112,15 +112,15 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     put(&node, "huge", &json!({"command": "true", "cpus": 640}));
     succeed(node.verb(&["job", "run", "-d", "huge"]));
     let told = succeed(node.verb(&["job", "history", "huge"]));
-    assert!(told.contains("no machine has room for it") && told.contains("cpus"), "{told}");
+    assert!(told.contains("no node can run it") && told.contains("cpus"), "{told}");
     let env = json!([{"name": "KEY", "value": {"secret": "none"}}]);
     put(&node, "secret", &json!({"command": "true", "environmentVariables": env}));
     succeed(node.verb(&["job", "run", "-d", "secret"]));
     let told = succeed(node.verb(&["why", "secret"]));
-    assert!(told.contains("it waits for the secret none, which is not there"), "{told}");
+    assert!(told.contains("waiting for the missing secret none"), "{told}");
     succeed(node.verb(&["job", "rm", "secret"]));
     let why = succeed(node.verb(&["why", "huge"]));
-    assert!(why.starts_with("huge: starts on request\n") && why.contains("no machine"), "{why}");
+    assert!(why.starts_with("huge: starts on demand\n") && why.contains("no node can run it"), "{why}");
 
     put(
         &node,
@@ -129,7 +129,7 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     );
     let (code, out, err) = said(&node.bramble(&["job", "run", "weak"]));
     assert_eq!((code, out.as_str()), (Some(3), "tried\ntried\n"), "{err}");
-    assert!(err.contains("try 1 failed: Command exited with status 3"), "{err}");
+    assert!(err.contains("attempt 1 failed: Command exited with status 3"), "{err}");
 
     let first = json!({"command": "sleep 1000", "concurrent": true, "schedule": "R1//P1D"});
     put(&node, "two", &first);
@@ -169,25 +169,25 @@ fn the_same_file_again_starts_nothing_and_one_with_a_mistake_changes_nothing() {
     let volumes = json!([{"hostPath": "/srv", "containerPath": "/srv", "readOnly": true}]);
     let stays = json!([{"containerPath": "data", "persistent": {"size": 1}}]);
     for (field, value, told) in [
-        ("parents", json!(["nobody"]), "has a job nobody"),
-        ("parents", json!(["good", "bad"]), "a cycle"),
+        ("parents", json!(["nobody"]), "unknown job nobody"),
+        ("parents", json!(["good", "bad"]), "a dependency cycle"),
         ("container", json!({"image": "tool", "volumes": volumes}), "volumes(0)/readOnly"),
-        ("container", json!({"image": "tool", "volumes": stays}), "no persistent volumes"),
+        ("container", json!({"image": "tool", "volumes": stays}), "cannot have persistent volumes"),
     ] {
         let bad = json!({"name": "bad", "command": "true", field: value});
         let (code, _, err) = deploy(&json!([{"name": "good", "command": "true"}, bad]));
         assert!(code == Some(1) && err.contains(told), "{err}");
     }
     node.api("GET", "/v1/bramble/jobs/good", None).expect(404);
-    // One that would run outside its container.
+    // Without the check, this job would run outside its container.
     let container = json!({"img": "tool"});
     let (_, _, err) = deploy(&json!({"name": "a", "command": "id", "container": container}));
     assert!(err.contains("/container/img: a job's container has no such field"), "{err}");
     let (_, _, err) = deploy(&json!({"name": "a", "comand": "id", "schedule": "0 25 * * *"}));
     assert!(err.contains("did you mean command?"), "{err}");
     let (_, _, err) = deploy(&json!({"name": "a", "command": "id", "schedule": "0 25 * * *"}));
-    assert!(err.contains("'25' is no hour (0-23)"), "{err}");
-    // Sent again, a schedule without a start goes on.
+    assert!(err.contains("'25' is not a valid hour (0-23)"), "{err}");
+    // Redeploying a schedule without a start time does not restart it.
     let hourly = json!({"name": "hourly", "command": "true", "schedule": "R5//PT1H"});
     assert_eq!(deploy(&hourly).0, Some(0));
     let begun = eventually("its first run", || {
@@ -238,7 +238,7 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
     first.until_connected(&agent.name, true);
     let log = first.root().join(&agent.name).join("log");
     let log = || std::fs::read_to_string(&log).unwrap_or_default();
-    // Each ends with its code once it is told to.
+    // Each run exits with its code on SIGTERM.
     let mut tasks = Vec::new();
     for (name, code, retries) in [("good", 0, 2), ("bad", 3, 1)] {
         let command = format!("trap 'exit {code}' TERM; while :; do sleep 0.1; done");
@@ -271,7 +271,7 @@ fn a_run_that_ended_without_a_master_is_not_started_again() {
     assert_eq!((starts(&tasks[0]), starts(&tasks[1])), (1, 1), "{}", log());
     first.stop(Signal::SIGKILL);
     tasks.iter().for_each(|task| end(task));
-    // The one that failed is tried again, as often as its job allows.
+    // The failed run is retried as often as its job allows.
     eventually("another try", || (starts(&tasks[1]) == 2).then_some(()));
     end(&tasks[1]);
     throughout(Duration::from_secs(6), "no further start", || {
@@ -328,7 +328,7 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
     }
     for (file, named) in [
         (json!({"id": "t", "run": {"cmd": "true"}}), "Metronome"),
-        (json!({"name": "never", "command": "true", "schedule": "R0//P1D"}), "no starts left"),
+        (json!({"name": "never", "command": "true", "schedule": "R0//P1D"}), "no scheduled runs left"),
         (json!({"name": "x", "command": "true", "maxDisconnectSeconds": 9_000_000}), "7 days"),
     ] {
         let (_, _, error) =

@@ -163,7 +163,7 @@ fn an_address_without_a_token_founds_nothing() {
     }
     let node = Node::builder().prepare();
     for (arguments, wanted) in [
-        (&["--join", "127.0.0.1:7443"][..], &["--join 127.0.0.1:7443 needs --token"][..]),
+        (&["--join", "127.0.0.1:7443"][..], &["--join 127.0.0.1:7443 requires --token"][..]),
         (&["--token", ""], &["token (flag) is empty", "--token"]),
     ] {
         let output = node.up_command().args(arguments).output().expect("it runs");

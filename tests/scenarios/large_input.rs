@@ -1,4 +1,4 @@
-//! No accepted input takes a node down, or controls the terminal of whoever looks at it.
+//! No accepted input crashes a node or injects control characters into a terminal.
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;

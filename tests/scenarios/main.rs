@@ -1,6 +1,6 @@
-//! The real binary, used from outside: HTTP, verbs, signals, and what is left on the machine.
+//! Black-box tests of the real binary: HTTP, commands, signals, and leftovers on the host.
 //!
-//! Every test starts a node of its own; no test depends on the timing or the ports of another.
+//! Every test starts its own node, so no test depends on the timing or the ports of another.
 
 mod access;
 mod acme;

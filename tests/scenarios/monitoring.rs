@@ -1,10 +1,10 @@
-//! What people see of a cluster from the command line, and what it tells by itself.
+//! Monitoring commands and webhook alerts.
 
 use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
 use serde_json::Value;
 use std::process::Command;
 
-/// Writes what it gets into a file, a line each.
+/// A webhook receiver that appends each request body to a file as one line.
 const RECEIVER: &str = "
 import http.server, sys
 class Receiver(http.server.BaseHTTPRequestHandler):
@@ -54,7 +54,7 @@ fn somebody_is_told_what_needs_a_person() {
         let text = std::fs::read_to_string(&told).ok()?;
         text.contains("broken: the last run of this job failed").then_some(())
     });
-    // The address may hold a key.
+    // The URL may contain a key, so it must not be logged.
     drop(receiver);
     node.api("PUT", "/v1/bramble/jobs/unheard", Some(job)).expect(200);
     node.api("POST", "/v1/bramble/jobs/unheard/runs", None).expect(201);
@@ -64,7 +64,7 @@ fn somebody_is_told_what_needs_a_person() {
         succeed(node.verb(&["up", "--print-config", "--webhook", "http://x/hidden-part"]));
     assert!(settings.contains("webhook") && !settings.contains("hidden-part"), "{settings}");
     let status = succeed(node.verb(&["status"]));
-    assert!(status.contains("/big: waits for a machine with room"), "{status}");
+    assert!(status.contains("/big: waiting for a node with enough capacity"), "{status}");
 }
 
 #[test]

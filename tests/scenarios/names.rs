@@ -1,4 +1,4 @@
-//! The names of apps: in containers and on the machine, also while bramble is killed.
+//! DNS names of apps, in containers and on the host, including while bramble is down.
 
 use bramble_tests::{
     BusyboxImage, Node, bramble, can_run_containers, children_named, eventually, has_tools,
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// The node's address in its network.
 const ADDRESS: &str = "10.97.0.1";
-/// After so long, a client asks again.
+/// A DNS client resends its query after this long.
 const LOST: std::time::Duration = std::time::Duration::from_secs(4);
 
 /// A node in a network: others reach its apps there.
@@ -33,7 +33,7 @@ fn run(node: &Node, app: &Value) {
     node.running(app["id"].as_str().expect("an id"), 1);
 }
 
-/// What the name server at an address says of a name.
+/// Queries the DNS server at `server` for a name.
 fn ask(node: &Node, kind: &str, name: &str, server: &str) -> String {
     let output =
         node.inside("busybox").args(["nslookup", &format!("-type={kind}"), name, server]).output();
@@ -41,7 +41,8 @@ fn ask(node: &Node, kind: &str, name: &str, server: &str) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-/// Whether an answer of `nslookup` has the node's address for the name. Before that, it tells whom it asked.
+/// Whether the output of `nslookup` resolves the name to the node's address. The server's address,
+/// which is printed first, is skipped.
 fn has_address(said: &str) -> bool {
     said.split_once("Name:").is_some_and(|(_, answer)| answer.contains(ADDRESS))
 }
@@ -78,13 +79,13 @@ fn apps_are_found_by_their_names() {
     eventually("the name of an app", || {
         found("web-prod.marathon.mesos", "127.0.0.1").then_some(())
     });
-    // Other machines ask at the address that they know.
+    // Other hosts query the node's LAN address.
     assert!(found("leader.mesos", ADDRESS) && !found("other.marathon.mesos", ADDRESS));
     let port = node.get("/v2/apps/prod/web/tasks")["tasks"][0]["ports"][0].to_string();
     let services = ask(&node, "srv", "_http._web-prod._tcp.marathon.mesos", ADDRESS);
     assert!(services.contains(&port), "{services}");
 
-    // A container asks its own node, whose name server goes on while bramble does not run.
+    // A container queries its own node, whose DNS server keeps running while bramble is down.
     let client =
         node.get("/v2/apps/client/tasks")["tasks"][0]["id"].as_str().expect("an id").to_string();
     let inside = |node: &Node| {
@@ -110,7 +111,7 @@ fn apps_are_found_by_their_names() {
     assert_eq!(gateways(&node), before, "the gateway was taken over");
     eventually("the container's name server", || inside(&node).then_some(()));
 
-    // Another version of the program has a gateway of its own: it gets the sockets, and no question is lost.
+    // A different binary starts its own gateway, which inherits the sockets, so no query is lost.
     node.stop(Signal::SIGTERM);
     let other = node.root().join("bramble");
     std::fs::copy(bramble(), &other).expect("it is copied");
@@ -122,13 +123,13 @@ fn apps_are_found_by_their_names() {
     assert!(asked.elapsed() < LOST, "a question was lost: {:?}", asked.elapsed());
     eventually("the container's name server", || inside(&node).then_some(()));
 
-    // One that is killed is replaced.
+    // A killed gateway is replaced.
     let second = eventually("one gateway", || gateways(&node).try_into().ok());
     let [second]: [i32; 1] = second;
     kill(Pid::from_raw(second), Signal::SIGKILL).expect("it ran");
     eventually("a third gateway", || inside(&node).then_some(()));
 
-    // An app that wants the port for DNS gets it.
+    // An app that requests the DNS port gets it.
     run(
         &node,
         &json!({

@@ -64,7 +64,7 @@ fn printed(node: &Node, container: &str, words: &str) -> String {
     })
 }
 
-/// The answer of a web server, requested from the node on which it runs.
+/// Fetches a web server's response from the node on which it runs.
 fn fetched(node: &Node, address: &str) -> Option<String> {
     let mut curl: Command = node.inside("curl");
     let output = curl.args(["-s", "-m", "5", &format!("http://{address}/")]).output();
@@ -151,7 +151,7 @@ fn one_container_that_fails_takes_the_pod_along() {
     let queue = node.get("/v2/queue");
     assert_eq!(queue["queue"][0]["pod"]["id"], "/broken", "{queue}");
     let why = node.bramble(&["why", "broken"]);
-    assert!(String::from_utf8_lossy(&why.stdout).contains("ended "), "{why:?}");
+    assert!(String::from_utf8_lossy(&why.stdout).contains(" ago on "), "{why:?}");
     assert!(node.bramble(&["rm", "--wait", "broken"]).status.success());
     node.wait_clean();
 }
@@ -189,7 +189,7 @@ fn verbs_know_pods() {
     assert_eq!(ps.lines().filter(|line| line.contains("/quiet")).count(), 2, "{ps}");
     assert_eq!(run(&["scale", "--wait", "quiet=2"]), "done\n");
     assert_eq!(status(&node, "quiet")["instances"].as_array().map(Vec::len), Some(2));
-    assert!(run(&["why", "quiet"]).contains("nothing is wrong"));
+    assert!(run(&["why", "quiet"]).contains("no problems found"));
     assert_eq!(run(&["logs", "quiet"]), "", "the logs of all containers are empty");
     run(&["rm", "--wait", "quiet"]);
     assert_eq!(run(&["pods"]).lines().count(), 1, "only the head is left");

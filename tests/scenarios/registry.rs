@@ -1,4 +1,4 @@
-//! Images made by software of other authors: a registry and skopeo, separate for each test.
+//! Images from third-party tools: each test runs its own registry and fills it with skopeo.
 
 mod access;
 mod formats;

@@ -1,5 +1,4 @@
-//! Any node answers: all requests go through an agent that is no master. Then its answers when no
-//! master is there.
+//! Every node serves the API: requests go through an agent, with and without a reachable master.
 
 use crate::joining::connect;
 use bramble_tests::{BusyboxImage, JoinedAgent, Node, bramble, can_run_containers, eventually};
@@ -30,7 +29,7 @@ impl Two {
         Two { master, far, agent }
     }
 
-    /// A client verb on the agent's machine, not started yet.
+    /// Builds a CLI command that runs on the agent's host.
     fn command(&self, arguments: &[&str]) -> Command {
         let agent = self.agent.as_ref().expect("it runs");
         let mut command = self.far.inside(&bramble().display().to_string());
@@ -98,7 +97,7 @@ fn an_agent_answers_for_the_cluster() {
     until(&events, "deployment_success");
     listening.kill().expect("it runs");
     listening.wait().expect("it ends");
-    // The node itself answers requests about itself.
+    // The node serves requests about itself locally.
     let config = far.get("/config");
     assert_eq!(config["name"]["value"], "far");
 
@@ -148,7 +147,7 @@ fn without_a_master_an_agent_tells_of_its_own_tasks() {
     ] {
         let refused = two.far.api(method, path, body).expect(503);
         let message = refused.json()["message"].as_str().unwrap_or_default().to_string();
-        assert_eq!(message, "the one master known to this node does not answer", "{method} {path}");
+        assert_eq!(message, "the only master known to this node is unreachable", "{method} {path}");
         assert_eq!(refused.header("retry-after"), Some("1"));
     }
 
@@ -156,7 +155,7 @@ fn without_a_master_an_agent_tells_of_its_own_tasks() {
     let id = before["id"].as_str().expect("an id");
     assert!(String::from_utf8_lossy(&output.stdout).contains(id), "{output:?}");
     let warned = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(warned.contains("the tasks of this node alone; this may be out of date"), "{warned}");
+    assert!(warned.contains("showing only this node's tasks; this may be out of date"), "{warned}");
     for verb in [&["logs", "there"][..], &["exec", "there", "--", "true"]] {
         let output = two.command(verb).output().expect("a verb runs");
         assert!(output.status.success(), "{verb:?}: {output:?}");
@@ -164,8 +163,8 @@ fn without_a_master_an_agent_tells_of_its_own_tasks() {
     for verb in ["status", "apps"].map(|verb| [verb]) {
         let output = two.command(&verb).output().expect("a verb runs");
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains("does not answer"), "{verb:?}: {said}");
-        assert!(said.contains("`bramble ps` shows the tasks"), "{verb:?}: {said}");
+        assert!(!output.status.success() && said.contains("is unreachable"), "{verb:?}: {said}");
+        assert!(said.contains("`bramble ps` shows this node's local tasks"), "{verb:?}: {said}");
     }
 
     two.master.up();
@@ -216,7 +215,7 @@ fn a_master_that_does_not_lead_passes_everything_on() {
         (answer.status == 503).then_some(answer)
     });
     let message = refused.json()["message"].as_str().unwrap_or_default().to_string();
-    assert_eq!(message, "no leader: 1 of 2 masters answers");
+    assert_eq!(message, "no leader: 1 of 2 masters is reachable");
     first.up();
     eventually("a leader again", || {
         let answer = second.api("GET", "/v2/apps", None);

@@ -112,7 +112,7 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         both.iter().map(|p| p.file_name().unwrap_or_default().to_string_lossy().into()).collect();
     assert_eq!(used, names);
 
-    // The volume of a resting instance can be removed alone, and so can one without an instance.
+    // The volume of a stopped instance can be removed individually, and so can an orphaned volume.
     scale(1);
     let stray = node.data_dir().join("volumes/old#data#7");
     fs::create_dir(&stray).expect("a directory");
@@ -120,7 +120,7 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         let output = node.bramble(&["volume", "ls"]);
         String::from_utf8(output.stdout).expect("text")
     };
-    for state in ["used", "kept", "left over", "10.5MB"] {
+    for state in ["in use", "retained", "orphaned", "10.5MB"] {
         assert!(listed().contains(state), "{state} in {}", listed());
     }
     let used = volume_id(&node.running("db", 1)[0]);
@@ -133,7 +133,7 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         let left = volumes(&node.data_dir());
         (left.len() == 1 && left[0].ends_with(&used)).then_some(())
     });
-    assert!(!listed().contains("left over") && listed().contains(&used), "{}", listed());
+    assert!(!listed().contains("orphaned") && listed().contains(&used), "{}", listed());
 
     node.api("DELETE", "/v2/apps/db/tasks?wipe=true", None).expect(200);
     let left = eventually(&format!("a new volume alone\n{}", node.log()), || {
@@ -141,7 +141,7 @@ fn scaling_keeps_volumes_and_a_wipe_removes_them() {
         (left.len() == 1 && !both.contains(&left[0])).then_some(left)
     });
     logged(&left[0], &[next(&node, &[])]);
-    assert!(node.log().contains("a volume was removed with its data"), "{}", node.log());
+    assert!(node.log().contains("volume and its data removed"), "{}", node.log());
 
     node.api("DELETE", "/v2/apps/db?wipe=true", None).expect(200);
     eventually("no volume", || volumes(&node.data_dir()).is_empty().then_some(()));
@@ -221,8 +221,8 @@ fn another_agent_never_gets_it() {
     let first = next(&node, &[]);
     let volume = volumes(&far.join("data"))[0].clone();
     logged(&volume, std::slice::from_ref(&first));
-    // The instance rests and its agent stops: another agent is there and allowed, but does not get
-    // it.
+    // The instance and its agent are stopped. Another agent is eligible, but must not get the
+    // instance.
     node.api("PUT", "/v2/apps/db?force=true", Some(r#"{"constraints":[],"instances":0}"#))
         .expect(200);
     eventually("no task", || node.tasks("db").is_empty().then_some(()));
@@ -242,8 +242,8 @@ fn another_agent_never_gets_it() {
     let second = next(&node, std::slice::from_ref(&first));
     logged(&volume, &[first, second]);
 
-    // The app is deleted while its agent is away: the data stays until the agent returns, and is
-    // then removed.
+    // The app is deleted while its agent is unreachable, so the data is removed when the agent
+    // reconnects.
     let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
     nix::sys::signal::kill(pid, Signal::SIGTERM).expect("it lives");
     eventually("the far agent's end", || agent.try_wait().ok().flatten());

@@ -100,7 +100,7 @@ fn what_does_not_fit_into_less_is_replaced() {
     node.deployed();
     let (after, _) = task(&node, "shrinks");
     assert_ne!(after, id);
-    assert!(node.log().contains("a task keeps its earlier size"), "{}", node.log());
+    assert!(node.log().contains("failed to resize task, keeping its previous size"), "{}", node.log());
     assert_eq!(read(&limit_file(&node, &after, MEMORY)), (4 << 20).to_string());
     let app = node.get("/v2/apps/shrinks")["app"].clone();
     assert_eq!(app["lastTaskFailure"], Value::Null, "nothing was killed for memory");
@@ -127,7 +127,7 @@ fn without_room_a_new_task_takes_over_elsewhere() {
     let why = eventually("a reason", || {
         let said = node.bramble(&["why", "moves"]);
         let said = String::from_utf8_lossy(&said.stdout).into_owned();
-        said.contains("its agent has no room for the new size").then_some(said)
+        said.contains("its agent has no capacity for the new size").then_some(said)
     });
     assert!(why.contains("needs 120 MiB"), "{why}");
     assert_eq!(node.tasks("moves")[0]["id"], id.as_str(), "nothing is stopped for nothing");

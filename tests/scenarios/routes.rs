@@ -1,10 +1,10 @@
-//! HTTP at port 80: requests find their app by the labels of marathon-lb.
+//! HTTP routing on port 80, configured by marathon-lb labels.
 
 use bramble_tests::{Node, can_run_containers, eventually, has_tools};
 use serde_json::{Value, json};
 use std::process::Output;
 
-/// A server that tells what it got. `/end` ends it, `/ws` changes the protocol.
+/// A server that echoes each request. `/end` makes it exit, and `/ws` upgrades the protocol.
 const SERVER: &str = r#"
 import http.server, os, sys
 class Echo(http.server.BaseHTTPRequestHandler):
@@ -97,7 +97,7 @@ fn requests_find_their_app() {
         assert!(answer.to_lowercase().contains(&header.to_lowercase()), "{header}: {answer}");
     }
 
-    // A client stays with its task.
+    // Sessions are sticky.
     let cookie =
         answer.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
     let cookie = cookie.split(';').next().expect("its value").to_string();
@@ -114,15 +114,15 @@ fn requests_find_their_app() {
         ("inner.lan", &[], "401 Unauthorized"),
         ("inner.lan", &["-u", "joe:wrong"], "401 Unauthorized"),
         ("inner.lan", &["-u", "joe:secret"], "inner GET /x"),
-        ("other.lan", &[], "no app answers for other.lan/x"),
-        ("none.lan", &[], "no instance of /none runs"),
+        ("other.lan", &[], "no app is configured for other.lan/x"),
+        ("none.lan", &[], "/none has no running instances"),
         ("none.lan", &["-H", "Accept: text/html"], "<h1>503 Service Unavailable</h1>"),
     ] {
         let answer = get(host, "/x", more);
         assert!(answer.contains(want), "{host} {more:?}: {answer}");
     }
 
-    // By HTTP/2 as well, and with contents of any size.
+    // HTTP/2 and large bodies work too.
     let answer = get("shop.lan", "/", &["--http2-prior-knowledge"]);
     assert!(answer.starts_with("HTTP/2 200") && answer.contains("shop GET /"), "{answer}");
     let big = node.root().join("big");
@@ -138,7 +138,7 @@ fn requests_find_their_app() {
     let answer = get("shop.lan", "/", &["-H", &long]);
     assert!(answer.contains("431"), "{answer}");
 
-    // With TLS: by the cluster's own authority, or by a certificate in a secret.
+    // TLS uses a certificate from the cluster's CA or from a secret.
     let ca = node.root().join("ca.pem");
     std::fs::write(&ca, node.bramble(&["ca"]).stdout).expect("it is written");
     let safe = |host: &str, ca: &std::path::Path| {
@@ -200,7 +200,7 @@ with socket.create_connection(("127.0.0.1", 80), 10) as client:
     let log = String::from_utf8_lossy(&node.bramble(&["traffic", "--log"]).stdout).into_owned();
     assert!(log.contains(" GET shop.lan/x 200 ") && !log.contains("a=1"), "{log}");
 
-    // A request that a task did not answer goes to the other one.
+    // A request that gets no response is retried on the other task.
     let ends = get("shop.lan", "/end", &[]);
     assert!(ends.contains("502") || ends.contains("503"), "{ends}");
 }

@@ -1,4 +1,4 @@
-//! Secrets in the real binary: tasks get them, but no file, answer or log contains them.
+//! Secrets in the real binary: tasks receive them, but no file, response or log contains them.
 
 use bramble_tests::{BusyboxImage, Node, can_run_containers, cgroup_processes, eventually, sha256};
 use nix::sys::signal::{Signal, kill};
@@ -207,7 +207,7 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     says_all(&node, &task, PASSWORD);
 
     // A new value is only for new tasks.
-    assert!(put(&node, "prod/password", b"changed").contains("restart of /vaulted"));
+    assert!(put(&node, "prod/password", b"changed").contains("until you restart /vaulted"));
     let beside = node.bramble(&["exec", &task, "--", "sh", "-c", TELL]);
     assert_eq!(String::from_utf8_lossy(&beside.stdout), told(PASSWORD), "{beside:?}");
     node.deployed();
@@ -273,7 +273,7 @@ fn images_get_secrets_as_their_own_user_and_text_must_be_text() {
     });
     let message = failure["message"].as_str().unwrap_or_default();
     assert!(message.contains("environment variable KEY") && message.contains("NUL"), "{failure}");
-    assert!(message.contains("use it as a file"), "{failure}");
+    assert!(message.contains("Mount it as a file"), "{failure}");
     nothing_is_written(&node);
 }
 

@@ -1,5 +1,4 @@
-//! Trials of new versions: canaries and second sets that wait for a decision, and automatic
-//! rollback.
+//! Canary and blue/green deployments, promotion, and automatic rollback.
 
 use bramble_tests::{Node, can_run_containers, eventually};
 use nix::sys::signal::Signal;
@@ -14,7 +13,7 @@ fn version(cmd: &str, labels: Value) -> String {
 
 const ONE: &str = "sleep 10001";
 const TWO: &str = "sleep 10002";
-/// Exit code of a `--wait` when the deployment waits for a person.
+/// Exit code of `--wait` when the deployment is awaiting promotion.
 const WAITS: i32 = 5;
 
 fn deploy(node: &Node, definition: &str) -> Output {
@@ -55,8 +54,8 @@ fn a_canary_is_promoted() {
     let (node, before) = running_one();
     let waits = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
     assert_eq!(waits.status.code(), Some(WAITS), "{waits:?}");
-    let said = "/web: canary waits, 1 of 1 new and 2 of 2 old instances ready; go on with `bramble \
-                promote web`, go back with `bramble withdraw web`";
+    let said = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
+         promote web` to continue or `bramble withdraw web` to roll back";
     assert!(errors(&waits).contains(said), "{waits:?}");
     let status = node.bramble(&["status"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains(said), "{status:?}");
@@ -72,7 +71,7 @@ fn a_canary_is_promoted() {
     assert!(after.iter().any(|id| three.contains(id)), "the canary stays: {after:?}");
     let again = node.bramble(&["promote", "web"]);
     assert_eq!(again.status.code(), Some(1), "{again:?}");
-    assert!(errors(&again).contains("no deployment of web is under way"), "{again:?}");
+    assert!(errors(&again).contains("no deployment of web is in progress"), "{again:?}");
 }
 
 #[test]
@@ -100,7 +99,7 @@ fn a_second_set_waits_through_a_restart_of_the_master_and_is_promoted() {
     let labels = json!({ "BRAMBLE_BLUEGREEN": "true", "BRAMBLE_ROLLBACK_AFTER": "5m" });
     let waits = deploy(&node, &version(TWO, labels));
     assert_eq!(waits.status.code(), Some(WAITS), "{waits:?}");
-    assert!(errors(&waits).contains("/web: second set waits, 2 of 2 new"), "{waits:?}");
+    assert!(errors(&waits).contains("/web: blue/green deployment awaiting promotion, 2/2 new"), "{waits:?}");
     let all = node.get("/v1/bramble/deployments");
     let id = all[0]["id"].as_str().expect("an id").to_string();
     let app = &all[0]["apps"][0];
@@ -174,7 +173,7 @@ fn a_version_that_never_turns_healthy_goes_by_itself() {
         assert_eq!(failed.status.code(), Some(1), "{labels}: {failed:?}");
         // The text depends on whether the client still sees the rollback in progress.
         let said = errors(&failed);
-        assert!(said.contains("rolled back") || said.contains("taken back"), "{labels}: {said}");
+        assert!(said.contains("rolling back") || said.contains("rolled back"), "{labels}: {said}");
         events.wait_for("The new version of /web was not healthy within 3 s");
         node.deployed();
         assert_eq!(ids(&node.running("web", 2)), before, "{labels}: the old ones never stopped");

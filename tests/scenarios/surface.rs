@@ -1,4 +1,5 @@
-//! Parts of Marathon's API that only the real binary has: leadership, its log, artifacts, pages.
+//! Parts of Marathon's API that only the real binary has: leadership, logging, artifacts and the
+//! web UI.
 
 use bramble_tests::{Answer, Node, can_run_containers, eventually};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! What ends, what goes on, and what is left after kill -9 of every process that can be killed.
+//! Recovery and cleanup after `kill -9` of each kind of process.
 
 use bramble_tests::{
     Node, alive, can_run_containers, cgroup_processes, children_named, eventually,

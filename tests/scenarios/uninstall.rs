@@ -1,4 +1,4 @@
-//! `bramble uninstall`: it removes nothing without confirmation, and then everything.
+//! `bramble uninstall` removes nothing without confirmation, and everything with it.
 
 use bramble_tests::{BusyboxImage, Node, can_run_containers, cgroup_processes, eventually};
 use std::path::Path;
@@ -56,8 +56,8 @@ fn uninstall_asks_and_then_leaves_nothing() {
     let (mut node, before) = busy_node("uninstalled:1");
     let asked = node.uninstall(&[]);
     assert!(!asked.status.success());
-    assert!(text(&asked).contains("Say --yes if that is meant"), "{}", text(&asked));
-    assert!(text(&asked).contains("the data of all volumes"), "{}", text(&asked));
+    assert!(text(&asked).contains("Rerun with --yes to confirm"), "{}", text(&asked));
+    assert!(text(&asked).contains("all volume data"), "{}", text(&asked));
     assert!(node.is_up() && node.data_dir().join("identity").exists());
     assert!(!cgroup_processes(&node.cgroup_parent).is_empty());
 
@@ -106,6 +106,6 @@ fn somebody_elses_files_are_left_alone() {
         .output()
         .expect("it runs");
     assert!(!output.status.success());
-    assert!(text(&output).contains("is no directory of a node"), "{}", text(&output));
+    assert!(text(&output).contains("is not a bramble directory"), "{}", text(&output));
     assert!(data.join("thesis").exists());
 }

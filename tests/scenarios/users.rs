@@ -7,7 +7,7 @@ use std::process::{Output, Stdio};
 const ADDRESS: &str = "10.97.0.1";
 const PASSWORD: &str = "joe-password";
 
-/// A command of somebody who has no node, only a home directory.
+/// Runs a command as a remote user, who has a home directory but no node.
 fn from_afar(node: &Node, arguments: &[&str], input: &str) -> Output {
     let mut command = node.inside(&bramble_tests::bramble().display().to_string());
     command.args(arguments).args(["--run-dir", "/nowhere"]);
@@ -45,19 +45,19 @@ fn a_user_logs_in_from_another_machine() {
     };
     let (rest, last) = shown.trim().split_at(shown.trim().len() - 1);
     let other = login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
-    assert!(said(&other).contains("that is another one"), "{other:?}");
+    assert!(said(&other).contains("CA fingerprint mismatch"), "{other:?}");
     let wrong = login(shown.trim(), "wrong-password");
-    assert!(said(&wrong).contains("wrong"), "{wrong:?}");
+    assert!(said(&wrong).contains("invalid user name, password or token"), "{wrong:?}");
     let right = login(shown.trim(), PASSWORD);
     assert!(right.status.success(), "{right:?}");
 
-    // Every verb works from there, with the user's rights.
+    // Every command works remotely, with the user's permissions.
     let app = r#"{"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16}"#;
     let deployed = from_afar(&node, &["deploy", "-", "--wait"], app);
     assert!(deployed.status.success(), "{deployed:?}");
     assert!(said(&from_afar(&node, &["apps"], "")).contains("/web"));
     let refused = said(&from_afar(&node, &["user", "rm", "ann"], ""));
-    assert!(refused.contains("it needs the right 'admin' for /"), "{refused}");
+    assert!(refused.contains("needs the 'admin' role on /"), "{refused}");
 
     // Jobs belong to no group, so the error names the permission that would cover them.
     let added = node.bramble_with_input(&["user", "add", "sam", "operate:/shop"], b"sam-password");
@@ -67,7 +67,7 @@ fn a_user_logs_in_from_another_machine() {
     curl.args(["-sS", "-u", "sam:sam-password", "-H", "Content-Type: application/json", "-d", job]);
     curl.arg(format!("http://{ADDRESS}:8080/v1/scheduler/iso8601"));
     let refused = succeed(curl);
-    assert!(refused.contains("'operate' for /") && !refused.contains("@jobs"), "{refused}");
+    assert!(refused.contains("'operate' role on /") && !refused.contains("@jobs"), "{refused}");
 
     // Users manage their own tokens, which do not outlast the login unless they give the password.
     let limited = said(&from_afar(&node, &["user", "token", "joe", "ci"], ""));
@@ -78,7 +78,7 @@ fn a_user_logs_in_from_another_machine() {
     let own = said(&from_afar(&node, &["user", "ls"], ""));
     assert!(own.contains("cd, login-") && !own.contains("ci ("), "{own}");
 
-    // Marathon's clients do without a login, by HTTP or HTTPS.
+    // Marathon clients use basic authentication over HTTP or HTTPS.
     let ca = node.root().join("ca.pem");
     std::fs::write(&ca, succeed(node.verb(&["ca"]))).expect("it is written");
     let user = format!("joe:{PASSWORD}");
@@ -87,13 +87,13 @@ fn a_user_logs_in_from_another_machine() {
         curl.args(["-sSf", "-u", &user, "--cacert"]).arg(&ca).arg(&url);
         assert!(succeed(curl).contains("/web"), "{url}");
     }
-    // Browsers are led to HTTPS, other clients are not.
+    // Browsers are redirected to HTTPS; other clients are not.
     let mut browser = node.inside("curl");
     browser.args(["-sS", "-H", "Accept: text/html", "-w", "%{http_code} %{redirect_url}"]);
     browser.arg(format!("http://{ADDRESS}:8080/ui/apps"));
     assert_eq!(succeed(browser), format!("303 {url}/ui/apps"));
 
-    // The authority is replaced: the one before vouches for it.
+    // The CA is rotated, and the previous CA vouches for the new one.
     let next = node.root().join("next.pem");
     let mut openssl = node.inside("openssl");
     openssl.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]);
@@ -113,7 +113,7 @@ fn a_user_logs_in_from_another_machine() {
         assert_ne!(login().expect("a login"), before, "it knows the next authority");
     }
 
-    // A program has a token, and no login.
+    // Scripts use a token instead of a login.
     let token = succeed(node.verb(&["user", "token", "joe", "ci"]));
     let fingerprint = succeed(node.verb(&["ca", "--fingerprint"]));
     assert_ne!(fingerprint, shown);

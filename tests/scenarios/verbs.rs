@@ -1,4 +1,4 @@
-//! The client verbs: short output, JSON, exit codes.
+//! CLI commands: text output, JSON and exit codes.
 
 use bramble_tests::{BusyboxImage, Node, can_run_containers, eventually};
 use serde_json::{Value, json};
@@ -107,7 +107,7 @@ fn exec_ends_with_its_command_and_takes_it_along() {
     eventually("the silent command's end", || (!seen()).then_some(()));
 }
 
-/// A verb does what it is asked, or names the right command: nothing is deleted by a short name.
+/// A command does what was requested or names the right command; an ambiguous name deletes nothing.
 #[test]
 fn versions_images_and_groups_are_told_apart() {
     if !can_run_containers("versions, images, groups") {
@@ -147,13 +147,13 @@ fn versions_images_and_groups_are_told_apart() {
     let app = node.get("/v2/apps/shop/web")["app"].clone();
     assert_eq!(app["container"]["docker"]["image"], "web:1");
 
-    assert!(refused(&["images", "rm", "web:1"]).contains("/shop/web runs web:1"));
-    assert!(run(&["images", "rm", "web:2"]).contains("from 1 machine\n"));
+    assert!(refused(&["images", "rm", "web:1"]).contains("image web:1 is in use by /shop/web"));
+    assert!(run(&["images", "rm", "web:2"]).contains("from 1 node\n"));
     assert!(refused(&["rm", "shop"]).contains("rm --group shop"));
     run(&["rm", "--group", "shop", "--wait"]);
     assert!(run(&["images", "rm", "web:1"]).contains("removed"));
 
-    // A task that has ended well still has its log.
+    // The log of a finished task is still available.
     let once = r#"{"id":"once","cmd":"echo result 42","cpus":0.1,"mem":16,"backoffSeconds":300}"#;
     node.api("POST", "/v2/apps", Some(once)).expect(201);
     eventually("the log of a task that ended well", || {
@@ -192,9 +192,9 @@ fn a_deploy_that_does_not_stand_says_why() {
     let rows = [
         (r#"{"id":"fails","cmd":"exit 9","cpus":0.1,"mem":16}"#, "30", 1, "exited with status 9"),
         (r#"{"id":"late","cmd":"sleep 0.3; exit 8","cpus":0.1,"mem":16}"#, "30", 1, "status 8"),
-        (r#"[{"id":"huge","cmd":"sleep 9","cpus":9000}]"#, "60", 1, "/huge: 1 waiting for room"),
-        (r#"[{"id":"slow","cmd":"sleep 9","cpus":9000}]"#, "1", 4, "/slow: 1 waiting for room"),
-        (sick, "12", 4, "sick: 1 of 1 running, 0 healthy"),
+        (r#"[{"id":"huge","cmd":"sleep 9","cpus":9000}]"#, "60", 1, "/huge: 1 unschedulable"),
+        (r#"[{"id":"slow","cmd":"sleep 9","cpus":9000}]"#, "1", 4, "/slow: 1 unschedulable"),
+        (sick, "12", 4, "sick: 1/1 running, 0 healthy"),
     ];
     for (app, seconds, code, reason) in rows {
         let wait = ["deploy", "-", "--wait", "--timeout", seconds];

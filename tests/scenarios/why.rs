@@ -23,7 +23,7 @@ fn why_names_what_is_missing_and_the_smallest_change() {
         said.contains("cpus: needs 1000").then_some(said)
     });
     assert!(said.contains(&node.name) && said.contains("set cpus to"), "{said}");
-    assert!(said.contains("0 of 1 instances run"), "{said}");
+    assert!(said.contains("0/1 running"), "{said}");
     let json: Value =
         serde_json::from_str(&good(node.bramble(&["why", "stuck", "--json"]))).expect("JSON");
     assert_eq!(json["outlook"]["agents"][0]["reasons"][0]["reason"], "InsufficientCpus");
@@ -32,19 +32,19 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     node.api("PUT", "/v2/apps/stuck?force=true", Some(change)).expect(200);
     node.running("stuck", 1);
     eventually("nothing wrong", || {
-        good(node.bramble(&["why", "stuck"])).contains("nothing is wrong").then_some(())
+        good(node.bramble(&["why", "stuck"])).contains("no problems found").then_some(())
     });
-    // Nothing could start it again.
+    // Rejected, because no request could wake the app after it scales to zero.
     let labels = r#"{"labels":{"BRAMBLE_AUTOSCALE_IDLE":"5s","BRAMBLE_SERVICE":"off"}}"#;
     node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(422);
-    // A load that is told nowhere.
+    // The app does not export this metric.
     let labels =
         r#"{"labels":{"BRAMBLE_AUTOSCALE_MAX":"3","BRAMBLE_AUTOSCALE_METRIC":"queue=10"}}"#;
     node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(200);
     eventually("the metric", || {
         let said = good(node.bramble(&["why", "stuck"]));
-        let unread = said.contains("a metric is unknown: http://") && said.contains("no answer");
-        (unread && !said.contains("nothing is wrong")).then_some(())
+        let unread = said.contains("a metric is unavailable: http://") && said.contains("no response");
+        (unread && !said.contains("no problems found")).then_some(())
     });
     let unknown = node.bramble(&["why", "absent"]);
     assert!(!unknown.status.success());
@@ -99,7 +99,7 @@ fn rollback_goes_to_the_version_before_or_the_one_named() {
     node.bramble_with_input(&["deploy", "-", "--wait"], app("echo one").as_bytes());
     let none = node.bramble(&["rollback", "web"]);
     assert!(!none.status.success());
-    assert!(String::from_utf8_lossy(&none.stderr).contains("no earlier version"), "{none:?}");
+    assert!(String::from_utf8_lossy(&none.stderr).contains("no earlier working version"), "{none:?}");
     let first = node.get("/v2/apps/web")["app"]["version"].as_str().expect("a version").to_string();
     for text in ["echo two", "echo three"] {
         node.bramble_with_input(&["deploy", "-", "--wait"], app(text).as_bytes());

@@ -1,8 +1,8 @@
-//! An HTTP answer as curl prints it.
+//! An HTTP response as curl prints it.
 
 use serde_json::Value;
 
-/// Status, headers (names in lower case) and body of one answer.
+/// Status, headers (with lowercase names) and body of a response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: u16,
@@ -11,7 +11,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Read the output of `curl -i`, without interim answers (100 Continue).
+    /// Parses the output of `curl -i`, skipping interim responses (100 Continue).
     pub fn parse(text: &str) -> Self {
         let mut rest = text;
         loop {
@@ -19,7 +19,7 @@ impl Answer {
             let mut lines = head.lines();
             let first = lines.next().unwrap_or_default();
             let status = first.split(' ').nth(1).and_then(|code| code.parse().ok());
-            let status: u16 = status.unwrap_or_else(|| panic!("no HTTP answer: {text:?}"));
+            let status: u16 = status.unwrap_or_else(|| panic!("not an HTTP response: {text:?}"));
             if status == 100 {
                 rest = body;
                 continue;
@@ -34,13 +34,13 @@ impl Answer {
         self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The body as JSON; panics with the answer if it is not JSON.
+    /// Returns the body as JSON, or panics with the response if it is not JSON.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body)
             .unwrap_or_else(|error| panic!("{error} in the body of {self:?}"))
     }
 
-    /// This answer, if its status is `status`; panics with it otherwise.
+    /// Returns the response if its status is `status`, and panics with it otherwise.
     pub fn expect(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{self:?}");
         self

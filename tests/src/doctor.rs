@@ -1,4 +1,4 @@
-//! Assertions about `bramble doctor`: it must name a fault for as long as the fault persists.
+//! Assertions about `bramble doctor`, which must report a problem for as long as it persists.
 
 use crate::{Node, eventually};
 

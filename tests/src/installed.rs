@@ -1,6 +1,6 @@
-//! Clients by other authors, installed once for these tests only, and run inside a node's network.
+//! Third-party clients, installed once for these tests and run inside a node's network.
 //!
-//! Never checks an answer: the client and its script do that.
+//! The clients and their scripts check the responses; this module does not.
 
 use crate::{Node, Server, has_tools, say_skipped, succeed};
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ impl Client {
         Self::install(test, "chronos", &["python3"])
     }
 
-    /// A browser that a script uses.
+    /// A scripted browser for the web UI.
     pub fn page(test: &str) -> Option<Self> {
         Self::install(test, "page", &["python3", "chromium"])
     }

@@ -1,4 +1,4 @@
-//! One more agent that joins a node's cluster: a `bramble agent` with directories of its own.
+//! An additional agent in a node's cluster: a `bramble agent` with its own directories.
 
 use crate::{Node, PATIENCE, bramble, eventually, within};
 use nix::sys::signal::{Signal, kill};
@@ -80,7 +80,7 @@ impl JoinedAgent {
         kill(Pid::from_raw(self.process.id() as i32), signal).expect("the agent runs");
     }
 
-    /// Kill the agent's process and wait for its end; its containers go on.
+    /// Kills the agent's process and waits for it to exit. Its containers keep running.
     pub fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         within(PATIENCE, "the agent's end", || self.process.try_wait().ok().flatten());

@@ -33,18 +33,18 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Longest wait for anything that tests expect. Generous: the machine may be slow, shared or
+/// Timeout for anything that tests expect. It is generous because the host may be slow, shared or
 /// emulated.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 /// How long tests check that something does not happen.
 pub const WATCHED: Duration = Duration::from_secs(3);
-/// Shortest and longest pause between two checks of something that sends no event.
+/// Bounds of the poll interval.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(1);
 
-/// Pause after a check that began at `look`: twice as long as the check took, because on a slow
-/// machine the checks would otherwise leave little time to the nodes. With a maximum, for checks
-/// that were slow only because nobody answered.
+/// Sleeps twice as long as the check that began at `look` took, so that polling does not starve the
+/// nodes on a slow host. The maximum covers checks that were slow only because they got no
+/// response.
 fn pause(look: Instant) {
     std::thread::sleep((look.elapsed() * 2).clamp(LOOK_EVERY, LOOK_EVERY_MAX));
 }

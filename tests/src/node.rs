@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Longest wait for an answer.
+/// Timeout for an API response.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Distinguishes the nodes of one test process.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
@@ -34,7 +34,7 @@ pub struct NodeBuilder {
 pub struct Node {
     pub name: String,
     pub cgroup_parent: String,
-    /// The verb with which it is started.
+    /// The subcommand that starts the node.
     role: String,
     /// The program that it runs: by default the binary under test.
     program: PathBuf,
@@ -56,7 +56,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Start it with another verb than `up`.
+    /// Starts the node with a subcommand other than `up`.
     pub fn role(mut self, verb: &str) -> Self {
         self.role = Some(verb.into());
         self
@@ -86,7 +86,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Start it and wait until its API answers with a leader.
+    /// Starts the node and waits until its API reports a leader.
     pub fn start(self) -> Node {
         let mut node = self.prepare();
         node.up();
@@ -160,8 +160,8 @@ impl Node {
         command
     }
 
-    /// Give a node that does not run yet a network card with this address (`10.97.0.1/24`). Whoever asks the node at
-    /// this address counts as another machine.
+    /// Adds a network interface with this address (`10.97.0.1/24`) before the node starts. Clients
+    /// that connect to this address count as remote.
     pub fn connect(&self, address: &str) {
         for words in [
             &["link", "add", "lan", "type", "veth", "peer", "name", "switch"][..],
@@ -190,7 +190,7 @@ impl Node {
         command
     }
 
-    /// Start bramble and wait until its API answers with a leader.
+    /// Starts bramble and waits until its API reports a leader.
     pub fn up(&mut self) {
         self.spawn();
         eventually(&format!("a leader\n{}", self.root.path().join("log").display()), || {
@@ -304,7 +304,7 @@ impl Node {
         output
     }
 
-    /// Run a client verb on this node; returns its output.
+    /// Runs a CLI command on this node and returns its output.
     pub fn bramble(&self, arguments: &[&str]) -> Output {
         self.verb(arguments).output().expect("a verb runs")
     }
@@ -325,20 +325,20 @@ impl Node {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// A client verb, not started yet.
+    /// Builds a CLI command for this node without starting it.
     pub fn verb(&self, arguments: &[&str]) -> Command {
         let mut command = self.inside(&self.program.display().to_string());
         command.arg("--run-dir").arg(self.run_dir()).args(arguments).env_remove("BRAMBLE_URL");
         command
     }
 
-    /// Call the API over TCP from inside the node; panics if there is no answer.
+    /// Calls the API over TCP from inside the node, and panics if there is no response.
     pub fn api(&self, method: &str, path: &str, body: Option<&str>) -> Answer {
         self.try_api(method, path, body)
-            .unwrap_or_else(|| panic!("{method} {path}: no answer\n{}", self.log()))
+            .unwrap_or_else(|| panic!("{method} {path}: no response\n{}", self.log()))
     }
 
-    /// Like [`Node::api`]; `None` if there is no answer.
+    /// Like [`Node::api`], but returns `None` if there is no response.
     pub fn try_api(&self, method: &str, path: &str, body: Option<&str>) -> Option<Answer> {
         self.ask(method, path, body, ANSWER_MAX).ok()
     }
@@ -387,7 +387,7 @@ impl Node {
         })
     }
 
-    /// What tasks of this node have left on the machine.
+    /// Returns the leftovers of this node's tasks on the host.
     pub fn leftovers(&self) -> Leftovers {
         Leftovers::of(&self.cgroup_parent, self.root.path(), &self.run_dir())
     }

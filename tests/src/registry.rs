@@ -1,7 +1,7 @@
-//! A registry by other authors, Debian's `docker-registry`, and `skopeo` to fill it.
+//! A third-party registry (Debian's `docker-registry`), and `skopeo` to fill it.
 //!
-//! Both run inside a node's network namespace, so that they use no port of the machine; the
-//! registry's data is in the node's directory. Never checks what bramble does with it.
+//! Both run inside a node's network namespace, so they use no host port. The registry's data is in
+//! the node's directory. This module makes no assertions about bramble.
 
 use crate::{Node, eventually, has_tools};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub struct Protection {
     pub tokens: Option<(String, PathBuf)>,
 }
 
-/// A server by other authors inside a node's network. It is killed when dropped.
+/// A third-party server inside a node's network. It is killed when dropped.
 pub struct Server(Child);
 
 /// A running registry.
@@ -38,7 +38,7 @@ pub fn has_registry_tools(test: &str) -> bool {
 }
 
 impl RunningRegistry {
-    /// Start a registry at `address` inside the node's network and wait until it answers.
+    /// Starts a registry at `address` inside the node's network and waits until it responds.
     pub fn start(node: &Node, address: &str, protection: &Protection) -> Self {
         let directory = node.root().join(format!("registry-{}", address.replace(':', "-")));
         std::fs::create_dir_all(&directory).expect("a directory can be made");
@@ -76,7 +76,7 @@ impl Server {
         command
     }
 
-    /// Start a server and wait until there is any answer at `url`.
+    /// Starts a server and waits for any response at `url`.
     pub fn start(node: &Node, mut command: Command, log: &Path, url: &str) -> Self {
         let file = std::fs::File::create(log).expect("a log opens");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);

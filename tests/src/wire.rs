@@ -1,5 +1,5 @@
-//! HTTP from inside a node's network, without a new process for each request: tests send many of
-//! them. For a write it also reports whether the outcome is unknown.
+//! An HTTP client inside a node's network. It avoids one process per request, because tests send
+//! many, and reports whether a write's outcome is unknown.
 
 use crate::namespace::within_network;
 use crate::{Answer, Node};
@@ -7,25 +7,25 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// Longest answer that is read.
+/// Maximum size of a response.
 const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const HTTP_PORT: u16 = 8080;
 
-/// Why there is no complete answer.
+/// The reason why no complete response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
     /// No connection: the request was not sent.
     Refused,
-    /// The request was sent, but no complete answer came: it may have had an effect, or may still
-    /// have one.
+    /// The request was sent, but no complete response arrived. It may have taken effect, or may
+    /// still do so.
     Silent,
 }
 
-/// Send a request to a node over TCP on its loopback, and wait for the complete answer, at most for
-/// `patience`.
+/// Sends a request to a node's loopback address and waits up to `patience` for the complete
+/// response.
 ///
 /// # Errors
-/// No complete answer came; the error says whether the request may have had an effect.
+/// No complete response arrived. The error says whether the request may have taken effect.
 pub fn request(
     network_pid: u32,
     (method, path): (&str, &str),
@@ -70,7 +70,7 @@ impl Node {
     /// Like [`request`], to this node.
     ///
     /// # Errors
-    /// No complete answer came.
+    /// No complete response arrived.
     pub fn ask(
         &self,
         method: &str,
@@ -82,7 +82,7 @@ impl Node {
     }
 }
 
-/// Read an answer that ended with its connection; `None` if a part is missing.
+/// Parses a response that ended with its connection. Returns `None` if it is truncated.
 fn whole(bytes: &[u8]) -> Option<Answer> {
     let text = String::from_utf8_lossy(bytes);
     if !text.starts_with("HTTP/1.") || !text.contains("\r\n\r\n") {

@@ -1,4 +1,4 @@
-//! Who may pull, and how: users, certificates, plain http.
+//! Registry authentication and transport: passwords, tokens, certificates and plain HTTP.
 
 use super::{can_run, fails, push, runs, says, speaker};
 use crate::secrets::{PASSWORD, nothing_is_written, put};

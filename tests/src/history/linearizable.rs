@@ -1,14 +1,14 @@
-//! Checks whether the requests of a history of one register can have happened one after another.
+//! Linearizability checker for the history of one register.
 //!
-//! Wing and Gong's search, with Lowe's record of the states that were already searched ("Testing
-//! for linearizability", 2017), as in Knossos and Porcupine. Writes of unknown outcome would make
-//! it exponential. So a write whose value nobody read is left out, and one whose value was read
-//! ends at the first read.
+//! Uses Wing and Gong's search with Lowe's cache of visited states ("Testing for linearizability",
+//! 2017), as Knossos and Porcupine do. Writes with an unknown outcome would make the search
+//! exponential, so such a write is dropped if nobody read its value, and otherwise ends at the
+//! first read.
 
 use super::{End, Kind, Operation, Value};
 use std::collections::{HashMap, HashSet};
 
-/// Operations that are shown of a history that fails.
+/// Maximum number of operations shown for a failing history.
 const SHOWN_MAX: usize = 40;
 
 /// A request with a beginning and an end.
@@ -41,7 +41,7 @@ pub fn check(history: &[Operation], initial: Value) -> Result<(), String> {
         .take(SHOWN_MAX)
         .map(|operation| format!("{operation:?}"))
         .collect();
-    Err(format!("no order explains what was answered around {stuck}:\n{}", shown.join("\n")))
+    Err(format!("the history is not linearizable around {stuck}:\n{}", shown.join("\n")))
 }
 
 /// Give every request an end, and leave out those that prove nothing.

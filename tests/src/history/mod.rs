@@ -1,6 +1,7 @@
-//! The requests that clients of one register sent, with their times and answers.
+//! The history of requests to one register, with their times and responses.
 //!
-//! Owns the record and the checks; sends no requests. Times are nanoseconds of one monotonic clock.
+//! This module records and checks histories; it sends no requests. Times are nanoseconds on one
+//! monotonic clock.
 
 mod linearizable;
 
@@ -20,7 +21,7 @@ pub enum Kind {
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// At this time there was an answer.
+    /// The response arrived at this time.
     Answered(u64),
     /// A write that may have happened, or may still happen.
     Unknown,
@@ -31,7 +32,7 @@ pub enum End {
 /// One request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The client and the node that it asked, only for error messages.
+    /// The client and the node it contacted, used only in error messages.
     pub client: usize,
     pub node: usize,
     pub kind: Kind,
@@ -40,7 +41,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// The time of the answer.
+    /// Returns the time of the response.
     pub fn answered(&self) -> Option<u64> {
         match self.end {
             End::Answered(at) => Some(at),
@@ -64,7 +65,7 @@ impl Operation {
 pub fn none_lost(history: &[Operation], initial: Value, last: Value) -> Result<(), String> {
     let writer = history.iter().find(|operation| operation.written() == Some(last));
     let began_last = match writer {
-        // A write without an answer may have happened at any time after it began.
+        // A write without a response may have taken effect at any time after it began.
         Some(writer) if writer.end == End::Unknown => u64::MAX,
         Some(writer) => writer.answered().unwrap_or_default(),
         None if last == initial => 0,
@@ -80,7 +81,7 @@ pub fn none_lost(history: &[Operation], initial: Value, last: Value) -> Result<(
     }
 }
 
-/// Nanoseconds from `since` until the first answer to a write that began after it.
+/// Returns the nanoseconds from `since` to the first response to a write that began after it.
 pub fn writable_after(history: &[Operation], since: u64) -> Option<u64> {
     let later = history.iter().filter(|w| w.written().is_some() && w.invoked >= since);
     later.filter_map(Operation::answered).min().map(|at| at - since)

@@ -1,6 +1,6 @@
-//! Machines on a switch: real nodes, whose cables, addresses and power the test controls.
+//! Real nodes on a virtual switch, with links, addresses and power under the test's control.
 //!
-//! Owns the hosts and their faults; the tests check how bramble reacts.
+//! This module injects the faults; the tests check how bramble reacts.
 
 mod places;
 mod register;
@@ -27,7 +27,7 @@ pub struct Host {
 
 /// Machines and the switch between them. Everything is removed when it is dropped.
 pub struct Lab {
-    // Dropped in this order: nodes, cables, their places.
+    // Dropped in this order: nodes, switch, slots.
     hosts: Vec<Node>,
     plans: Vec<Host>,
     /// Processes that hold the hosts' networks; a host has a new one after a reboot, and clients
@@ -39,7 +39,7 @@ pub struct Lab {
 }
 
 impl Host {
-    /// A machine that starts bramble with this verb.
+    /// Creates a host that starts bramble with this subcommand.
     pub fn new(name: &str, verb: &str) -> Self {
         let builder = Node::builder().name(name).role(verb).own_boot();
         Self { name: name.into(), builder, nat: false }
@@ -161,17 +161,17 @@ impl Lab {
         self.switch.set_port(host, false);
     }
 
-    /// Plug in a host's cable again.
+    /// Plugs a host's cable back in.
     pub fn mend(&self, host: usize) {
         self.switch.set_port(host, true);
     }
 
-    /// Drop all packets from the host, but none to it; or end this.
+    /// Starts or stops dropping the host's outgoing packets.
     pub fn mute(&self, host: usize, on: bool) {
         self.switch.mute(host, on);
     }
 
-    /// Drop all packets to the host, but none from it; or end this.
+    /// Starts or stops dropping the host's incoming packets.
     pub fn deafen(&self, host: usize, on: bool) {
         self.switch.deafen(self.pid(host), on);
     }

@@ -8,7 +8,7 @@ const HOSTS_MAX: usize = 8;
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static GIVEN_BACK: Condvar = Condvar::new();
 
-/// Places for some hosts, until it is dropped.
+/// Slots for a number of hosts, released on drop.
 pub struct Places(usize);
 
 /// If a test failed while it held the lock, the number is still right.
@@ -17,7 +17,7 @@ fn taken() -> MutexGuard<'static, usize> {
 }
 
 impl Places {
-    /// Wait until there are so many places. A lab with more hosts than places runs alone.
+    /// Waits for a free slot for each host. A lab with more hosts than slots runs alone.
     pub fn take(hosts: usize) -> Self {
         let hosts = hosts.min(HOSTS_MAX);
         let full = |taken: &mut usize| *taken + hosts > HOSTS_MAX;

@@ -1,7 +1,7 @@
-//! Clients of one register, which write and read all the time, whatever happens to the cluster.
+//! Clients that continuously read and write one register, whatever happens to the cluster.
 //!
-//! The register is an environment variable of an app without instances: a write goes through the
-//! API and the log, but starts nothing. The answers are only recorded here; `history` checks them.
+//! The register is an environment variable of an app without instances, so a write goes through the
+//! API and the log but starts nothing. Responses are only recorded here; `history` checks them.
 
 use super::Lab;
 use crate::history::{End, Kind, Operation, Value, writable_after};
@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 const APP: &str = "/v2/apps/register";
 /// Pause of a client between two requests: clients and cluster use the same two cores.
 const PAUSE: Duration = Duration::from_millis(15);
-/// Longest wait for an answer. Longer than an election, so that few outcomes are unknown.
+/// Longer than an election, so that few outcomes are unknown.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The value of the register before any client writes.
 pub const INITIAL: Value = 0;
-/// In answers from a node's last known state.
+/// Header that marks a response served from a node's last known state.
 const STALE: &str = "x-bramble-stale";
 
 /// Running clients; each sends its requests to random nodes.
@@ -41,7 +41,7 @@ struct Client {
     draw: u64,
 }
 
-/// The value of the register in an answer; `None` if the answer is not current.
+/// Returns the register's value in a response, or `None` if the response failed or is stale.
 fn held(answer: &Answer) -> Option<Value> {
     if answer.status != 200 || answer.header(STALE).is_some() {
         return None;
@@ -96,7 +96,7 @@ impl Clients {
         self.start.elapsed().as_nanos() as u64
     }
 
-    /// All requests so far, without those that have no answer yet.
+    /// Returns the history so far, without requests that are still in flight.
     pub fn so_far(&self) -> Vec<Operation> {
         self.history.lock().expect("clients do not panic").clone()
     }
@@ -108,13 +108,13 @@ impl Clients {
         Duration::from_nanos(wait)
     }
 
-    /// Wait until so many more requests have an answer.
+    /// Waits until `more` further requests have completed.
     pub fn go_on(&self, more: usize) {
         let enough = self.so_far().len() + more;
         crate::eventually("more requests", || (self.so_far().len() >= enough).then_some(()));
     }
 
-    /// Stop the clients, and wait for their last answers; returns the history.
+    /// Stops the clients, waits for their last responses and returns the history.
     pub fn stop(mut self) -> Vec<Operation> {
         self.stop.store(true, Ordering::SeqCst);
         for thread in std::mem::take(&mut self.threads) {
@@ -171,7 +171,7 @@ impl Client {
             Ok(answer) if answer.status == 200 => End::Answered(self.now()),
             Ok(answer) if (400..500).contains(&answer.status) => End::Refused,
             Err(Lost::Refused) => End::Refused,
-            // With a 503, the node may have passed the write on and lost the answer.
+            // After a 503, the node may have forwarded the write and lost the response.
             Ok(_) | Err(Lost::Silent) => End::Unknown,
         };
         operation(Kind::Write(value), invoked, end)

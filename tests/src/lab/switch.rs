@@ -6,10 +6,10 @@ use crate::namespace::anchor;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
-/// The network card at the host's end of its cable.
+/// The network interface at the host's end of its cable.
 pub const CARD: &str = "eth0";
-/// A first card, as VirtualBox gives it to every guest: the same address everywhere, and no
-/// connection to the others.
+/// The NAT interface that VirtualBox gives every guest: it has the same address everywhere and no
+/// route to the other guests.
 pub const NAT_CARD: &str = "nat0";
 const NAT_ADDRESS: &str = "10.0.2.15/24";
 const NAT_GATEWAY: &str = "10.0.2.2";

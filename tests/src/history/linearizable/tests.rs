@@ -53,7 +53,7 @@ fn by_trying_all(history: &[Operation], value: Value, left: &mut Vec<usize>) -> 
     for at in 0..left.len() {
         let number = left[at];
         let chosen = history[number];
-        // A request that was answered before this one began comes first.
+        // A request that completed before this one began must come first.
         let too_early =
             left.iter().any(|n| history[*n].answered().is_some_and(|at| at < chosen.invoked));
         let after = match chosen.kind {
@@ -108,7 +108,7 @@ fn right_history() -> impl Strategy<Value = Vec<Operation>> {
             let end = End::Answered(moment + after);
             let (kind, end) = match (is_write, luck) {
                 (true, 0) => {
-                    // No answer arrives, but half of these writes take effect.
+                    // No response arrives, but half of these writes take effect.
                     if before % 2 == 0 {
                         held = number as u64 + 1;
                     }
