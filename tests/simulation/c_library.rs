@@ -1,6 +1,5 @@
-//! Replaces the C library's `getrandom` and `clock_gettime` by the run's seed and clock. The
-//! executable's own symbols are used before those of the library, also by the code that is linked
-//! into it.
+//! Overrides libc's `getrandom` and `clock_gettime` with the run's seed and clock. Symbols in the
+//! executable take precedence over libc's, for all code that is linked into it.
 #![allow(unsafe_code, reason = "symbols of the C library are defined here")]
 
 use bramble_simulation::fate;

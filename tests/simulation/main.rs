@@ -1,11 +1,12 @@
-//! Runs the simulation: each seed in a process of its own, because some code chooses its random
-//! values only once per process.
+//! Runs the simulation. Each seed gets its own process, because some code picks its random values
+//! only once per process.
 //!
 //! ```text
-//! simulation                     what `make test` runs: 200 seeds, replays, planted bugs
-//! simulation --seeds N [--from S]   more seeds
-//! simulation --seed S [--planted NAME] [--trace]   one seed, with its trace
-//! simulation --caught NAME       whether this build, patched, is caught (planted.sh)
+//!     simulation                         what `make test` runs: 200 seeds, replays, planted bugs
+//!     simulation --seeds N [--from S]    run more seeds
+//!     simulation --seed S [--planted NAME] [--trace]    run one seed, optionally with its trace
+//!     simulation --caught NAME           check that the bug patched into this build is caught
+//!                                        (planted.sh)
 //! ```
 
 mod c_library;
@@ -46,7 +47,7 @@ fn child(seed: u64, planted: Option<Planted>, traced: bool) -> ExitCode {
             .with_ansi(false)
             .init();
     }
-    // Otherwise, nobody would notice a task that panics in its runtime.
+    // Without this hook, a panic in a spawned task would go unnoticed.
     std::panic::set_hook(Box::new(|panic| {
         let by_raft = panic.location().is_some_and(|place| place.file().contains("openraft"));
         let name = if by_raft { "raft's own assertions" } else { "no panic" };

@@ -1,4 +1,4 @@
-//! Runs each seed in a process of its own, and checks the results.
+//! Runs each seed in its own process and checks the results.
 
 use bramble_simulation::Planted;
 use std::collections::BTreeMap;
@@ -14,8 +14,7 @@ use std::time::Instant;
 const SEEDS: u64 = 200;
 /// Seeds that run twice, to check that a replay gives the same trace.
 const REPLAYED: usize = 6;
-/// Most seeds in which a planted bug must be caught, and how many of them run before the results
-/// are checked.
+/// Maximum number of seeds to catch a planted bug, and the batch size in which they run.
 const PLANTED_SEEDS_MAX: u64 = 300;
 const PLANTED_SEEDS_AT_ONCE: usize = 10;
 
@@ -24,7 +23,7 @@ pub struct Plan {
     /// 0: as for `make test`.
     pub seeds: u64,
     pub from: u64,
-    /// The bug that was built into this program: a seed must find it.
+    /// The bug that was patched into this binary. Some seed must catch it.
     pub caught: Option<Planted>,
 }
 
@@ -55,8 +54,7 @@ fn verdict(output: &Output) -> String {
     format!("FAILED {}: {}", output.status, complained.trim())
 }
 
-/// Run many seeds, one on each processor, with a planted bug or without; returns the result of
-/// each.
+/// Runs seeds in parallel, one per CPU, optionally with a planted bug. Returns the result of each.
 fn many(seeds: Range<u64>, planted: Option<Planted>) -> BTreeMap<u64, String> {
     at_once(std::thread::available_parallelism().map_or(1, usize::from), seeds, planted)
 }
@@ -95,7 +93,7 @@ pub fn run(plan: &Plan) -> ExitCode {
             println!("seed {seed}: {verdict}\n  replay it with: make soak SEED={seed}");
         }
     }
-    println!("{} of {count} seeds hold, in {:.1?}", count - failures, began.elapsed());
+    println!("{} of {count} seeds passed in {:.1?}", count - failures, began.elapsed());
     if plan.seeds == 0 {
         failures += replays(&verdicts) + planted();
     }
@@ -106,22 +104,23 @@ fn exit_code(failures: u64) -> ExitCode {
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Run some seeds again: they must give the same result, event by event, even beside other
-/// processes. So they all run at once this time.
+/// Replays some seeds, which must produce identical traces. They all run concurrently, to show that
+/// other processes do not affect the result.
 fn replays(verdicts: &BTreeMap<u64, String>) -> u64 {
     let again = at_once(REPLAYED, 1..1 + REPLAYED as u64, None);
     let mut failures = 0;
     for (seed, verdict) in &again {
         if verdicts.get(seed) != Some(verdict) {
             failures += 1;
-            println!("seed {seed} came to two things:\n  {:?}\n  {verdict}", verdicts.get(seed));
+            println!("seed {seed} is not deterministic:\n  {:?}\n  {verdict}", verdicts.get(seed));
         }
     }
     println!("{} of {REPLAYED} replays give the same trace", REPLAYED as u64 - failures);
     failures
 }
 
-/// Every planted bug must be caught, and be there as a patch of the real code (planted.sh).
+/// Checks that every planted bug is caught and also exists as a patch of the real code
+/// (planted.sh). Returns the number of failures.
 fn planted() -> u64 {
     let missed = Planted::ALL.into_iter().filter(|planted| {
         let patch = format!("{}/planted/{}.patch", env!("CARGO_MANIFEST_DIR"), planted.name());
@@ -134,8 +133,8 @@ fn planted() -> u64 {
     missed.count() as u64
 }
 
-/// Whether a seed finds a bug: one that is planted at run time, or one that was built into this
-/// program.
+/// Returns whether some seed catches `bug`, which is either enabled at run time or patched into
+/// this binary.
 fn caught(bug: Planted, planted: Option<Planted>) -> bool {
     let name = bug.name();
     let likely = bug.seen_by()..bug.seen_by() + 1;
@@ -143,7 +142,7 @@ fn caught(bug: Planted, planted: Option<Planted>) -> bool {
     let all = all.map(|from| from..from + PLANTED_SEEDS_AT_ONCE as u64);
     for seeds in iter::once(likely).chain(all) {
         for (seed, verdict) in many(seeds, planted) {
-            // Only by an invariant that this bug breaks, not by another failure.
+            // Only a violation of an invariant that this bug breaks counts, not any other failure.
             let mut about = bug.breaks().iter();
             let Some(broken) = verdict.strip_prefix("FAILED ") else { continue };
             if let Some(invariant) = about.find(|name| broken.starts_with(&format!("{name},"))) {

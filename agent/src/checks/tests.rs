@@ -20,7 +20,7 @@ fn health(index: usize, probed: Probed) -> Finding {
     Finding::Health(index, Outcome { probed, cause })
 }
 
-/// The health of the task, and `alive` with the failures of each check.
+/// The task's health, plus `alive` and the consecutive failure count of each check.
 type Said = (Option<bool>, Vec<(Option<bool>, u32)>);
 
 fn said(verdict: Option<Verdict>) -> Option<Said> {
@@ -56,7 +56,7 @@ fn only_turns_are_told_and_every_check_counts() {
 fn a_failure_has_its_cause() {
     let mut checks = checks(vec![check(HealthCheckKind::Http)]);
     let Some(Verdict::Turned { probes, .. }) = checks.count(health(0, Failure), 0) else {
-        panic!("a turn");
+        panic!("expected a health transition");
     };
     assert_eq!(probes.health[0].cause.as_deref(), Some("refused"));
 }

@@ -27,7 +27,7 @@ async fn serve() -> (SocketAddr, Arc<AtomicUsize>) {
             let path = String::from_utf8(request).unwrap();
             let path = path.split(' ').nth(1).unwrap_or_default().to_string();
             let answer = answer(&path);
-            // The client may have closed the connection before the whole answer.
+            // The client may close the connection before it has read the whole response.
             let _ = tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await;
         }
     });
@@ -161,7 +161,7 @@ async fn what_cannot_be_had_says_why() {
     let elsewhere = "/etc/hostname";
     for (uri, part) in [
         (format!("http://{at}/absent"), "404"),
-        (format!("http://{at}/broken"), "broke off"),
+        (format!("http://{at}/broken"), "download was interrupted"),
         (format!("http://{at}/huge"), "larger than"),
         (format!("http://{at}/"), "destPath"),
         ("hdfs://h/x".into(), "not supported"),
@@ -173,7 +173,7 @@ async fn what_cannot_be_had_says_why() {
     }
     let out = Fetch { dest_path: Some("../x".into()), ..wanted(format!("http://{at}/file")) };
     let message = lab.fetch(out).await.unwrap_err();
-    assert!(message.contains("no path inside the sandbox"), "{message}");
+    assert!(message.contains("is not a path inside the sandbox"), "{message}");
     assert_eq!(lab.staged(), 0);
 }
 
@@ -187,7 +187,7 @@ async fn files_of_the_node_come_where_it_allows() {
     lab.fetch(wanted(format!("file://{}", file.display()))).await.unwrap();
     assert!(file.exists());
     let message = lab.fetch(wanted(lab.sandbox().display().to_string())).await.unwrap_err();
-    assert!(message.contains("no regular file"), "{message}");
+    assert!(message.contains("is not a regular file"), "{message}");
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@ use super::*;
 use std::fs;
 use tempfile::TempDir;
 
-/// A directory tree like that of sysfs.
+/// A fake sysfs tree.
 struct Tree(TempDir);
 
 impl Tree {
@@ -29,7 +29,7 @@ impl Tree {
     }
 }
 
-/// A CP2102 (USB to serial) in a hub of a Raspberry Pi.
+/// Adds a CP2102 USB serial adapter behind the hub of a Raspberry Pi.
 fn with_stick(tree: &Tree, port: &str, serial: &str) {
     let hub = "devices/platform/scb/fd500000.pcie/usb1/1-1";
     let at = |rest: &str| format!("{hub}/{port}{rest}");
@@ -58,7 +58,7 @@ fn a_stick_is_found_with_all_it_brings() {
     let tree = Tree::new();
     with_stick(&tree, "1-1.4", "AB01");
     let found = tree.read().devices;
-    assert_eq!(found.len(), 1, "the hub is none, and the port is the stick's: {found:?}");
+    assert_eq!(found.len(), 1, "the hub and the serial port are not separate devices: {found:?}");
     let Device { offered, nodes } = &found[0];
     assert_eq!(offered.key, "usb:10c4:ea60:AB01@1-1.4#4");
     assert_eq!(offered.ids, ["usb:10c4:ea60", "usb:10c4:ea60:AB01", "serial:AB01"]);
@@ -82,13 +82,13 @@ fn a_disk_or_network_card_is_no_tasks_business() {
     let names = |tree: &Tree| -> Vec<String> {
         tree.read().devices.into_iter().flat_map(|d| d.nodes).map(|node| node.name).collect()
     };
-    assert_eq!(names(&tree), ["ttyUSB0"], "the raw device leads to the disk");
+    assert_eq!(names(&tree), ["ttyUSB0"], "the raw device would expose the disk");
     fs::remove_dir_all(tree.0.path().join(stick).join("if0")).expect("removed");
     assert_eq!(names(&tree), Vec::<String>::new());
     fs::remove_dir_all(tree.0.path().join(stick).join("if1")).expect("removed");
     assert_eq!(names(&tree), ["bus/usb/001/004"]);
     tree.put(&[(&format!("{stick}/if1/bInterfaceClass"), "08")]);
-    assert_eq!(names(&tree), Vec::<String>::new(), "its disk is about to come");
+    assert_eq!(names(&tree), Vec::<String>::new(), "its block device is about to appear");
 }
 
 #[test]

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
 
-/// Unpacking sets owners, which needs root. Prints which test did not run.
+/// Returns whether the test can run: unpacking sets file owners, which needs root. Otherwise prints
+/// the name of the skipped test.
 pub(crate) fn is_root(test: &str) -> bool {
     if nix::unistd::geteuid().is_root() {
         return true;
@@ -28,7 +29,7 @@ fn tar(members: &[(&str, &[u8])]) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
-/// What `docker save` writes for an image with one file `f`.
+/// Builds a `docker save` archive of an image with a single file, `f`.
 pub(crate) fn archive(name: &str, content: &str) -> Vec<u8> {
     let layer = tar(&[("f", content.as_bytes())]);
     let diff_id = hex::encode(sha2::Sha256::digest(&layer));
@@ -74,7 +75,7 @@ async fn a_loaded_image_needs_no_registry() {
     assert_eq!(image.digests, [loaded[0].digest.clone()]);
 }
 
-/// An address where nothing listens, below the ports that other tests get.
+/// An address that nothing listens on. The port is below the range that other tests are assigned.
 pub(crate) const NOBODY: &str = "127.0.0.1:1";
 
 #[tokio::test]
@@ -106,7 +107,7 @@ async fn who_waits_for_a_silent_registry_takes_what_is_loaded() {
     let loads = async {
         let _asked = silent.accept().await.unwrap();
         images.load(&archive(&name, "x")[..], &Naming::default(), &|_| {}).await.unwrap();
-        // Never answers: only the load can provide the image.
+        // Never responds, so only the load can provide the image.
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -125,11 +126,11 @@ async fn bad_input_is_named() {
     let whole = archive("x", "y");
     let error =
         images.load(&whole[..whole.len() / 2], &Naming::default(), &|_| {}).await.unwrap_err();
-    assert!(error.reason().contains("cut off"), "{}", error.reason());
+    assert!(error.reason().contains("truncated"), "{}", error.reason());
     assert!(images.list().is_empty());
 }
 
-/// Gives its bytes and then fails, or waits for ever.
+/// A reader that returns its bytes and then fails or hangs.
 struct Broken {
     bytes: Vec<u8>,
     fails: bool,

@@ -83,7 +83,7 @@ async fn everything_written_is_read_back_after_reopening() {
     assert_eq!(contents, Contents { generation: 7, ..Contents::default() });
 }
 
-/// sled writes a snapshot at every start; here the process is killed while it does.
+/// sled writes a snapshot on every start. This simulates a kill during that write.
 #[tokio::test]
 async fn a_half_written_snapshot_costs_nothing() {
     let directory = tempfile::tempdir().unwrap();
@@ -143,7 +143,7 @@ fn a_second_owner_is_refused() {
     assert!(matches!(open(directory.path()), Err(LedgerError::Open { .. })));
 }
 
-/// Three separate writes, of which the file then loses the last.
+/// Makes three separate writes and corrupts the last one on disk.
 async fn damaged_ledger(directory: &Path) {
     let (ledger, _) = open(directory).unwrap();
     for id in ["a", "b", "last-task"] {

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt;
 
-/// Longest wait for something that must happen; after it the test fails.
+/// Longest wait before a test fails.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Bytes of the one large file in the test's image.
 const CONTENT_BYTES: usize = 1_500_000;
@@ -20,10 +20,10 @@ async fn within<T>(work: impl Future<Output = T>) -> T {
     timeout(PATIENCE, work).await.expect("it takes too long")
 }
 
-/// How a node of the test sends blobs.
+/// How a test node serves blobs.
 #[derive(Clone)]
 enum Manner {
-    /// With the agent's own code.
+    /// Uses the agent's real implementation.
     Agent,
     Well,
     /// The stream ends after this many bytes of the blob.
@@ -32,7 +32,7 @@ enum Manner {
     Vanishing(u64, PathBuf),
     /// One byte is wrong.
     Wrongly,
-    /// At the first request, the node is busy.
+    /// Responds "busy" to the first request.
     BusyOnce,
 }
 
@@ -77,7 +77,7 @@ impl Node {
         self.endpoint.local_addr().unwrap()
     }
 
-    /// Store the address of another node, as if it had been seen.
+    /// Adds another node's address to the directory.
     fn sees(&self, other: &Node) {
         self.links.directory().note(&other.id, NodeRole::Agent, other.address());
     }
@@ -110,7 +110,7 @@ impl Node {
         }
     }
 
-    /// Answer as an agent does, except for the fault that the test wants.
+    /// Responds like an agent, except for the injected fault.
     async fn misserve(
         &self,
         connection: quinn::Connection,
@@ -251,7 +251,7 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
     assert_eq!(cut.asked(), [0]);
     assert_eq!(asking.partial().unwrap().metadata().unwrap().len(), 700_000);
 
-    // A new agent process with the same partial files, which asks another node.
+    // Simulates a restarted agent that has the same partial files and uses another peer.
     let dir = tempfile::tempdir().unwrap();
     let copied = dir.path().join("partial");
     std::fs::create_dir(&copied).unwrap();
@@ -276,7 +276,7 @@ async fn when_the_giving_node_vanishes_the_next_one_goes_on() {
     let vanishing = node(&ca, "vanishing", Manner::Vanishing(500_000, partials));
     let well = node(&ca, "well", Manner::Well);
     let name = format!("{NOBODY}/app:1");
-    // The node with the newest image is asked first.
+    // The node with the newest image is tried first.
     well.load(&name, &large()).await;
     within(async {
         let earlier = well.images.list()[0].created_unix_s;
@@ -305,7 +305,7 @@ async fn a_corrupt_node_is_asked_once_and_not_again_for_a_while() {
     corrupt.load(&name, &large()).await;
     asking.sees(&corrupt);
     let error = asking.ensure(&name).await.unwrap_err().reason();
-    assert!(error.contains("what it gives is not what it should be"), "{error}");
+    assert!(error.contains("the peer sent corrupt data"), "{error}");
     assert_eq!(corrupt.asked(), [0]);
     assert_eq!(length_in(&asking.dir.path().join("partial")), 0, "thrown away");
     asking.ensure(&name).await.unwrap_err();
@@ -346,10 +346,10 @@ async fn what_nobody_holds_is_told_with_all_that_was_tried() {
     one.sees(&other);
     let error = one.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "{error}");
-    assert!(error.contains("; no other node gives the image"), "{error}");
+    assert!(error.contains("; no other node can provide the image"), "{error}");
     other.endpoint.close().await;
     let error = one.ensure(&name).await.unwrap_err().reason();
-    assert!(error.contains("gives the image (1 did not answer)"), "{error}");
+    assert!(error.contains("can provide the image (1 did not respond)"), "{error}");
 }
 
 #[tokio::test]
@@ -367,7 +367,7 @@ async fn a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver() {
     within(asking.images.ensure(&name, &[], true, None, &progress)).await.unwrap();
     let lines = lines.into_inner().unwrap();
     let told = |line: &String| {
-        line.starts_with("warning: ") && line.ends_with("the image of another node is used")
+        line.starts_with("warning: ") && line.ends_with("; using the image from another node")
     };
     assert!(lines.iter().any(told), "{lines:?}");
 }
@@ -394,7 +394,7 @@ async fn what_is_asked_is_bounded_and_what_is_not_understood_is_said_to_be() {
     let refused = one.links.call::<_, PeerReply>(&other.id, Alpn::Peer, &long);
     assert!(within(refused).await.is_err());
 
-    // All places are taken: the next request is answered with "busy" and does not wait for ever.
+    // With all permits taken, the next request gets a "busy" response instead of waiting forever.
     let taken = other.peers.blobs.acquire_many(BLOBS_MAX as u32).await.unwrap();
     let busy = within(ask(PeerRequest::Blob { digest: digest.clone(), offset: 0 })).await;
     assert_eq!(busy, PeerReply::Busy);

@@ -1,5 +1,5 @@
-//! What an agent does without a master. To show that nothing happens to a task, a test waits until
-//! another task was started again.
+//! Agent behavior while disconnected from the masters. To show that a task is not restarted, a test
+//! waits until another task has been restarted.
 
 use super::super::fake::{Agent, Machine, exited, within};
 use super::super::{Ending, UNHEALTHY};
@@ -19,7 +19,7 @@ fn crash(machine: &Machine, id: &str) {
     machine.exit(id, Ending::Exited(exited(3, false)));
 }
 
-/// Wait until a task runs that its agent has started again this many times.
+/// Waits until the task is running with the given restart count.
 async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
     let is = |s: &TaskStatus| {
         s.task_id.as_str() == id && s.state == TaskState::Running && s.restarts == times
@@ -27,11 +27,11 @@ async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
     let all = agent.until(|all| all.iter().any(is)).await;
     let of_task: Vec<TaskStatus> =
         all.into_iter().filter(|status| status.task_id.as_str() == id).collect();
-    assert_eq!(of_task.len(), 1, "its end was taken back: {of_task:?}");
+    assert_eq!(of_task.len(), 1, "the terminal status must be withdrawn: {of_task:?}");
     of_task.into_iter().next().unwrap()
 }
 
-/// Let a task crash and be started again: any other task that was due has been started by then.
+/// Crashes a task and waits for its restart. Any other restart that was due has happened by then.
 async fn pass_the_grace(agent: &Agent, machine: &Machine, id: &str) {
     crash(machine, id);
     restarted(agent, id, 1).await;
@@ -50,12 +50,12 @@ async fn a_task_that_ends_with_no_master_goes_on_under_its_id() {
     let again = restarted(&agent, "a", 1).await;
     assert!(again.sequence > before.sequence);
     assert!(again.message.contains("Command exited with status 3"), "{}", again.message);
-    // Also after exit status 0: a task is started again however it ended.
+    // A task is restarted regardless of its exit status, even 0.
     machine.exit("a", Ending::Exited(exited(0, false)));
     restarted(&agent, "a", 2).await;
     assert_eq!(count(&machine, "create a"), 3);
     assert_eq!(count(&machine, "clean a"), 2);
-    // A master is back and assigns the same task: the same container continues.
+    // A master returns and assigns the same task: the container keeps running.
     agent.handle.led(true).await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.settle().await;
@@ -83,7 +83,7 @@ async fn what_the_cluster_has_heard_or_ordered_stays_ended() {
     agent.assign(ids.map(wanted).to_vec()).await;
     agent.until_state("unwanted", TaskState::Killed).await;
     agent.handle.led(false).await;
-    // No master acknowledged the end of this task, so none will replace it.
+    // No master acknowledged this task's exit, so none will replace it.
     let again = restarted(&agent, "unheard", 1).await;
     assert!(again.sequence > unheard.sequence);
     pass_the_grace(&agent, &machine, "other").await;
@@ -132,7 +132,7 @@ async fn after_a_reboot_with_no_master_tasks_come_up_with_what_is_at_hand() {
     machine.with(|state| state.log.clear());
     let agent = Agent::start_alone(directory.path(), &machine, "second boot").await;
     let again = restarted(&agent, "a", 1).await;
-    assert!(again.message.contains("the machine was restarted"), "{}", again.message);
+    assert!(again.message.contains("the node rebooted"), "{}", again.message);
     assert_eq!((count(&machine, "create a"), count(&machine, "create told")), (1, 0));
     let at_hand = super::at_hand(Arc::new(task));
     assert!(!at_hand.spec.image.as_ref().unwrap().force_pull);
@@ -156,7 +156,7 @@ async fn with_a_master_there_a_reboot_is_for_the_cluster() {
     let killed = agent.until_state("a", TaskState::Killed).await;
     agent.handle.acknowledge(vec![key_of(&killed)]).await;
     agent.handle.led(false).await;
-    // The end of `b` was not acknowledged.
+    // The exit of `b` was not acknowledged.
     restarted(&agent, "b", 1).await;
     assert_eq!(count(&machine, "create a"), 1);
     agent.leave().await;
@@ -198,7 +198,7 @@ async fn an_app_may_ask_not_to_run_cut_off() {
     assert_eq!(count(&machine, "stop(3000) a"), 1);
     pass_the_grace(&agent, &machine, "b").await;
     assert_eq!(count(&machine, "create a"), 1);
-    // With a session, the end is reported, and the cluster replaces the task.
+    // After reconnecting, the agent reports the exit and the cluster replaces the task.
     agent.handle.led(true).await;
     agent.settle().await;
     assert_eq!(agent.until_state("a", TaskState::Killed).await, killed);
@@ -216,7 +216,7 @@ async fn what_must_not_run_twice_runs_under_a_lease_only() {
     agent.assign(vec![task.clone(), assignment("b", true)]).await;
     assert!(agent.handle.held.borrow().leased);
     agent.until_state("b", TaskState::Running).await;
-    // A lease that is nearly over does not count.
+    // A lease that is about to expire does not count.
     agent.handle.renew(uptime_ms() + 1).await;
     agent.settle().await;
     assert_eq!(count(&machine, "create a"), 0);

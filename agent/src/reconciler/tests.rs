@@ -170,17 +170,17 @@ async fn a_restart_adopts_reports_and_discards() {
     assert_eq!(agent.until_state("died", TaskState::Failed).await.message, "executor died");
     assert_eq!(
         agent.until_state("vanished", TaskState::Killed).await.message,
-        "the machine was restarted"
+        "the node rebooted"
     );
     assert_eq!(agent.handle.roster.seen(&TaskId::new("lives")), Some(Seen::Running));
     agent.until_logged("clean stranger").await;
     let log = machine.log();
     assert!(!log.iter().any(|line| line.starts_with("create")), "{log:?}");
-    // Its limits are set again: the container may not have got the latest ones.
+    // Limits are reapplied, because the container may have missed the latest ones.
     let done: Vec<&String> = log.iter().filter(|line| line.ends_with("lives")).collect();
     assert_eq!(done, ["resize(1048576) lives"], "{log:?}");
     assert!(log.contains(&"stop(0) stranger".to_string()));
-    assert!(agent.waiting().iter().all(|s| s.task_id.as_str() != "lives"), "told nothing new");
+    assert!(agent.waiting().iter().all(|s| s.task_id.as_str() != "lives"), "nothing new is reported");
     // The adopted task is still watched.
     machine.exit("lives", Ending::Exited(exited(0, false)));
     agent.until_state("lives", TaskState::Finished).await;
@@ -226,7 +226,7 @@ async fn a_reboot_is_told_as_killed_and_what_never_ran_begins_again() {
     machine.with(|state| state.hold_fetch = false);
     let agent = Agent::start(directory.path(), &machine, "second boot").await;
     let killed = agent.until_state("ran", TaskState::Killed).await;
-    assert_eq!(killed.message, "the machine was restarted");
+    assert_eq!(killed.message, "the node rebooted");
     agent.until_state("waited", TaskState::Running).await;
     agent.leave().await;
 }
@@ -247,7 +247,7 @@ async fn going_down_stops_everything_starts_nothing_and_keeps_the_assignments() 
     }
     let more = vec![assignment("a", true), assignment("b", true), assignment("c", true)];
     agent.assign(more).await;
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("c")), None, "down starts nothing");
+    assert_eq!(agent.handle.roster.seen(&TaskId::new("c")), None, "nothing starts during shutdown");
     agent.leave().await;
 
     let agent = Agent::start(directory.path(), &machine, "boot").await;
@@ -332,9 +332,9 @@ async fn a_running_task_is_given_its_new_size_and_says_so() {
     assert_eq!(size_of(&running), Some((1, None)));
     agent.assign(vec![resized(5 << 20)]).await;
     let told = agent.until(|all| all.iter().any(|s| size_of(s) == Some((2, None)))).await;
-    assert_eq!(told.len(), 1, "it replaces the earlier word: {told:?}");
+    assert_eq!(told.len(), 1, "the earlier status is superseded: {told:?}");
     assert_eq!(machine.log(), ["create a", "start a", "resize(5242880) a"]);
-    // The message for an end by the memory limit names the present limit.
+    // The OOM message names the current limit.
     machine.exit("a", Ending::Exited(ExitRecord { oom: true, ..exited(137, false) }));
     let failed = agent.until_state("a", TaskState::Failed).await;
     assert_eq!(failed.message, "Memory limit exceeded: Requested: 5MB");
@@ -357,7 +357,8 @@ async fn a_size_that_is_refused_is_told_and_the_task_keeps_the_one_it_has() {
     agent.leave().await;
 }
 
-/// The agent ends after the ledger has the new size but before the cgroup: the next one sets it.
+/// The agent exits after writing the new size to the ledger but before updating the cgroup. The
+/// next agent applies it.
 #[tokio::test]
 async fn a_size_that_was_only_written_down_is_given_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();

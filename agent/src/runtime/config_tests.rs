@@ -1,4 +1,4 @@
-//! The configuration of containers, case by case.
+//! Tests for the generated OCI container configuration.
 
 use super::*;
 use crate::hardware::Node;
@@ -145,7 +145,7 @@ fn later_environments_win() {
         assert_eq!(env.iter().filter(|e| **e == want).count(), 1, "{want} in {env:?}");
     }
     assert_eq!(env.iter().filter(|e| e.starts_with("PATH=")).count(), 1);
-    assert!(!env.iter().any(|e| e.starts_with("HOME=")), "the image's passwd tells");
+    assert!(!env.iter().any(|e| e.starts_with("HOME=")), "HOME comes from the image's passwd");
     launch.assignment.spec.env = vec![("".into(), "x".into())];
     assert!(matches!(configure(&launch, &v1_host()), Err(ConfigError::Environment(_))));
 }
@@ -156,7 +156,7 @@ fn every_container_is_confined() {
         let configured = configure(&launch(image), &v1_host()).expect("configures");
         assert_eq!(configured.confined_with, Some(DEFAULT_CAPABILITIES.to_vec()));
         let config = serde_json::to_value(configured.spec).expect("is JSON");
-        assert_eq!(config["process"]["noNewPrivileges"], !image, "sudo is for images alone");
+        assert_eq!(config["process"]["noNewPrivileges"], !image, "only images may use sudo");
         assert_eq!(config["linux"]["cgroupsPath"], "/bramble/web");
         assert_eq!(config["linux"]["resources"]["devices"][0]["allow"], false);
         assert!(config["linux"]["seccomp"].is_null(), "the executor loads the compiled one");
@@ -375,7 +375,7 @@ fn persistent_volumes_lie_in_the_sandbox_and_where_a_host_volume_shows_them() {
         };
         assert!(of("/mnt/mesos/sandbox/data") && !of("/var/lib/db"), "image {image}");
         assert_eq!(crate::runtime::view::absent_volume(&launch, &Parameters::default()), None);
-        // The task writes to its volumes, so a path through one could lead anywhere.
+        // The task can write to its volumes, so a path inside one could be a symlink to anywhere.
         launch.assignment.spec.volumes[1] = shown("data/link");
         assert!(configure(&launch, &v1_host()).is_err());
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::io::{DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::task::JoinHandle;
 
-/// Bytes that a stream can hold in these tests; few, so that writers have to wait.
+/// Stream buffer size. Small, so that writers block.
 const PIPE_BYTES: usize = 256;
 
 fn record() -> Agent {
@@ -71,7 +71,7 @@ impl Leader {
         within(read_frame(&mut self.receive)).await.unwrap().unwrap()
     }
 
-    /// Read messages until `find` returns something.
+    /// Reads messages until `find` returns a value.
     async fn hear_until<T>(&mut self, mut find: impl FnMut(ToMaster) -> Option<T>) -> T {
         loop {
             if let Some(found) = find(self.hear().await) {
@@ -105,8 +105,8 @@ fn set(generation: u64, base: Option<u64>, put: Vec<Assignment>) -> ToAgent {
 async fn the_first_word_is_hello_and_the_answer_must_be_welcome() {
     let cases = [
         (Some(ToAgent::Welcome), None),
-        (Some(ToAgent::Acknowledge(vec![])), Some("the leader spoke before its welcome")),
-        (None, Some("the leader ended the session")),
+        (Some(ToAgent::Acknowledge(vec![])), Some("the leader sent an unexpected message")),
+        (None, Some("the leader closed the session")),
     ];
     for (answer, expected) in cases {
         let (ours, theirs) = duplex(PIPE_BYTES);
@@ -232,10 +232,10 @@ async fn a_lease_is_asked_for_where_a_task_needs_one_and_lasts_no_longer_than_it
         _ => None,
     };
     let first = leader.hear_until(asked).await;
-    // The agent asks again, whether or not it got an answer.
+    // The agent repeats the request whether or not it got a response.
     let second = leader.hear_until(asked).await;
     assert!(first < second && second <= uptime_ms());
-    // A lease counts from the time of the request, and never lasts longer than a whole lease.
+    // A lease starts at the time of the request and never lasts longer than `LEASE_MS`.
     leader.say(ToAgent::Lease { asked_ms: second, ttl_ms: u64::MAX }).await;
     leader.status(TaskState::Running).await;
     let until = |id: &str| machine.with(|state| state.leases.get(&TaskId::new(id)).copied());

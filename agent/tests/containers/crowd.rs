@@ -1,4 +1,4 @@
-//! Many containers at once. Prints how long it took; the result does not depend on it.
+//! Starts and stops many containers concurrently. Timings are printed but not asserted.
 
 use crate::Case;
 use crate::ground::{Ground, Outcome, expect, text};
@@ -6,13 +6,14 @@ use std::time::Instant;
 
 pub const CASES: &[Case] = &[Case { name: "a_crowd_starts_and_leaves", run: crowd }];
 
-/// Containers at once, unless [`VARIABLE`] sets another number: an emulated machine needs minutes.
+/// Number of containers, unless [`VARIABLE`] overrides it. An emulated host needs minutes for this
+/// many.
 const CROWD: usize = 40;
 const VARIABLE: &str = "BRAMBLE_TEST_CROWD";
 
 fn crowd(ground: Ground) -> Outcome {
     let crowd = match std::env::var(VARIABLE) {
-        Ok(count) => count.parse().map_err(|_| format!("{VARIABLE} is {count:?}, no number"))?,
+        Ok(count) => count.parse().map_err(|_| format!("{VARIABLE} is not a number: {count:?}"))?,
         Err(_) => CROWD,
     };
     let alone = Instant::now();

@@ -1,5 +1,5 @@
-//! What each test gets: its own directories, cgroup parent and runtime, and a busybox image;
-//! afterwards a check that nothing of it is left.
+//! The per-test fixture: private directories, a cgroup parent, a runtime and a busybox image, plus
+//! a leak check after the test.
 
 use bramble_agent::runtime::{
     Ended, Launch, LaunchImage, PodPlace, Runtime, RuntimeConfig, TaskHandle, process,
@@ -17,11 +17,11 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A reason why a test failed.
+/// A test result. The error is the failure message.
 pub type Outcome<T = ()> = Result<T, String>;
 
-/// Longest wait for something that must happen; after it the test fails. Forty containers in an
-/// emulated machine on busy cores take half a minute.
+/// Longest wait before a test fails. Forty containers take half a minute on an emulated host with
+/// busy cores.
 pub const LIMIT: Duration = Duration::from_secs(180);
 pub const BUSYBOX: &str = "/bin/busybox";
 pub const MIB: u64 = 1024 * 1024;
@@ -39,7 +39,7 @@ pub struct Ground {
     tokio: tokio::runtime::Runtime,
 }
 
-/// Fails a test with a message unless a condition holds.
+/// Fails the test with `message` unless the condition holds.
 pub fn expect(holds: bool, message: impl Into<String>) -> Outcome {
     if holds { Ok(()) } else { Err(message.into()) }
 }
@@ -63,15 +63,15 @@ impl Ground {
 
     pub fn block<T>(&self, future: impl Future<Output = T>) -> Outcome<T> {
         let bounded = async { tokio::time::timeout(LIMIT, future).await };
-        self.tokio.block_on(bounded).map_err(|_| "took too long".to_string())
+        self.tokio.block_on(bounded).map_err(|_| "timed out".to_string())
     }
 
-    /// A second agent over the same run directory, as after a restart.
+    /// Opens a second runtime on the same run directory, as after an agent restart.
     pub fn restart(&self) -> Outcome<Runtime> {
         open(self.dir.path(), &self.parent)
     }
 
-    /// An agent with the same run directory whose cgroups are below another parent.
+    /// Opens a runtime on the same run directory with a different cgroup parent.
     pub fn runtime_below(&self, parent: &str) -> Outcome<Runtime> {
         open(self.dir.path(), parent)
     }
@@ -130,7 +130,7 @@ impl Ground {
         })?
     }
 
-    /// Run a task to its end and remove it; gives the exit record.
+    /// Runs a task until it exits, removes it, and returns the exit record.
     pub fn run(&self, launch: Launch) -> Outcome<ExitRecord> {
         let id = launch.assignment.task_id.as_str().to_string();
         let mut handle = self.start(launch)?;
@@ -150,7 +150,7 @@ impl Ground {
         self.block(self.runtime.clean(id))?.map_err(text)
     }
 
-    /// Wait until a log contains `needle`.
+    /// Waits until the task's stdout contains `needle`.
     pub fn wait_log(&self, id: &str, needle: &str) -> Outcome {
         until(&format!("{needle:?} in the log"), || self.log(id, "stdout").contains(needle))
     }
@@ -166,12 +166,12 @@ impl Ground {
     }
 }
 
-/// Check a condition again and again until it holds; after the limit the test fails.
+/// Polls a condition until it holds. Fails after `LIMIT`.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Outcome {
     let end = Instant::now() + LIMIT;
     while !holds() {
         if Instant::now() > end {
-            return Err(format!("waited in vain for {what}"));
+            return Err(format!("timed out waiting for {what}"));
         }
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -179,10 +179,10 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Outcome {
 }
 
 pub fn wait_dead(key: bramble_protocol::executor::ProcessKey) -> Outcome {
-    expect(process::wait_gone(key, LIMIT), format!("process {} lives on", key.pid))
+    expect(process::wait_gone(key, LIMIT), format!("process {} is still running", key.pid))
 }
 
-/// `BRAMBLE_BIN`, or this very binary (see `main`).
+/// Returns `BRAMBLE_BIN`, or else this test binary (see `main`).
 fn executor() -> Outcome<PathBuf> {
     env::var_os("BRAMBLE_BIN")
         .map_or_else(|| env::current_exe().map_err(text), |bin| Ok(bin.into()))
@@ -252,7 +252,7 @@ fn make_busybox(layer: &Path) -> std::io::Result<()> {
     fs::write(layer.join("etc/group"), "root:x:0:\nweb:x:34:\naudio:x:29:web\n")
 }
 
-/// Checks that a test leaves the machine as it was.
+/// Checks that a test leaves no cgroups or mounts behind.
 pub struct Watch {
     parent: String,
     dir: PathBuf,

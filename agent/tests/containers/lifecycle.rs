@@ -1,4 +1,4 @@
-//! Start and end of tasks, and what happens to a task when its executor or agent dies.
+//! Task start and exit, and what happens to a task when its executor or agent dies.
 
 use crate::Case;
 use crate::ground::{Ground, Outcome, expect, text, until, wait_dead};
@@ -82,8 +82,8 @@ fn stop_ends_the_grace(ground: Ground) -> Outcome {
     ground.wait_log("t", "ready")?;
     ground.block(handle.stop(600_000))?.map_err(text)?;
     ground.wait_log("t", "no")?;
-    until("the word that it stops", || handle.phase() == Some(Phase::Stopping))?;
-    // A shorter grace replaces a longer one.
+    until("the stopping phase", || handle.phase() == Some(Phase::Stopping))?;
+    // A shorter grace period replaces a longer one.
     ground.block(handle.stop(50))?.map_err(text)?;
     let record = ground.exited(&mut handle)?;
     expect(record.stopped && record.code == 137, format!("{record:?}"))?;
@@ -91,7 +91,7 @@ fn stop_ends_the_grace(ground: Ground) -> Outcome {
 }
 
 fn stop_reaches_every_process(ground: Ground) -> Outcome {
-    // Init itself does not handle SIGTERM; its child does and gets the grace.
+    // Init does not handle SIGTERM. Its child does, and gets the grace period.
     let child = "trap \"echo child ends; exit 0\" TERM; echo ready; while :; do sleep 0.05; done";
     let line = format!("sh -c '{child}' & wait; sleep 1000; true");
     let mut handle = ground.start(ground.command("t", &line))?;
@@ -156,7 +156,7 @@ fn a_new_agent_adopts(ground: Ground) -> Outcome {
     ground.block(handle.stop(20_000))?.map_err(text)?;
     expect(ground.exited(&mut handle)?.code == 5, "its code")?;
 
-    // The end of a task while no agent ran is on disk.
+    // The exit record is on disk even if no agent was running.
     let second = ground.restart()?;
     let adopted = ground.block(second.adopt("t"))?.map_err(text)?;
     let Adopted::Ended(record) = adopted else { return Err(format!("{adopted:?}")) };

@@ -34,7 +34,7 @@ fn cgroup_file(ground: &Ground, id: &str, controller: &str, v1: &str, v2: &str) 
 
 fn two_mib_are_enough_for_hello(ground: Ground) -> Outcome {
     if !ground.runtime.limits_memory() {
-        return Err("this machine has no memory cgroup: limits cannot be tested".into());
+        return Err("this host has no memory cgroup, so limits cannot be tested".into());
     }
     for mib in [2, 1] {
         let id = format!("t{mib}");
@@ -43,7 +43,7 @@ fn two_mib_are_enough_for_hello(ground: Ground) -> Outcome {
         let mut handle = ground.start(launch)?;
         let file = ["memory.limit_in_bytes", "memory.max"];
         let limit = cgroup_file(&ground, &id, "memory", file[0], file[1]);
-        // If the task has ended already, its cgroup was removed.
+        // If the task has already exited, its cgroup is gone.
         if let Ok(limit) = limit {
             expect(limit == (mib * MIB).to_string(), format!("limit {limit}"))?;
         }
@@ -158,7 +158,7 @@ fn limits_change(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-/// A limit below what a program uses is refused, and the program continues with the old one.
+/// A limit below the current usage is rejected, and the process keeps running with the old limit.
 fn memory_in_use(ground: Ground) -> Outcome {
     let line = "x=$(head -c 16000000 /dev/zero | tr '\\0' x); echo full; sleep 1000; echo ${#x}";
     let launch = ground.command("t", line);
@@ -168,7 +168,7 @@ fn memory_in_use(ground: Ground) -> Outcome {
     spec.mem_limit_bytes = Some(4 * MIB);
     let refused = ground.block(ground.runtime.resize("t", &spec))?;
     let told = match refused {
-        Ok(()) => return Err("the limit was taken".into()),
+        Ok(()) => return Err("the limit was accepted".into()),
         Err(error) => std::error::Error::source(&error).map(ToString::to_string),
     };
     let named = |told: &String| told.contains("in use") && told.contains("4096 KiB");
@@ -226,8 +226,8 @@ fn a_removed_parent_is_made_anew(ground: Ground) -> Outcome {
     Ok(())
 }
 
-/// On v2 a level with processes of its own enables no controllers below it; tasks run without
-/// limits.
+/// On cgroup v2, a cgroup that contains processes cannot enable controllers for its children, so
+/// tasks run without limits.
 fn undelegated_controllers(ground: Ground) -> Outcome {
     let Some(mount) = ground.runtime.hierarchies().unified.clone() else { return Ok(()) };
     let is_unified = ground.runtime.hierarchies().is_unified();

@@ -1,6 +1,6 @@
-//! Tests with real containers and the real executor. This binary is also its own executor: the
-//! runtime runs it as `executor DIR` and `exec-in DIR`. So it has a main function of its own, with
-//! as much of libtest's command line as cargo and nextest need.
+//! Tests with real containers and the real executor. This binary doubles as the executor: the
+//! runtime runs it as `executor DIR` and `exec-in DIR`. It therefore has its own `main`, which
+//! implements as much of libtest's command line as cargo and nextest need.
 
 mod crowd;
 mod ground;

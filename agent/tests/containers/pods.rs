@@ -1,4 +1,5 @@
-//! Containers that share a network: how they are created, and what happens when one of them ends.
+//! Containers that share a network namespace: how they are created, and what happens when one
+//! exits.
 
 use crate::Case;
 use crate::ground::{Ground, Outcome, expect, text, wait_dead};
@@ -84,11 +85,11 @@ fn a_network_that_is_gone(ground: Ground) -> Outcome {
     let refused = |key| {
         let launch = networked(&ground, "second", "true", Some(key))?;
         match ground.block(ground.runtime.create(launch))? {
-            Err(RuntimeError::NotCreated(reason)) => expect(reason.contains("is gone"), reason),
+            Err(RuntimeError::NotCreated(reason)) => expect(reason.contains("the process has exited"), reason),
             other => Err(format!("{other:?}")),
         }
     };
-    // As if another process had the pid now.
+    // Simulates PID reuse.
     refused(other)?;
     end(&ground, "first", &mut first)?;
     refused(key)?;
@@ -117,10 +118,10 @@ fn waiting_containers(ground: Ground) -> Outcome {
         ground.block(handle.start())?.map_err(text)?;
     }
     ground.wait_log("second", "ran")?;
-    // The death of its executor ends one container, not the others of the pod.
+    // When an executor dies, only its container is killed, not the rest of the pod.
     process::kill(ground.executor_of("first")?).map_err(text)?;
     wait_dead(adopted[0].init())?;
-    expect(process::is_alive(adopted[1].init()), "the other one goes on")?;
+    expect(process::is_alive(adopted[1].init()), "the other container keeps running")?;
     ground.clean("first")?;
     end(&ground, "second", &mut adopted[1])
 }

@@ -1,4 +1,4 @@
-//! A simulated leader that does what the test says: welcomes, assigns, reads, opens streams.
+//! A scripted leader that accepts sessions, sends assignments, reads statuses and opens streams.
 
 use super::parts::{Outcome, Parts, text};
 use bramble_core::model::{Assignment, TaskId, TaskState, TaskStatus};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Largest log that is read.
 const LOG_BYTES_MAX: usize = 1 << 20;
-/// How often an empty log is read again, and the pause between two tries.
+/// Number of attempts to read an empty log, and the delay between them.
 const LOOKS_MAX: usize = 500;
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -33,8 +33,8 @@ impl Leader {
         Ok(self.at)
     }
 
-    /// Accept the next session up to its welcome. A connection that the agent has closed meanwhile
-    /// is skipped: its messages can still be read, but not answered.
+    /// Accepts the next session and completes the handshake. Skips connections that the agent has
+    /// already closed, whose messages can still be read but not responded to.
     pub async fn welcome(&self) -> Outcome<Standing> {
         loop {
             let link = self.endpoint.accept().await.ok_or("the endpoint is closed")?;
@@ -54,7 +54,7 @@ async fn greet(link: &Link) -> Outcome<(SendStream, RecvStream)> {
     let (mut send, mut receive) = link.connection.accept_bi().await.map_err(text)?;
     match read_frame(&mut receive).await.map_err(text)? {
         Some(ToMaster::Hello { agent, .. }) if agent.total.cpus_milli > 0 => {}
-        other => return Err(format!("no hello: {other:?}")),
+        other => return Err(format!("expected a hello, got {other:?}")),
     }
     write_frame(&mut send, &ToAgent::Welcome).await.map_err(text)?;
     Ok((send, receive))
@@ -72,7 +72,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Send a set and wait until the agent uses it, which its next offer shows.
+    /// Sends a set and waits for the offer that shows that the agent has applied it.
     pub async fn assign(&mut self, base: Option<u64>, put: Vec<Assignment>) -> Outcome {
         // Higher than any generation of an earlier session.
         self.generation = self.generation.max(put.len() as u64) + 1;
@@ -88,8 +88,8 @@ impl Standing {
         self.until_where(name, |status| status.state == state).await
     }
 
-    /// Read until a status of the task `name...` is as wanted. If the task ends otherwise, that is
-    /// an error.
+    /// Reads until a status of the task `name...` matches `wanted`. Fails if the task terminates
+    /// first.
     pub async fn until_where(
         &mut self,
         name: &str,
@@ -112,7 +112,7 @@ impl Standing {
         let key = |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
         let keys = self.heard.drain(..).map(|s| key(&s)).collect();
         write_frame(&mut self.send, &ToAgent::Acknowledge(keys)).await.map_err(text)?;
-        // Once the agent has answered this further set, it has handled the acknowledgement.
+        // Once the agent has applied this extra set, it has also handled the acknowledgement.
         let generation = self.generation + 1;
         let base = Some(self.generation);
         let set = AssignmentSet { generation, base, ..<_>::default() };
@@ -123,7 +123,7 @@ impl Standing {
         Ok(())
     }
 
-    /// Read one frame; gives the generation of an offer.
+    /// Reads one frame. Returns the generation if it is an offer.
     async fn hear(&mut self) -> Outcome<Option<u64>> {
         match read_frame(&mut self.receive).await.map_err(text)? {
             Some(ToMaster::Statuses(statuses)) => {
@@ -137,7 +137,7 @@ impl Standing {
                 Ok(None)
             }
             Some(ToMaster::Offer(offer)) => Ok(Some(offer.generation)),
-            other => Err(format!("the agent said {other:?}")),
+            other => Err(format!("unexpected message from the agent: {other:?}")),
         }
     }
 
@@ -159,7 +159,7 @@ impl Standing {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Read a task's log once it has content: a running task may not have written anything yet.
+    /// Reads a task's log once it is non-empty. A running task may not have written anything yet.
     pub async fn read_first_log(&self, task_id: &TaskId) -> Outcome<String> {
         for _ in 0..LOOKS_MAX {
             let logs = self.read_log(task_id).await?;
@@ -168,6 +168,6 @@ impl Standing {
             }
             tokio::time::sleep(LOOK).await;
         }
-        Err("a task that shall speak says nothing".into())
+        Err("the task produced no output".into())
     }
 }

@@ -1,7 +1,7 @@
-//! A complete agent with a simulated leader, over real QUIC, with real containers.
+//! A complete agent with a scripted leader, over real QUIC and with real containers.
 //!
-//! This binary is its own executor, as in the container tests. It first moves into a network
-//! namespace of its own, so that no other program uses its bridge and ports.
+//! This binary doubles as the executor, as in the container tests. It first moves into its own
+//! network namespace, so that its bridge and ports cannot conflict with other processes.
 
 mod leader;
 mod parts;
@@ -22,7 +22,7 @@ use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
 
 const NAMES: [&str; 2] = ["an_agent_serves_survives_and_goes_down", pods::NAME];
-/// Longest wait for something that must happen; after it the test fails.
+/// Longest wait before a test fails.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
@@ -68,7 +68,7 @@ fn passes(name: &str) -> bool {
             }
         };
         let bounded = async { tokio::time::timeout(LIMIT, run).await };
-        let outcome = tokio.block_on(bounded).unwrap_or_else(|_| Err("took too long".into()));
+        let outcome = tokio.block_on(bounded).unwrap_or_else(|_| Err("timed out".into()));
         outcome.and(parts.nothing_is_left())
     });
     match &outcome {
@@ -82,7 +82,7 @@ fn leave(code: i32) -> ! {
     std::process::exit(code)
 }
 
-/// A running agent, and how to end it.
+/// A running agent and its shutdown token.
 struct Serving {
     handle: bramble_agent::AgentHandle,
     leave: CancellationToken,
@@ -103,7 +103,7 @@ impl Serving {
         Ok(Serving { handle, leave, task })
     }
 
-    /// The same as Ctrl-C: containers continue.
+    /// Stops the agent like Ctrl-C does: containers keep running.
     async fn leave(self) -> Outcome {
         self.leave.cancel();
         self.task.await.map_err(text)
@@ -135,9 +135,9 @@ async fn scenario(parts: &Parts) -> Outcome {
     let mut session = leader.welcome().await?;
     session.assign(None, tasks).await?;
     let after = logs_and_exec(&session, &command).await?;
-    expect(before == after, format!("the same process goes on: {before:?} {after:?}"))?;
+    expect(before == after, format!("the same process keeps running: {before:?} {after:?}"))?;
     parts::get("127.0.0.1:31080").await.map_err(|e| format!("adopted: {e}"))?;
-    expect(session.heard.is_empty(), format!("nothing new is told: {:?}", session.heard))?;
+    expect(session.heard.is_empty(), format!("nothing new is reported: {:?}", session.heard))?;
 
     serving.handle.stop_all().await.map_err(text)?;
     for name in ["cmd", "web"] {
@@ -152,7 +152,7 @@ async fn scenario(parts: &Parts) -> Outcome {
     expect(stopped.map_err(text)? == 0, "nothing was left to stop")
 }
 
-/// The log of a task, and the output of another command in its container.
+/// Returns a task's log and the output of a command executed in its container.
 async fn logs_and_exec(session: &Standing, status: &TaskStatus) -> Outcome<(String, String)> {
     let logs = session.read_first_log(&status.task_id).await?;
     expect(logs.starts_with("to be heard\n"), format!("logs: {logs:?}"))?;

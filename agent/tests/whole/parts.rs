@@ -1,4 +1,5 @@
-//! What a complete agent needs: identities, directories, a cgroup parent, an image, a network.
+//! The fixture for a complete agent: identities, directories, a cgroup parent, an image and a
+//! network.
 
 use bramble_agent::AgentConfig;
 use bramble_agent::inventory::ResourceOverrides;
@@ -31,7 +32,7 @@ pub fn text(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Strin
     error.to_string() + &causes.map(|cause| format!(": {cause}")).collect::<String>()
 }
 
-/// Move this process into a new network namespace; the error says why that fails.
+/// Moves this process into a new network namespace.
 pub fn own_network() -> Outcome {
     if !Path::new(BUSYBOX).is_file() {
         return Err(format!("{BUSYBOX} (busybox-static) is missing"));
@@ -39,7 +40,7 @@ pub fn own_network() -> Outcome {
     unshare(CloneFlags::CLONE_NEWNET).map_err(|e| format!("unshare: {e}"))?;
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     let up = up.map_err(|e| format!("ip (iproute2): {e}"))?;
-    if up.success() { Ok(()) } else { Err("lo does not go up".into()) }
+    if up.success() { Ok(()) } else { Err("failed to bring up lo".into()) }
 }
 
 pub struct Parts {
@@ -82,7 +83,7 @@ impl Parts {
             subnet: None,
             insecure_registries: Vec::new(),
             docker_config: None,
-            // A missing directory: changes of this machine's hardware must not affect the test.
+            // A missing directory, so that the host's hardware cannot affect the test.
             sysfs: self.dir.path().join("sys"),
             names: bramble_agent::NamesFor::Nobody,
             service_ports: bramble_core::services::OpenTo::Nobody,
@@ -123,7 +124,7 @@ impl Parts {
         tar(&made, &["manifest.json", "config.json", "layer.tar"])
     }
 
-    /// Run directories and cgroups that tasks have left.
+    /// Returns the run directories and cgroups that tasks have left behind.
     pub fn traces(&self) -> Outcome<Vec<String>> {
         let hierarchies = Hierarchies::detect().map_err(text)?;
         let mounts = hierarchies.v1.iter().map(|m| &m.mount).chain(&hierarchies.unified);
@@ -162,7 +163,7 @@ fn tar(directory: &Path, names: &[&str]) -> Outcome<Vec<u8>> {
     if out.status.success() { Ok(out.stdout) } else { Err("tar failed".into()) }
 }
 
-/// Whether the page is served at this address.
+/// Checks that the test page is served at this address.
 pub async fn get(address: &str) -> Outcome {
     let mut stream = TcpStream::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.map_err(text)?;

@@ -1,4 +1,4 @@
-//! Pods: several containers in one network with shared directories, from start to end.
+//! End-to-end pod tests: several containers with a shared network and shared directories.
 
 use crate::leader::{Leader, Standing};
 use crate::parts::{self, IMAGE, Outcome, Parts, command_task, text};
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 pub const NAME: &str = "pods_share_live_and_end_as_one";
 
-/// Pause between two checks of something that disappears by itself.
+/// Delay between polls.
 const LOOK: Duration = Duration::from_millis(20);
 
 fn container(pod: &str, name: &str, line: &str) -> PodTask {
@@ -35,7 +35,8 @@ fn pod_of(instance: &str, containers: Vec<PodTask>) -> Assignment {
     pod
 }
 
-/// `once` creates the network and ends; `web` serves what `writer` writes.
+/// Builds a pod in which `once` creates the network and exits, and `web` serves what `writer`
+/// writes.
 fn website(port: u16) -> Assignment {
     let instance = "site.instance-1";
     let once = container(instance, "once", "echo made");
@@ -107,7 +108,7 @@ pub async fn scenario(parts: &Parts) -> Outcome {
     let after = look_inside(&session, &pod).await?;
     expect(before == after, format!("the same processes: {before:?} {after:?}"))?;
     parts::get("127.0.0.1:31081").await.map_err(|e| format!("adopted: {e}"))?;
-    expect(session.heard.is_empty(), format!("nothing new is told: {:?}", session.heard))?;
+    expect(session.heard.is_empty(), format!("nothing new is reported: {:?}", session.heard))?;
 
     process::kill(executor_of(parts, id_of(&pod, 2))?).map_err(text)?;
     let failed = session.until("site", TaskState::Failed).await?;
@@ -126,7 +127,7 @@ fn is(status: &TaskStatus, name: &str, state: TaskState) -> bool {
     status.containers.iter().any(|c: &ContainerStatus| c.name == name && c.state == state)
 }
 
-/// What further commands in `web` and `writer` see: their namespaces, and the shared files.
+/// Executes commands in `web` and `writer` to check their namespaces and the shared files.
 async fn look_inside(session: &Standing, pod: &Assignment) -> Outcome<[String; 2]> {
     let web = "readlink /proc/1/ns/pid; readlink /proc/1/ns/net; cat /html/index.html; \
                touch /html/x 2> /dev/null || echo read-only";
@@ -170,7 +171,8 @@ fn executor_of(parts: &Parts, task_id: &TaskId) -> Outcome<ProcessKey> {
     codec::from_bytes(&std::fs::read(path).map_err(text)?).map_err(text)
 }
 
-/// Files are removed after the end was reported; the time limit of the whole test applies.
+/// Waits for cleanup, which happens after the exit is reported. Only the overall test timeout
+/// applies.
 async fn nothing_runs(parts: &Parts) -> Outcome {
     while !parts.traces()?.is_empty() {
         tokio::time::sleep(LOOK).await;
@@ -211,7 +213,7 @@ async fn starts_that_fail(parts: &Parts, session: &mut Standing) -> Outcome {
     expect(logs.is_empty(), format!("it ran: {logs:?}"))
 }
 
-/// One container ends while no agent runs; another one uses its grace when it is stopped.
+/// One container exits while no agent is running. The other uses its grace period when stopped.
 async fn half_ended(
     parts: &Parts,
     leader: &Leader,

@@ -1,6 +1,6 @@
-//! Archives of users: complete, compressed, damaged and malicious.
+//! Loading of image archives: complete, compressed, corrupt and malicious.
 //!
-//! Also tests that a refused archive leaves nothing behind. Never uses a registry.
+//! Also checks that a rejected archive leaves nothing behind. Never uses a registry.
 
 use super::*;
 use crate::testing::*;
@@ -19,7 +19,7 @@ fn open() -> (tempfile::TempDir, Arc<Store>) {
     (dir, store)
 }
 
-/// Loads an archive that must be refused, and checks that this does not change the store.
+/// Loads an archive that must be rejected, and checks that the store is unchanged.
 fn refused(store: &Arc<Store>, archive: Vec<u8>) -> String {
     let before = listing(store.root());
     let error = load(store, archive).expect_err("must be refused");
@@ -183,7 +183,7 @@ fn layers_are_shared_and_stacked_once() {
         TestImage::new(&architecture, vec![lower.clone(), upper.clone(), lower.clone(), upper]);
     let (dir, store) = open();
     load(&store, pack(&docker_save_old(&sample, &["a"]))).unwrap();
-    // Old archives have a link instead of a layer that occurs again.
+    // Old archives store a repeated layer as a link.
     let mut members = docker_save_old(&twice, &["b"]);
     let manifest = String::from_utf8(members["manifest.json"].clone()).unwrap();
     let path = format!("{}/layer.tar", Digest::of(&lower).hex());
@@ -221,11 +221,11 @@ fn hard_links_reach_the_layers_below_as_a_container_sees_them() {
     // The same layer again, and then over another file.
     load(&store, pack(&docker_save_old(&image("one", link()), &["b"]))).unwrap();
     let message = refused(&store, pack(&docker_save_old(&image("two", link()), &["c"])));
-    assert!(message.contains("is another file here"), "{message}");
+    assert!(message.contains("resolves to a different file"), "{message}");
     for hidden in ["bin/gone", "old/f", "bin/none", "bin"] {
         let image = image("one", Tar::new().hardlink("h", hidden));
         let message = refused(&store, pack(&docker_save_old(&image, &["d"])));
-        assert!(message.contains("neither its layer nor one below has"), "{hidden}: {message}");
+        assert!(message.contains("not in its layer or any lower layer"), "{hidden}: {message}");
     }
 }
 
@@ -255,7 +255,7 @@ fn every_truncation_is_refused_and_leaves_nothing() {
                 refused(&store, packed[..cut].to_vec());
             }
         }
-        // The complete archive loads, so only the cuts were wrong.
+        // The complete archive loads, so the truncation was the only problem.
         let (_dir, fresh) = open();
         load(&fresh, whole).unwrap();
     }
@@ -276,7 +276,7 @@ fn replace(members: &Members, path: &str, from: &str, to: &str) -> Vec<u8> {
     })
 }
 
-/// What is wrong, the archive, and a part of the expected error.
+/// The case name, the archive, and a substring of the expected error.
 type Lie = (&'static str, Vec<u8>, String);
 
 fn without(members: &Members, path: &str) -> Vec<u8> {
@@ -317,26 +317,26 @@ fn lies_of_docker_save_archives_are_named() {
     let flip = |data: &mut Vec<u8>| data[1024] ^= 1;
     let named = format!("configuration {config}");
     check_lies(vec![
-        ("no list", without(&old, list), "not an archive of images".into()),
-        ("no config", without(&old, &config), "configuration of an image".into()),
-        ("no layer", without(&old, &layer), "lacks".into()),
-        ("layer flipped", with(&old, &layer, flip), "promised".into()),
-        ("layer cut", with(&old, &layer, |d| d.truncate(700)), "cut off".into()),
-        ("layer cut between", with(&old, &layer, |d| d.truncate(512)), "promised".into()),
+        ("no list", without(&old, list), "not an image archive".into()),
+        ("no config", without(&old, &config), "(image configuration)".into()),
+        ("no layer", without(&old, &layer), "archive is missing".into()),
+        ("layer flipped", with(&old, &layer, flip), ", expected ".into()),
+        ("layer cut", with(&old, &layer, |d| d.truncate(700)), "truncated".into()),
+        ("layer cut between", with(&old, &layer, |d| d.truncate(512)), ", expected ".into()),
         ("layer garbage", with(&old, &layer, |d| d.fill(b'x')), "not a tar archive".into()),
-        ("layers swapped", swapped, "promised".into()),
+        ("layers swapped", swapped, ", expected ".into()),
         ("config changed", with(&old, &config, |d| d.push(b' ')), named),
         ("bad name", replace(&old, list, "x:1", "X:1"), "lower case".into()),
-        ("no name", replace(&old, list, "[\"x:1\"]", "null"), "no image with a name".into()),
-        ("no images", with(&old, list, |d| *d = b"[]".to_vec()), "no image".into()),
+        ("no name", replace(&old, list, "[\"x:1\"]", "null"), "no named image".into()),
+        ("no images", with(&old, list, |d| *d = b"[]".to_vec()), "no images".into()),
         ("not json", with(&old, list, |d| d.truncate(9)), list.into()),
         ("fewer layers", replace(&old, list, &second, ""), "lists 1 layers".into()),
-        ("link out", replace(&old, list, &layer, "../../etc/passwd"), "lacks".into()),
-        ("member outside", Tar::new().file("../x", "").done(), "leads out".into()),
+        ("link out", replace(&old, list, &layer, "../../etc/passwd"), "archive is missing".into()),
+        ("member outside", Tar::new().file("../x", "").done(), "points outside the archive".into()),
         ("not a tar", b"hello world".repeat(100), "not a tar".into()),
-        ("nothing", Vec::new(), "cut off".into()),
-        ("xz", b"\xfd7zXZ\0\0\0".to_vec(), "cut off at its beginning".into()),
-        ("empty tar", Tar::new().done(), "not an archive of images".into()),
+        ("nothing", Vec::new(), "truncated".into()),
+        ("xz", b"\xfd7zXZ\0\0\0".to_vec(), "truncated at its beginning".into()),
+        ("empty tar", Tar::new().done(), "not an image archive".into()),
     ]);
 }
 
@@ -361,9 +361,9 @@ fn lies_of_layouts_are_named() {
         ("no manifest", without(&oci, &manifest), manifest.clone()),
         ("blob flipped", with(&oci, &layer, |d| d[30] ^= 1), layer.clone()),
         ("blob longer", with(&oci, &layer, |d| d.push(0)), layer.clone()),
-        ("size lies", replace(&oci, "index.json", &size, "\"size\":7"), "bytes, not 7".into()),
-        ("empty index", pack(&with_index(Members::new(), &[])), "no image".into()),
-        ("unnamed", replace(&oci, "index.json", key, "x"), "no image with a name".into()),
+        ("size lies", replace(&oci, "index.json", &size, "\"size\":7"), "bytes, expected 7".into()),
+        ("empty index", pack(&with_index(Members::new(), &[])), "no images".into()),
+        ("unnamed", replace(&oci, "index.json", key, "x"), "no named image".into()),
     ]);
 }
 
@@ -378,7 +378,7 @@ fn layers_that_lie_about_their_content() {
     let (_dir, store) = open();
     for members in [docker_save_old(&image, &["x"]), layout(&[("x", &image)], zstd)] {
         let error = refused(&store, pack(&members));
-        assert!(error.contains("leads out of its root"), "{error}");
+        assert!(error.contains("escapes the root directory"), "{error}");
     }
     // A manifest with a valid layer, but a configuration that needs another one.
     let mut members = Members::new();

@@ -1,4 +1,4 @@
-//! Archives that users may fetch, and some malicious ones.
+//! Extraction of fetched archives, including malicious ones.
 
 use super::*;
 use std::fs;

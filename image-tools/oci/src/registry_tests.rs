@@ -1,7 +1,6 @@
-//! Pulls from a registry that the test itself runs, and that also sends wrong data and interrupts
-//! transfers.
+//! Pulls from a fake registry that can send corrupt data and interrupt transfers.
 //!
-//! Owns the proof that nothing unverified is kept. Connects only to this machine.
+//! Checks that nothing unverified is stored. Connects only to localhost.
 
 use super::*;
 use crate::model::OCI_INDEX;
@@ -25,17 +24,17 @@ type Body = BoxBody<Bytes, std::io::Error>;
 enum Access {
     Anonymous,
     Basic,
-    /// A token, for everybody or for `user:pass` only.
+    /// Requires a token, which is issued to anyone or only to `user:pass`.
     Bearer {
         login: bool,
     },
 }
 
-/// What the registry has and how it behaves. Paths are those below `/v2/`.
+/// The registry's content and behavior. Paths are relative to `/v2/`.
 struct Fake {
     access: Access,
     content: BTreeMap<String, Vec<u8>>,
-    /// What goes wrong for each path, one failure per request.
+    /// Injected failures for each path, one per request.
     failures: Mutex<BTreeMap<String, Vec<Failure>>>,
     requests: Mutex<Vec<String>>,
     address: SocketAddr,
@@ -209,7 +208,7 @@ fn serve(members: &Members, tags: &[(&str, &str)]) -> Members {
     served
 }
 
-/// The sample image as `app:latest`, its manifest and the path of its lower layer.
+/// Returns the sample image as `app:latest`, its manifest digest and the path of its lower layer.
 fn sample(packing: fn(&[u8]) -> Vec<u8>) -> (Members, String, String) {
     let image = TestImage::sample();
     let mut members = Members::new();
@@ -322,7 +321,7 @@ async fn what_is_not_there_is_named() {
         fake.address
     );
     assert_eq!(text, expected);
-    assert_eq!(fake.count("manifests/nope"), 1, "an answer is not asked for again");
+    assert_eq!(fake.count("manifests/nope"), 1, "a 404 is not retried");
     // A manifest whose layer is missing.
     let mut gone = members;
     gone.remove(&layer);
@@ -334,7 +333,7 @@ async fn what_is_not_there_is_named() {
 #[tokio::test]
 async fn an_unreachable_registry_is_named() {
     let room = Room::new();
-    // A port that no test beside this one gets.
+    // No concurrent test is assigned this port.
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let reference: ImageReference = format!("{address}/library/app").parse().unwrap();
     let registry = registry(room.dir.path(), false, address);
@@ -379,7 +378,7 @@ async fn the_right_platform_is_chosen() {
     assert_eq!(std::fs::read(room.store.layer_dirs(&image)[0].join("f")).unwrap(), b"right");
     assert_eq!(room.store.find(&fake.name(&format!("@{all}"))), Some(image));
     let (_, text) = room.refused(&fake, false, ":none").await;
-    assert!(text.contains(&format!("no image for {host}")), "{text}");
+    assert!(text.contains(&format!("no image for platform {host}")), "{text}");
     assert!(text.contains("linux/s390x"), "{text}");
 }
 
@@ -398,12 +397,12 @@ async fn corrupt_content_is_refused() {
         members
     };
     let cases = [
-        (with(&layer, |data| data[30] ^= 1), "", "promised"),
-        (with(&layer, |data| data.push(0)), "", "promised"),
-        (with(&layer, |data| data.truncate(40)), "", "promised"),
-        (with(&config, |data| *data = b"{}".to_vec()), "", "promised"),
+        (with(&layer, |data| data[30] ^= 1), "", ", expected "),
+        (with(&layer, |data| data.push(0)), "", ", expected "),
+        (with(&layer, |data| data.truncate(40)), "", ", expected "),
+        (with(&config, |data| *data = b"{}".to_vec()), "", ", expected "),
         (with(&manifest, |data| data.push(b' ')), by_digest.as_str(), "igest"),
-        (with("library/app/manifests/latest", |data| data.truncate(9)), "", "not valid JSON"),
+        (with("library/app/manifests/latest", |data| data.truncate(9)), "", "as JSON"),
         (with("library/app/manifests/latest", |data| *data = b"{}".to_vec()), "", "schema version"),
     ];
     for (number, (members, version, part)) in cases.into_iter().enumerate() {
@@ -479,7 +478,7 @@ async fn a_dropped_pull_leaves_nothing() {
         // The upper layer is being unpacked while the lower one stalls.
         () = async { while !seen.recv().await.unwrap().ends_with("unpacking") {} } => {}
     }
-    // Work that has begun ends first, and holds the store until then.
+    // Work in progress holds the store until it finishes.
     while Arc::strong_count(&room.store) > 1 {
         tokio::task::yield_now().await;
     }

@@ -1,6 +1,6 @@
-//! Reads entries of tar archives in every format, and files that are no tar archives.
+//! Reads tar archives in every format, and files that are not tar archives.
 //!
-//! Owns the reader's limits. Never writes to disk.
+//! Covers the reader's limits. Never writes to disk.
 
 use super::*;
 use crate::testing::{Tar, header};

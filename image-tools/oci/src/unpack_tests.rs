@@ -1,7 +1,6 @@
-//! Unpacks layers to a disk: owners, links, whiteouts, and paths that lead outside.
+//! Unpacks layers to disk: owners, links, whiteouts, and paths that escape the root.
 //!
-//! Owns the proof that nothing is written outside the root. The layers are not inside an image
-//! archive.
+//! Checks that nothing is written outside the root. The layers are not wrapped in an image archive.
 
 use super::*;
 use crate::testing::{Tar, is_root};
@@ -102,11 +101,11 @@ fn nothing_leaves_the_root() {
     let outside = |path: &str| format!("{long_up}{path}");
     // Each is refused, or is written below the root.
     let cases: Vec<(&str, Tar, Option<&str>)> = vec![
-        ("dot-dot", Tar::new().file("../x", "evil"), Some("leads out")),
-        ("dot-dot inside", Tar::new().file("a/../../x", "evil"), Some("leads out")),
+        ("dot-dot", Tar::new().file("../x", "evil"), Some("escapes the root")),
+        ("dot-dot inside", Tar::new().file("a/../../x", "evil"), Some("escapes the root")),
         ("dot-dot back", Tar::new().file("a/../x", "fine"), None),
         ("absolute", Tar::new().file("/x", "fine"), None),
-        ("pax path", Tar::new().pax(&[("path", b"../x")]).file("y", "evil"), Some("leads out")),
+        ("pax path", Tar::new().pax(&[("path", b"../x")]).file("y", "evil"), Some("escapes the root")),
         ("through absolute link", Tar::new().symlink("l", "/").file("l/x", "evil"), None),
         ("through climbing link", Tar::new().symlink("l", &long_up).file("l/x", "evil"), None),
         ("through parent link", Tar::new().symlink("l", "..").file("l/x", "evil"), None),
@@ -122,13 +121,13 @@ fn nothing_leaves_the_root() {
             Tar::new().symlink("l", "/proc/self/root").file("l/x", "e"),
             Some("parent of"),
         ),
-        ("hard link up", Tar::new().hardlink("h", "../x"), Some("leads out")),
-        ("whiteout of parent", Tar::new().file("a/.wh...", ""), Some("hides no valid name")),
-        ("whiteout of itself", Tar::new().file("a/.wh..", ""), Some("hides no valid name")),
-        ("whiteout of nothing", Tar::new().file("a/.wh.", ""), Some("hides no valid name")),
+        ("hard link up", Tar::new().hardlink("h", "../x"), Some("points outside the root")),
+        ("whiteout of parent", Tar::new().file("a/.wh...", ""), Some("has an invalid name")),
+        ("whiteout of itself", Tar::new().file("a/.wh..", ""), Some("has an invalid name")),
+        ("whiteout of nothing", Tar::new().file("a/.wh.", ""), Some("has an invalid name")),
         ("whiteout through link", Tar::new().symlink("l", "/").file("l/.wh.x", ""), None),
-        ("root as file", Tar::new().file(".", "evil"), Some("leads out")),
-        ("root as link", Tar::new().symlink("./", "/"), Some("leads out")),
+        ("root as file", Tar::new().file(".", "evil"), Some("escapes the root")),
+        ("root as link", Tar::new().symlink("./", "/"), Some("escapes the root")),
         ("below a file", Tar::new().file("a", "").file("a/b", ""), Some("parent of")),
     ];
     for (name, tar, refused) in cases {
@@ -186,7 +185,7 @@ fn devices_are_left_out_and_counted() {
         .done();
     let seen = unpack(&archive, dir.path()).unwrap();
     assert_eq!(seen.devices_skipped, 2);
-    assert_eq!(seen.notes(), ["left out 2 device nodes"]);
+    assert_eq!(seen.notes(), ["skipped 2 device nodes"]);
     assert_eq!(std::fs::read_dir(dir.path().join("dev")).unwrap().count(), 0);
 }
 

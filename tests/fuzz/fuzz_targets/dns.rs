@@ -1,4 +1,4 @@
-//! Any bytes, as a question for a name.
+//! Arbitrary bytes as a DNS query.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| bramble_gateway::answer_any(data));

@@ -1,4 +1,4 @@
-//! Any labels of an app, and what the gateway makes of them.
+//! Arbitrary app labels, parsed into gateway routes.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| bramble_fuzz::labels(data));

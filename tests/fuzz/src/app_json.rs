@@ -1,5 +1,5 @@
-//! Definitions from any bytes: nothing panics, and an accepted definition is the same after it was
-//! printed and read again.
+//! Parses arbitrary bytes as definitions. Nothing may panic, and an accepted definition must
+//! survive a round trip through JSON.
 
 use crate::normalize::{group, normalize, normalize_pod, pod_violations, resolve_id};
 use bramble_core::model::{App, AppId, Group, GroupId, Time};
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 const NOW: Time = Time(1_600_000_000_000);
 
-/// Read `data` in every way in which the API reads a body.
+/// Parses `data` with every request body parser of the API.
 pub fn app_json(data: &[u8]) {
     let Ok(body) = serde_json::from_slice::<Value>(data) else { return };
     let _ = parse::app_updates(&body);

@@ -1,5 +1,5 @@
-//! Commands in any order: nothing panics, a rejected command changes nothing, and a snapshot gives
-//! the same state.
+//! Applies commands in arbitrary order. Nothing may panic, a rejected command must change nothing,
+//! and a snapshot must restore the same state.
 
 use crate::bench::{Bench, agent, health_check};
 use crate::choices::Choices;
@@ -28,7 +28,7 @@ const DEFINITIONS: [&str; 6] = [
     r#"{"id":"/x","cmd":"sleep 5","portDefinitions":[{"port":31001}],"requirePorts":true}"#,
 ];
 
-/// Apply the commands that `data` chooses.
+/// Applies the commands that `data` selects.
 pub fn apply(data: &[u8]) {
     let mut choices = Choices::new(data);
     let mut bench = Bench::with(vec![agent("n1", 2000, 1024), agent("n2", 1500, 700)]);
@@ -208,7 +208,7 @@ fn status(state: &State, choices: &mut Choices<'_>) -> TaskStatus {
     let task = choices.pick(&tasks);
     let skip = u32::from(choices.byte() % 4);
     let task_id = task.map_or_else(|| TaskId::new("none"), |task| task.id.clone());
-    // As JSON, so that a field that is added later, with a default, needs no change here.
+    // Built from JSON, so that a new field with a default needs no change here.
     let status = json!({
         "task_id": task_id,
         "sequence": task.map_or(0, |task| task.last_sequence).saturating_add(skip),

@@ -1,10 +1,11 @@
-//! Labels from any text, a line each: `NAME=VALUE`. Nothing panics, and a route answers for its own paths.
+//! Parses arbitrary text as labels, one `NAME=VALUE` per line. Nothing may panic, and a route must
+//! match its own paths.
 
 use bramble_core::labels::doubt;
 use bramble_core::services::HttpRoute;
 use std::collections::BTreeMap;
 
-/// Read `data` as the labels of an app.
+/// Parses `data` as the labels of an app.
 pub fn labels(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let lines = text.lines().filter_map(|line| line.split_once('='));

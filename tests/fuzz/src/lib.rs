@@ -1,8 +1,7 @@
-//! The code for fuzzing, as plain functions of bytes: they panic if something that must hold does
-//! not.
+//! The fuzz targets as plain functions of bytes. They panic when an invariant is violated.
 
-// Not the whole master crate: its log, HTTP and QUIC would all be built again with coverage
-// counters. This module of it is pure.
+// Includes only this pure module. Depending on the master crate would rebuild its Raft log, HTTP
+// and QUIC with coverage instrumentation.
 #[path = "../../../master/src/normalize/mod.rs"]
 #[allow(dead_code)]
 mod normalize;

@@ -1,5 +1,5 @@
-//! A simulated agent: the real reconciler and session code, with a ledger in memory and the
-//! simulated machine. Only connecting is written again, because there is no QUIC here.
+//! A simulated agent: the real reconciler and session code, with an in-memory ledger and a
+//! simulated host. Only the connection loop is reimplemented, because there is no QUIC here.
 
 use crate::machine::Machine;
 use crate::net::{Net, Packet, Place};
@@ -18,17 +18,17 @@ use tokio::io::split;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Shortest and longest pause before the next connection, as in `agent::session`.
+/// Minimum and maximum reconnect delay, as in `agent::session`.
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
 
-/// The parts that are kept when the agent's process ends.
+/// The state that survives an agent crash.
 #[derive(Clone)]
 pub struct AgentNode {
     pub record: Agent,
     pub paper: Paper,
     pub machine: Machine,
-    /// The parts of the running agent that the world can read.
+    /// Handles to the running agent, for the invariants to read.
     pub seen: Arc<Mutex<Option<Reconciling>>>,
 }
 
@@ -42,7 +42,7 @@ impl AgentNode {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Run until the runtime is dropped.
+    /// Runs until the runtime is dropped.
     pub async fn live(
         self,
         net: Net,
@@ -68,7 +68,7 @@ impl AgentNode {
     }
 }
 
-/// Keep a session with one master at a time, as `agent::session::keep` does.
+/// Maintains a session with one master at a time, like `agent::session::keep`.
 async fn keep(
     record: Agent,
     reconciling: Reconciling,
@@ -78,7 +78,7 @@ async fn keep(
 ) {
     let mut pause = REDIAL_MIN;
     let mut turn = rand::rng().random_range(0..masters.len());
-    // Addresses are not used here; the masters are those of the world's list.
+    // Addresses are unused: the masters come from the world's list.
     let directory = Directory::default();
     loop {
         let mut stream = port.dial(turn);

@@ -1,5 +1,5 @@
-//! The simulated user: sends one command after another to any master that answers, and records what
-//! was acknowledged.
+//! The simulated client. Sends one command at a time to any master that responds, and records which
+//! were acknowledged.
 
 use crate::net::{Answer, Net, Packet, Place};
 use bramble_core::command::{AppChange, Command};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-/// Longest wait for an answer.
+/// Longest wait for a response.
 const PATIENCE: Duration = Duration::from_millis(2_500);
 /// Pause between two commands, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 30..400;
@@ -27,17 +27,18 @@ pub struct Acknowledged {
     pub marker: NodeId,
 }
 
-/// What the user knows about one app.
+/// The state that the client expects for an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Known {
-    /// From the last acknowledged change: so many instances of this command, or no such app.
+    /// The instance count and command of the last acknowledged change, or `None` if it removed the
+    /// app.
     Surely(Option<(u32, Option<String>)>),
-    /// The last change had no answer.
+    /// The last change got no response.
     Perhaps,
 }
 
 enum Wish {
-    /// The first commands of every cluster; each is repeated until it is done.
+    /// A bootstrap command. Each is retried until it has been applied.
     Found,
     Marker(NodeId),
     App(AppId, Option<(u32, Option<String>)>),
@@ -48,7 +49,7 @@ struct Asked {
     since: Duration,
     wish: Wish,
     command: Command,
-    /// An earlier attempt may have been accepted, although there was no answer.
+    /// An earlier attempt got no response and may have been applied.
     lost: bool,
 }
 
@@ -65,7 +66,7 @@ pub struct Client {
     turn: usize,
     pub acknowledged: Vec<Acknowledged>,
     pub apps: BTreeMap<AppId, Known>,
-    /// Whether it may still change apps; not after all faults have ended.
+    /// Whether the client may still change apps. Cleared when fault injection ends.
     pub wishes_apps: bool,
     /// The log index of the latest write that was acknowledged.
     pub last_index: u64,
@@ -103,7 +104,7 @@ impl Client {
         }
     }
 
-    /// Whether the cluster is founded and can be used.
+    /// Returns whether the cluster has been bootstrapped.
     pub fn is_founded(&self) -> bool {
         self.founding.is_empty()
     }
@@ -163,14 +164,14 @@ impl Client {
         self.next_at = now + Duration::from_millis(self.rng.random_range(PAUSE_MS));
     }
 
-    /// The command was not accepted, or there was no answer.
+    /// Moves on to the next master after a `NotLeader` response or an unknown outcome.
     fn again(&mut self, now: Duration, lost: bool) {
         self.turn += 1;
         let Some(mut asked) = self.asked.take() else { return };
         self.next_at = now + AGAIN;
         asked.lost |= lost;
         if let Wish::App(id, _) = &asked.wish {
-            // Not repeated: the first attempt might still be applied after the user's next change.
+            // Not retried: the first attempt could still be applied after the client's next change.
             if lost {
                 self.apps.insert(id.clone(), Known::Perhaps);
                 return;
@@ -205,7 +206,7 @@ impl Client {
         let (id, change, wanted) = self.change();
         let deployment_id = DeploymentId::new(format!("deployment-{}", self.next_id));
         let command = Command::ChangeApps { deployment_id, changes: vec![change], force: true };
-        // Unknown until there is an answer.
+        // Indeterminate until the response arrives.
         self.apps.insert(id.clone(), Known::Perhaps);
         self.ask(now, Wish::App(id, wanted), command, false);
     }
@@ -232,21 +233,21 @@ impl Client {
     }
 }
 
-/// The kinds of apps, each for one behaviour.
+/// The kinds of apps. Each exercises one behavior.
 ///
-/// All of them at their largest fit on the agents, however the first ones are placed (see
-/// `world::CPUS_MILLI`): with an instance that found no place, the cluster would never converge.
+/// All of them fit on the agents at their maximum size, in any placement order (see
+/// `world::CPUS_MILLI`). An unschedulable instance would keep the cluster from converging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Replaced as soon as its agent is away.
+    /// Replaced as soon as its agent is unreachable.
     Plain,
-    /// Never replaced while its agent is away, and never changed: its instances never run twice.
+    /// Never replaced while its agent is unreachable, and never changed, so it never runs twice.
     Once,
     /// At most one on each agent.
     Spread,
     /// Only on agents of one rack.
     Racked,
-    /// Ends by itself, again and again.
+    /// Exits repeatedly.
     Failing,
 }
 
@@ -277,11 +278,12 @@ impl Kind {
         let mut app = App::with_defaults(id);
         app.resources = Resources { cpus_milli: 100, ..Resources::default() };
         app.cmd = Some(format!("serve {}", rng.random_range(0..3)));
-        // Old instances end first, so that a change never waits for resources.
+        // Old instances stop first, so that a change never waits for resources.
         app.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
         app.backoff = BackoffStrategy { initial_ms: 200, factor_ppm: PPM, max_ms: 1_000 };
         app.kill_grace_ms = Some(1_000);
-        // Some tasks end before they would count as working, and their deployments would never end.
+        // Some tasks exit before they would count as ready, so their deployments would never
+        // finish.
         app.labels.insert(LABEL_READY_AFTER.into(), "0s".into());
         let constraint = |field: &str, operator, value: Option<&str>| Constraint {
             field: field.into(),

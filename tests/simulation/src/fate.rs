@@ -1,8 +1,8 @@
-//! One seed and one clock for the whole process, which determine everything that happens.
+//! The process-wide seed and clock that make a run deterministic.
 //!
-//! The program (`c_library.rs`) replaces the C library's `getrandom` and `clock_gettime` by these
-//! functions. So hash maps, `select!`, uuids and every clock depend on the seed, without any change
-//! in the simulated code. Outside of a run, the system's functions are used.
+//! `c_library.rs` overrides libc's `getrandom` and `clock_gettime` with these functions. Hash maps,
+//! `select!`, UUIDs and all clocks therefore depend on the seed, without any change to the
+//! simulated code. Outside a run, the real system calls are used.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -19,7 +19,7 @@ static NOW_NS: AtomicU64 = AtomicU64::new(0);
 static BEGIN: OnceLock<Instant> = OnceLock::new();
 static WALL_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
 
-/// From now on, `seed` determines everything.
+/// Makes all randomness and time depend on `seed` from now on.
 pub fn begin(seed: u64) {
     STATE.store(seed, Ordering::Relaxed);
     NOW_NS.store(0, Ordering::Relaxed);
@@ -27,7 +27,7 @@ pub fn begin(seed: u64) {
     BEGIN.get_or_init(Instant::now);
 }
 
-/// Fill `bytes` with the next random bytes; `false` outside of a run.
+/// Fills `bytes` with the next random bytes. Returns `false` outside a run.
 pub fn fill(bytes: &mut [u8]) -> bool {
     if !ON.load(Ordering::Relaxed) {
         return false;
@@ -48,18 +48,18 @@ fn next() -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Set the time since the beginning of the run.
+/// Sets the time since the start of the run.
 pub fn set_now(now: Duration) {
     NOW_NS.store(u64::try_from(now.as_nanos()).expect("a run is short"), Ordering::Relaxed);
 }
 
-/// Time since the beginning of the run; inside a node, by the clock of its runtime.
+/// Returns the time since the start of the run. Inside a node, uses the clock of its runtime.
 pub fn now() -> Duration {
     let world = Duration::from_nanos(NOW_NS.load(Ordering::Relaxed));
     if tokio::runtime::Handle::try_current().is_err() {
         return world;
     }
-    // A runtime's clock began with a value from here, so that both show the same time.
+    // The runtime's clock was initialized from this clock, so both show the same time.
     let here = tokio::time::Instant::now().into_std();
     BEGIN.get().map_or(world, |begin| here.saturating_duration_since(*begin))
 }
@@ -69,12 +69,12 @@ pub fn since_begin(ms: u64) -> Duration {
     Duration::from_millis(ms).saturating_sub(Duration::from_secs(MONOTONIC_BEGIN_S))
 }
 
-/// Set the error of the wall clock for the node that runs next.
+/// Sets the wall clock skew of the node that runs next.
 pub fn set_wall_offset(ms: i64) {
     WALL_OFFSET_MS.store(ms, Ordering::Relaxed);
 }
 
-/// The time of a clock; `None` outside of a run.
+/// Reads the wall clock or the monotonic clock. Returns `None` outside a run.
 pub fn read(wall: bool) -> Option<Duration> {
     if !ON.load(Ordering::Relaxed) {
         return None;

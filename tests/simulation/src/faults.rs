@@ -1,5 +1,5 @@
-//! Faults: crashes, reboots, cut links, delay and loss of packets, clocks that jump. Owns the
-//! random choices and the list of faults that must end; the world carries them out.
+//! Fault injection: crashes, reboots, partitions, packet delay and loss, and clock jumps. This
+//! module picks and schedules faults and their recovery; the world applies them.
 
 use crate::net::Weather;
 use rand::Rng;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Pause between two faults, in milliseconds, for runs with many faults and with few.
 const ROUGH_MS: std::ops::Range<u64> = 150..1_500;
 const QUIET_MS: std::ops::Range<u64> = 800..4_000;
-/// How long a cut lasts, or how long a node is down, in milliseconds.
+/// How long a partition or an outage lasts, in milliseconds.
 const LASTS_MS: std::ops::Range<u64> = 100..6_000;
 /// Farthest a wall clock jumps, in years.
 const YEARS_MAX: i64 = 12;
@@ -17,16 +17,16 @@ const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// The process ends; its disk and its containers stay.
+    /// The process exits. Its disk and containers survive.
     Crash(usize),
-    /// The machine stops, with everything on it.
+    /// The host goes down, along with everything on it.
     Reboot(usize),
     Restart(usize),
-    /// No packets from the first node to the second.
+    /// Drops all packets from the first node to the second.
     Cut(usize, usize),
     Mend(usize, usize),
     Weather(Weather),
-    /// The wall clock of a node is now wrong by so many milliseconds.
+    /// Sets a node's wall clock skew, in milliseconds.
     Clock(usize, i64),
     /// A master's disk is full, or has space again.
     DiskFull(usize, bool),
@@ -47,7 +47,7 @@ pub struct Faults {
     nodes: usize,
     masters: usize,
     pause_ms: std::ops::Range<u64>,
-    /// Planned faults, and the ends of present ones.
+    /// Scheduled faults and recoveries.
     planned: Vec<(Duration, Fault)>,
     next_at: Duration,
 }
@@ -89,7 +89,7 @@ impl Faults {
         }
     }
 
-    /// The faults that happen until `now`.
+    /// Returns the faults that are due by `now`.
     pub fn due(&mut self, now: Duration) -> Vec<Fault> {
         if now >= self.next_at {
             let pause = self.rng.random_range(self.pause_ms.clone());
@@ -101,8 +101,8 @@ impl Faults {
         self.planned.drain(..count).map(|(_, fault)| fault).collect()
     }
 
-    /// A master has voted for another. A vote that is not on disk does harm only in the next
-    /// moments, which random faults would hardly ever hit; so plan a crash of the voter.
+    /// Handles a master's vote for another master. An unsynced vote only matters for a moment,
+    /// which random faults would rarely hit, so this may schedule a crash of the voter.
     pub fn voted(&mut self, now: Duration, voter: usize, candidate: usize) {
         if voter == candidate || !self.rng.random_ratio(1, 3) {
             return;

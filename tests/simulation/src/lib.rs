@@ -1,19 +1,19 @@
-//! A whole cluster in one thread, with its own clock and network: openraft, the core, masters with
-//! their loops and dispatcher, agents with their reconciler. One seed determines everything.
+//! A whole cluster in one thread, with a simulated clock and network: openraft, the core, masters
+//! with their control loops and dispatcher, and agents with their reconciler. One seed determines
+//! everything.
 //!
 //! ```text
-//! main (a process for each seed) -> run -> world -> master, agent (a runtime each)
-//!                                            |-> net, faults, client
-//!                                            `-> invariants look at what the nodes let see
+//!     main (one process per seed) -> run -> world -> master, agent (one runtime each)
+//!                                             |-> net, faults, client
+//!                                             `-> invariants (read the nodes' state)
 //! ```
 //!
-//! Every node is a tokio runtime with a paused clock: a crash drops the runtime, with all its
-//! tasks. The world runs one node after another for the same few milliseconds, then delivers what
-//! they sent.
+//! Every node is a tokio runtime with a paused clock. A crash drops the runtime with all its tasks.
+//! The world runs each node in turn for the same few milliseconds, then delivers what they sent.
 //!
-//! Real are: openraft, log store, snapshots (files), proposer, supervisor, control loops,
-//! dispatcher, core, reconciler, ledger records, the session protocol, all codecs. Not real are:
-//! sled (a map that loses what was not synced), QUIC and its connections, the HTTP API, containers,
+//! Real: openraft, log store, snapshots (files), proposer, supervisor, control loops, dispatcher,
+//! core, reconciler, ledger records, the session protocol and all codecs. Simulated or omitted:
+//! sled (a map that loses unsynced writes), QUIC and its connections, the HTTP API, containers, and
 //! the setup in `master::server`.
 
 mod agent;

@@ -1,5 +1,5 @@
-//! The simulated machine of an agent: its containers go on when the agent's process ends, and end
-//! with the machine. Owns what really runs; the invariants compare it with the cluster's state.
+//! An agent's simulated host. Its containers survive an agent crash but not a reboot. It records
+//! what is actually running, which the invariants compare with the cluster state.
 
 use crate::fate;
 use bramble_agent::checks::RunsCommands;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 /// Longest time to fetch and to create a task, in milliseconds.
 const FETCH_MS_MAX: u64 = 200;
 const CREATE_MS_MAX: u64 = 40;
-/// Longest time until a container ends after a stop request, in milliseconds.
+/// Longest time for a container to exit after a stop request, in milliseconds.
 const STOP_MS_MAX: u64 = 300;
 /// Percentage of containers that cannot be created.
 const REFUSED_PERCENT: u32 = 2;
@@ -30,11 +30,11 @@ pub struct Process {
     /// The agent has restarted the task under the same id, without a master.
     pub restarted: bool,
     started: bool,
-    /// When it ends, and how.
+    /// The scheduled exit time and exit record.
     ends: Option<(Duration, ExitRecord)>,
     ended: Option<ExitRecord>,
     lasts: Option<Duration>,
-    /// The container ends at this time, if it needs a lease.
+    /// When the lease expires and the container is killed, if it needs a lease.
     lease_ends: Option<Duration>,
 }
 
@@ -44,14 +44,14 @@ impl Process {
     }
 }
 
-/// A handle; clones are the same machine.
+/// A handle. Clones share the same host.
 #[derive(Clone)]
 pub struct Machine(Arc<Inner>);
 
 struct Inner {
     processes: Mutex<BTreeMap<TaskId, Process>>,
     created: Mutex<BTreeSet<TaskId>>,
-    /// Counts boots, because each has its own id.
+    /// Boot counter, from which the boot ID is derived.
     boots: Mutex<u32>,
     changed: watch::Sender<u64>,
 }
@@ -74,7 +74,7 @@ impl Machine {
         format!("boot-{}", *self.boots())
     }
 
-    /// A power failure: nothing runs any more.
+    /// Simulates a power failure, which kills all containers.
     pub fn reboot(&self) {
         *self.boots() += 1;
         self.processes().clear();
@@ -86,7 +86,7 @@ impl Machine {
         processes.iter().filter(|(_, b)| b.lives()).map(|(id, b)| (id.clone(), b.clone())).collect()
     }
 
-    /// End the containers whose time has come.
+    /// Terminates the containers whose exit time or lease expiry has passed.
     pub fn advance(&self, now: Duration) {
         let mut moved = false;
         for b in self.processes().values_mut().filter(|b| b.lives()) {
@@ -105,7 +105,7 @@ impl Machine {
     }
 }
 
-/// One container of the machine.
+/// A handle to one container on the host.
 pub struct Held {
     machine: Machine,
     id: TaskId,
@@ -174,7 +174,8 @@ impl Container for Held {
     }
 }
 
-/// How long a task with this command runs by itself: `run MILLISECONDS`; otherwise for ever.
+/// Returns how long a task runs before it exits: `run MILLISECONDS`, or `None` for any other
+/// command.
 fn lasts(command: &TaskCommand) -> Option<Duration> {
     let TaskCommand::Shell(line) = command else { return None };
     let ms = line.strip_prefix("run ")?.split(' ').next()?.parse().ok()?;

@@ -1,6 +1,5 @@
-//! A simulated master: the real consensus with a disk in memory, the real dispatcher and the
-//! leader's real loops. Only the setup is written again, because `master::server` also binds
-//! sockets.
+//! A simulated master: the real consensus layer on an in-memory disk, the real dispatcher and the
+//! real leader loops. Only the setup is reimplemented, because `master::server` also binds sockets.
 
 use crate::net::{Answer, Net, Packet, Place};
 use crate::planted::{self, Planted};
@@ -29,15 +28,15 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Entries between two snapshots: few, so that a master that is behind gets a snapshot.
+/// Entries between snapshots. Low, so that a lagging master receives a snapshot.
 const SNAPSHOT_EVERY: u64 = 60;
-/// Silence after which another master votes in place of a voter: longer than any fault lasts.
+/// How long a voter may be silent before another master replaces it. Longer than any fault.
 const VOTER_GRACE: Duration = Duration::from_secs(60);
 const GREET_EVERY: Duration = Duration::from_millis(500);
 /// Longest time that an agent may have no session.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The parts that are kept when the master's process ends.
+/// The state that survives a master crash.
 #[derive(Clone)]
 pub struct MasterNode {
     pub id: NodeId,
@@ -45,18 +44,18 @@ pub struct MasterNode {
     pub platter: Arc<Platter>,
     /// Not used, but the vault needs a key.
     pub key: NodeKey,
-    /// The parts of the running master that the world can read.
+    /// Handles to the running master, for the invariants to read.
     pub seen: Arc<Mutex<Option<Inside>>>,
 }
 
-/// The parts of a running master that the world reads.
+/// Handles to the components of a running master.
 #[derive(Clone)]
 pub struct Inside {
     pub consensus: Arc<Consensus>,
     pub store: Arc<Store>,
 }
 
-/// When the last greeting of each other master came.
+/// The time of the last heartbeat from each other master.
 #[derive(Default)]
 struct HeardOf(Mutex<BTreeMap<NodeId, Instant>>);
 
@@ -77,7 +76,7 @@ impl LastAnswers for HeardOf {
     }
 }
 
-/// Send greetings to the other masters, as `master::peers` does.
+/// Sends heartbeats to the other masters, like `master::peers`.
 async fn greet(port: Arc<Port>, masters: usize) {
     loop {
         for to in (0..masters).filter(|to| *to != port.me) {
@@ -109,7 +108,8 @@ impl MasterNode {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Run until the runtime is dropped. The first start of the first master founds the cluster.
+    /// Runs until the runtime is dropped. The first master bootstraps the cluster on its first
+    /// start.
     pub async fn live(
         self,
         net: Net,
@@ -192,7 +192,7 @@ impl MasterNode {
     }
 }
 
-/// Answer a Raft request of another master.
+/// Handles a Raft request from another master.
 async fn answer(consensus: Arc<Consensus>, port: Arc<Port>, from: Place, id: u64, body: Vec<u8>) {
     let request: RaftRequest = codec::from_bytes(&body).expect("a request can be decoded");
     let reply = consensus.handle(request).await;
@@ -200,7 +200,7 @@ async fn answer(consensus: Arc<Consensus>, port: Arc<Port>, from: Place, id: u64
     port.net.send(port.me, from, Packet::Reply { id, body });
 }
 
-/// Propose a client's command.
+/// Proposes a client's command.
 async fn propose_for(
     consensus: Arc<Consensus>,
     port: Arc<Port>,
@@ -218,7 +218,7 @@ async fn propose_for(
     port.net.send(port.me, from, Packet::Answer { id, answer });
 }
 
-/// Run the leader's loops while this master leads, as `master::server` does.
+/// Runs the leader loops while this master is the leader, like `master::server`.
 async fn lead(consensus: Arc<Consensus>, control: Control, dispatcher: Arc<Dispatcher>) {
     let mut leadership = consensus.leadership();
     loop {
@@ -230,7 +230,7 @@ async fn lead(consensus: Arc<Consensus>, control: Control, dispatcher: Arc<Dispa
         let loops = tokio::spawn(control::run(control.clone(), term.clone()));
         let (watch, ended) = (dispatcher.clone(), term.clone());
         let watch = tokio::spawn(async move { watch.watch(AGENT_TIMEOUT, ended).await });
-        // Before a later term, this master did not lead, at least for a moment.
+        // A later term means that this master lost leadership, at least briefly.
         if leadership.wait_for(|seen| !seen.here || seen.term != own).await.is_err() {
             return;
         }

@@ -1,5 +1,5 @@
-//! The network in memory: single packets can be lost, late or in another order. Streams keep their
-//! order as with QUIC, break after silence, and notice that the other side is gone.
+//! The in-memory network. Individual packets can be lost, delayed or reordered. Streams stay
+//! ordered as in QUIC, time out when idle, and detect that the other side is gone.
 
 use crate::trace::{Trace, digest};
 use bramble_core::command::Command;
@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Silence after which a stream's connection counts as lost, as in `net::transport`.
+/// Idle time after which a stream's connection is considered lost, as in `net::transport`.
 const IDLE: Duration = Duration::from_secs(5);
-/// Shortest and longest wait, in milliseconds, before a lost part of a stream is sent again.
+/// Range of the retransmission delay, in milliseconds.
 const AGAIN_MS: std::ops::Range<u64> = 50..250;
 
-/// The number of a node in the network: its position in the world's list.
+/// A node's network address: its index in the world's list.
 pub type Place = usize;
 
 /// What a node can receive.
@@ -31,7 +31,7 @@ pub enum Packet {
         id: u64,
         body: Vec<u8>,
     },
-    /// A greeting from another master.
+    /// A heartbeat from another master.
     Hello {
         from: Place,
     },
@@ -41,7 +41,7 @@ pub enum Packet {
         id: u64,
         command: Box<Command>,
     },
-    /// The answer to a client's command.
+    /// The response to a client's command.
     Answer {
         id: u64,
         answer: Answer,
@@ -61,7 +61,7 @@ pub enum Packet {
     },
 }
 
-/// The answer to a client.
+/// The response to a client's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Committed(u64),
@@ -86,9 +86,9 @@ impl Weather {
 /// One stream between an agent and a master.
 struct Line {
     ends: [Place; 2],
-    /// What is on its way to each end, and when it may arrive.
+    /// The segments in flight to each end, with their earliest arrival times.
     flying: [VecDeque<(Duration, Flying)>; 2],
-    /// Since when nothing could pass, in one direction at least.
+    /// Since when the link has been down in at least one direction.
     silent_since: Option<Duration>,
 }
 
@@ -107,7 +107,7 @@ struct Inner {
     sent: u64,
     lines: BTreeMap<u64, Line>,
     next_line: u64,
-    /// Links, each in one direction, that are cut.
+    /// Partitioned links, each in one direction.
     cut: BTreeSet<(Place, Place)>,
     weather: Weather,
     trace: Trace,
@@ -138,18 +138,18 @@ impl Net {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The node is up: its packets go to `inbox`.
+    /// Connects a node. Its packets go to `inbox`.
     pub fn plug(&self, place: Place, inbox: UnboundedSender<Packet>) {
         self.lock().inboxes[place] = Some(inbox);
     }
 
-    /// The node is gone, and nobody gets a message about it.
+    /// Disconnects a node without notifying its peers.
     pub fn unplug(&self, place: Place) {
         let mut inner = self.lock();
         inner.inboxes[place] = None;
     }
 
-    /// The node starts again: the other ends of its old streams are closed.
+    /// Closes the old streams of a node that is restarting.
     pub fn reset(&self, place: Place) {
         let mut inner = self.lock();
         let old: Vec<u64> = inner.lines_of(place);
@@ -162,7 +162,7 @@ impl Net {
         self.lock().weather = weather;
     }
 
-    /// Cut the link in this direction, or repair it.
+    /// Partitions or heals the link in this direction.
     pub fn set_cut(&self, from: Place, to: Place, cut: bool) {
         let mut inner = self.lock();
         match cut {
@@ -181,7 +181,7 @@ impl Net {
         self.lock().trace.sum()
     }
 
-    /// Send a packet that does not belong to a stream.
+    /// Sends a packet that does not belong to a stream.
     pub fn send(&self, from: Place, to: Place, packet: Packet) {
         let mut inner = self.lock();
         let (lost, delay) = inner.fate_of_one();
@@ -193,7 +193,7 @@ impl Net {
         inner.flying.insert((due, number), (from, to, packet));
     }
 
-    /// Open a stream from `from` to `to`. It ends by itself if nobody answers.
+    /// Opens a stream from `from` to `to`. The stream times out if `to` is unreachable.
     pub fn open(&self, from: Place, to: Place) -> u64 {
         let mut inner = self.lock();
         let line = inner.next_line;
@@ -204,17 +204,17 @@ impl Net {
         line
     }
 
-    /// Send bytes on a stream, from the end at `from`.
+    /// Sends bytes on a stream from the end at `from`.
     pub fn write(&self, line: u64, from: Place, bytes: &[u8]) {
         self.lock().push(line, from, Flying::Bytes(bytes.to_vec()));
     }
 
-    /// End a stream, from the end at `from`.
+    /// Closes a stream from the end at `from`.
     pub fn finish(&self, line: u64, from: Place) {
         self.lock().push(line, from, Flying::End);
     }
 
-    /// Deliver everything that is due until `now`.
+    /// Delivers everything that is due by `now`.
     pub fn deliver(&self, now: Duration) {
         let mut inner = self.lock();
         inner.now = now;
@@ -240,13 +240,13 @@ impl Inner {
         Duration::from_micros(self.rng.random_range(200..=max * 1000))
     }
 
-    /// Whether a single packet is lost for good, and its delay.
+    /// Returns whether a packet is permanently lost, and its delay.
     fn fate_of_one(&mut self) -> (bool, Duration) {
         let delay = self.delay();
         if !self.rng.random_ratio(self.weather.loss_percent, 100) {
             return (false, delay);
         }
-        // QUIC sends lost packets again, unless the connection is lost as well.
+        // QUIC retransmits lost packets, unless the connection is lost as well.
         let again = Duration::from_millis(self.rng.random_range(AGAIN_MS));
         (self.rng.random_ratio(1, 3), delay + again)
     }
@@ -303,7 +303,7 @@ impl Inner {
             };
             self.hand_over(from, to, packet);
             if ends {
-                // The end of one direction ends the whole session.
+                // Closing one direction ends the whole session.
                 self.lines.remove(&id);
             }
         }
@@ -314,7 +314,7 @@ impl Inner {
         of_place.map(|(id, _)| *id).collect()
     }
 
-    /// The connection is lost: both ends are closed.
+    /// Closes both ends of a lost connection.
     fn drop_line(&mut self, id: u64) {
         let Some(line) = self.lines.remove(&id) else { return };
         let [a, b] = line.ends;
@@ -330,11 +330,11 @@ impl Packet {
             Packet::Request { id, body, .. } => format!("raft request {id}, {} bytes", body.len()),
             Packet::Reply { id, body } => format!("raft reply {id}, {} bytes", body.len()),
             Packet::Hello { .. } => "hello".into(),
-            Packet::Ask { id, command, .. } => format!("ask {id}: {command:?}"),
-            Packet::Answer { id, answer } => format!("answer {id}: {answer:?}"),
-            Packet::Open { line, .. } => format!("line {line} opens"),
-            Packet::Bytes { line, body } => format!("line {line}: {} bytes", body.len()),
-            Packet::End { line } => format!("line {line} ends"),
+            Packet::Ask { id, command, .. } => format!("client request {id}: {command:?}"),
+            Packet::Answer { id, answer } => format!("client response {id}: {answer:?}"),
+            Packet::Open { line, .. } => format!("stream {line} opened"),
+            Packet::Bytes { line, body } => format!("stream {line}: {} bytes", body.len()),
+            Packet::End { line } => format!("stream {line} closed"),
         }
     }
 

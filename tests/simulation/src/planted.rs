@@ -1,5 +1,5 @@
-//! Bugs that can be switched on, to prove that the invariants find them. For each there is also a
-//! patch of the real code (`planted/*.patch`).
+//! Bugs that can be enabled to prove that the invariants catch them. Each also exists as a patch of
+//! the real code (`planted/*.patch`).
 
 use bramble_agent::reconciler::Reconciling;
 use bramble_core::command::{Command, Entry, Rejection, Requester};
@@ -14,17 +14,17 @@ use bramble_protocol::message::ToAgent;
 use std::sync::Arc;
 use tokio::io::{DuplexStream, copy, duplex, split};
 
-/// Most bytes that wait in [`forget_removals`].
+/// Buffer size in [`forget_removals`].
 const PIPE_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A vote is answered before it is synced.
+    /// A vote is granted before it is synced to disk.
     UnsyncedVote,
-    /// The placer, and the check of its result, use old offers, on which other tasks have been
-    /// placed.
+    /// The scheduler and the validation of its placements use stale offers that other tasks have
+    /// already consumed.
     StaleOffer,
-    /// An agent that returns keeps tasks that the cluster has replaced on others.
+    /// A reconnecting agent keeps running tasks that the cluster has replaced elsewhere.
     RunTwice,
     /// A status is acknowledged before it is committed.
     EarlyAcknowledgement,
@@ -63,8 +63,7 @@ impl Planted {
         }
     }
 
-    /// A seed that has found the bug, to be tried first: after changes of the code it may be
-    /// another one.
+    /// Returns a seed that has caught the bug, to be tried first. Code changes can invalidate it.
     pub fn seen_by(self) -> u64 {
         match self {
             Planted::UnsyncedVote => 52,
@@ -79,7 +78,7 @@ impl Planted {
     }
 }
 
-/// The state machine, with the bug if it is there.
+/// Returns the state machine, with the bug if it is enabled.
 pub fn apply(planted: Option<Planted>) -> ApplyEntry {
     match planted {
         Some(Planted::StaleOffer) => apply_trusting,
@@ -87,7 +86,7 @@ pub fn apply(planted: Option<Planted>) -> ApplyEntry {
     }
 }
 
-/// Checks placements as if every agent were ten times as large.
+/// Validates placements as if every agent were ten times as large.
 fn apply_trusting(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
     if !matches!(*entry.command, Command::Assign { .. }) {
         return machine::apply(state, entry);
@@ -102,7 +101,7 @@ fn apply_trusting(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Reject
     result
 }
 
-/// The offers, with the bug if it is there.
+/// Returns the offer book, with the bug if it is enabled.
 pub fn offers(planted: Option<Planted>) -> OfferBook {
     match planted {
         Some(Planted::StaleOffer) => OfferBook::trusting(),
@@ -110,7 +109,7 @@ pub fn offers(planted: Option<Planted>) -> OfferBook {
     }
 }
 
-/// The dispatcher's way to propose commands, with the bug if it is there.
+/// Returns the dispatcher's proposer, with the bug if it is enabled.
 pub fn statuses(planted: Option<Planted>, propose: &Arc<dyn Propose>) -> Arc<dyn Propose> {
     match planted {
         Some(Planted::EarlyAcknowledgement) => Arc::new(Early(propose.clone())),
@@ -132,7 +131,8 @@ impl Propose for Early {
     }
 }
 
-/// The agent's end of a session in which it keeps tasks that a complete set leaves out.
+/// Wraps the agent's end of a session so that the agent keeps tasks that a full assignment set
+/// omits.
 pub fn forget_removals(master: DuplexStream, reconciling: Reconciling) -> DuplexStream {
     let (near, far) = duplex(PIPE_BYTES);
     tokio::spawn(async move {

@@ -1,5 +1,5 @@
-//! A node's end of the network: finds the request for each reply, and the stream for each piece of
-//! bytes. It exists as long as the node's runtime.
+//! A node's network endpoint. Matches replies to requests and routes bytes to their streams. Lives
+//! as long as the node's runtime.
 
 use crate::net::{Net, Packet, Place};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::sync::{mpsc, oneshot};
 
-/// Most bytes of a stream that wait between the network and the reader.
+/// Buffer size between the network and a stream's reader.
 const PIPE_BYTES: usize = 16 * 1024;
 /// Pause after which a stream sends a keep-alive, as in `net::transport`.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ pub struct Port {
     lines: Mutex<BTreeMap<u64, Near>>,
 }
 
-/// The near end of a stream.
+/// The local end of a stream.
 struct Near {
     bytes: mpsc::UnboundedSender<Option<Vec<u8>>>,
     /// Counts the packets that arrived.
@@ -52,7 +52,7 @@ impl Port {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Send a request to another master; never resolves if the answer is lost.
+    /// Sends a request to another master. Never resolves if the reply is lost.
     pub async fn ask(&self, to: Place, body: Vec<u8>) -> Vec<u8> {
         let (sender, answer) = oneshot::channel();
         let id = {
@@ -70,14 +70,14 @@ impl Port {
         }
     }
 
-    /// Open a stream to `to`.
+    /// Opens a stream to `to`.
     pub fn dial(self: &Arc<Self>, to: Place) -> DuplexStream {
         let line = self.net.open(self.me, to);
         self.attach(line).0
     }
 
-    /// The near end of a stream, and a count of the packets that arrive on it. The stream ends when
-    /// the near end is dropped, or when the network ends it.
+    /// Returns the local end of a stream and a counter of its received packets. The stream closes
+    /// when the local end is dropped or the network closes it.
     pub fn attach(self: &Arc<Self>, line: u64) -> (DuplexStream, Arc<AtomicU64>) {
         let (near, far) = duplex(PIPE_BYTES);
         let (sender, incoming) = mpsc::unbounded_channel();
@@ -121,7 +121,8 @@ impl Port {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).remove(&line);
     }
 
-    /// Take a packet for a request or stream of this node; returns any other packet.
+    /// Consumes a packet that belongs to one of this node's requests or streams. Returns any other
+    /// packet.
     pub fn take(&self, packet: Packet) -> Option<Packet> {
         let (line, bytes) = match packet {
             Packet::Reply { id, body } => {

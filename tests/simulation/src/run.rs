@@ -1,4 +1,4 @@
-//! One run: first with faults, then without them, until the cluster has converged.
+//! A single run: injects faults, then heals them and waits for the cluster to converge.
 
 use crate::faults::Faults;
 use crate::invariants::{self, Sight};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Longest time in which a cluster must form when there are no faults.
 const FOUNDING_MAX: Duration = Duration::from_secs(20);
-/// How long there are faults, in milliseconds.
+/// Duration of the fault injection phase, in milliseconds.
 const FAULTS_MS: std::ops::Range<u64> = 6_000..18_000;
 /// Longest time in which the cluster must converge after all faults have ended.
 const LIVENESS_MAX: Duration = Duration::from_secs(40);
@@ -33,19 +33,19 @@ pub struct Outcome {
     pub took: Duration,
 }
 
-/// Run the simulation with `seed` to its end.
+/// Runs the simulation with `seed` to completion.
 ///
 /// # Errors
-/// The invariant that was broken, and when.
+/// Returns the invariant that was violated, and when.
 pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome, String> {
-    // Before the seed takes effect: otherwise all processes would choose the same name, and one
-    // that finds it taken would use further random numbers, which its replay does not.
+    // Created before seeding. Otherwise all processes would pick the same name, and a process that
+    // found it taken would consume extra random numbers that its replay does not.
     let scratch = if std::path::Path::new("/dev/shm").is_dir() {
         tempfile::tempdir_in("/dev/shm")
     } else {
         tempfile::tempdir()
     };
-    let scratch = scratch.map_err(|e| format!("no directory for snapshots: {e}"))?;
+    let scratch = scratch.map_err(|e| format!("failed to create the snapshot directory: {e}"))?;
     fate::begin(seed);
     fate::set_now(Duration::ZERO);
     let mut dice = StdRng::seed_from_u64(seed);
@@ -104,7 +104,7 @@ impl Run {
         Ok(Outcome { digest, events, acknowledged: acknowledged + surely, took })
     }
 
-    /// Wait until the cluster has converged and nothing changes any more.
+    /// Waits until the cluster has converged and is stable.
     fn converge(&mut self, healed: Duration) -> Result<(), String> {
         let mut settled_at: Option<Duration> = None;
         loop {

@@ -1,4 +1,4 @@
-//! The trace of a run: a digest of all events, and lines for people.
+//! The trace of a run: a digest of all events, and an optional human-readable log.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ impl Trace {
         Self { printed, ..Self::default() }
     }
 
-    /// Add an event: the digest contains its numbers, the printed line has its words.
+    /// Records an event. `numbers` go into the digest, and `words` into the printed line.
     pub fn note(&mut self, now: Duration, numbers: &[u64], words: impl FnOnce() -> String) {
         self.events += 1;
         self.mix(u64::try_from(now.as_millis()).unwrap_or(u64::MAX));

@@ -28,19 +28,20 @@ use tokio::time::Instant;
 pub const MASTERS: usize = 3;
 pub const AGENTS: usize = 3;
 pub const NODES: usize = MASTERS + AGENTS;
-/// Simulated time that each node runs before the next one does. A heartbeat is ten of them.
+/// Simulated time that each node runs before the next one does. A heartbeat interval is ten ticks.
 pub const TICK: Duration = Duration::from_millis(5);
-/// Of each agent. The two agents of Racked's rack have 1,800: the other kinds use at most 1,600, so
-/// that Racked always finds its 200. And at most one agent is full before Spread has found two.
+/// CPU capacity of each agent. The two agents in the rack of `Racked` have 1,800 in total, and the
+/// other kinds use at most 1,600, so `Racked` always gets its 200. At most one agent fills up
+/// before `Spread` has found two.
 const CPUS_MILLI: u64 = 900;
 
 /// A node of the simulation, up or down.
 pub struct Node {
     runtime: Option<Runtime>,
-    /// The start of its runtime, in the world's time and in its own.
+    /// When the runtime started, in world time and on its own clock.
     began: Duration,
     epoch: Instant,
-    /// How often the node was started.
+    /// The number of times the node has been started.
     pub life: u64,
     wall_offset_ms: i64,
 }
@@ -85,7 +86,7 @@ fn node(place: Place) -> model::Node {
     }
 }
 
-/// The commands that found the cluster and admit its nodes.
+/// Returns the commands that bootstrap the cluster and admit its nodes.
 fn founding() -> Vec<Command> {
     let cluster = Cluster {
         id: "simulation".into(),
@@ -145,13 +146,13 @@ impl World {
         world
     }
 
-    /// Run all nodes for one tick.
+    /// Runs all nodes for one tick.
     pub fn tick(&mut self) {
         self.now += TICK;
         fate::set_now(self.now);
         self.net.deliver(self.now);
         self.client.act(self.now);
-        // In another order each time.
+        // The order varies from tick to tick.
         let first = self.rng.random_range(0..NODES);
         for place in (0..NODES).map(|turn| (first + turn) % NODES) {
             let node = &self.nodes[place];
@@ -166,7 +167,7 @@ impl World {
         }
     }
 
-    /// Whether the cluster is founded, with all masters as voters.
+    /// Returns whether the cluster is bootstrapped and all masters are voters.
     pub fn is_formed(&self) -> bool {
         let voters = |master: &MasterNode| {
             let members = master.inside().map(|inside| Members(inside.consensus).members());
@@ -236,7 +237,7 @@ impl World {
         }
     }
 
-    /// Proposes a command at each master that takes itself for the leader, without waiting.
+    /// Proposes a command on each master that considers itself the leader, without waiting.
     fn propose(&self, command: Command) {
         for (master, node) in self.masters.iter().zip(&self.nodes) {
             let leader = master.inside().filter(|inside| inside.consensus.is_leader());
@@ -247,7 +248,7 @@ impl World {
         }
     }
 
-    /// End all faults except wrong clocks.
+    /// Ends all faults except clock skew.
     pub fn heal(&mut self) {
         self.net.set_weather(Weather::CALM);
         self.masters.iter().for_each(|master| master.platter.set_full(false));
@@ -259,7 +260,7 @@ impl World {
         for place in 0..NODES {
             self.start(place);
         }
-        self.net.note(&[8], || "the world heals".into());
+        self.net.note(&[8], || "all faults healed".into());
     }
 
     fn start(&mut self, place: Place) {

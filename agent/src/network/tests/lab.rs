@@ -1,7 +1,6 @@
-//! A network of its own for each test: a thread in a new network namespace acts as the host, and
-//! `sleep` processes in further namespaces act as containers and as a machine outside. Everything
-//! is removed when the guards are dropped, also after a failure; the machine's own network is never
-//! changed.
+//! An isolated network for each test. A thread in a new network namespace acts as the host, and
+//! `sleep` processes in further namespaces act as containers and as an external host. Dropping the
+//! guards removes everything, even after a failure. The real host's network is never changed.
 
 use crate::network::link::Links;
 use crate::network::namespace::Namespace;
@@ -18,27 +17,27 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 
-/// The host's address on the network that it shares with the machine outside.
+/// The host's address on the LAN that it shares with the external host.
 pub const HOST_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 10);
 pub const OUTSIDE_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 20);
 const LAN: &str = "lan0";
-/// Longer than any step here takes: turns a test that hangs into one that fails.
+/// I/O timeout. Longer than any step takes, so that a hung test fails.
 const HANG: Duration = Duration::from_secs(20);
 
-/// Print why a test cannot run here. In CI that is a failure.
+/// Prints why a test is skipped. In CI, a skip is a failure.
 pub fn skip(why: &str) {
     eprintln!("SKIPPED: {why}");
     assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "skipped in CI: {why}");
 }
 
-/// Run `work` as the host of a new network.
+/// Runs `work` as the host of a new network.
 pub fn on_a_host<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'static) {
     if !geteuid().is_root() {
         return skip("network namespaces need root");
     }
     let host = std::thread::spawn(move || {
         if let Err(e) = unshare(CloneFlags::CLONE_NEWNET) {
-            return skip(&format!("this machine makes no network namespace: {e}"));
+            return skip(&format!("cannot create a network namespace: {e}"));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {
@@ -55,7 +54,7 @@ pub fn on_a_host<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'stat
     }
 }
 
-/// A process in a network namespace of its own, killed when dropped.
+/// A process in its own network namespace, killed on drop.
 pub struct Machine {
     child: Child,
     servers: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -76,13 +75,13 @@ impl Machine {
         Machine { child, servers: Vec::new() }
     }
 
-    /// A process in the host's own namespace.
+    /// Starts a process in the host's namespace.
     pub fn start_on_host() -> Machine {
         let child = Command::new("sleep").arg("600").spawn().expect("sleep starts");
         Machine { child, servers: Vec::new() }
     }
 
-    /// A machine on the host's network, not behind the bridge.
+    /// Starts an external host on the LAN, not behind the bridge.
     pub async fn outside() -> Machine {
         let machine = Machine::start();
         let links = Links::open().expect("netlink");
@@ -99,7 +98,7 @@ impl Machine {
         i32::try_from(self.child.id()).expect("pids are small")
     }
 
-    /// Run `work` in the machine's namespace, without blocking the host's runtime.
+    /// Runs `work` in the process's namespace without blocking the host's runtime.
     pub async fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let pid = self.pid();
         let (sender, answer) = oneshot::channel();
@@ -110,7 +109,8 @@ impl Machine {
         answer.await.expect("the thread inside answers")
     }
 
-    /// Answer HTTP on `port` and datagrams on `udp` with this name and the client's address.
+    /// Serves HTTP on `port` and datagrams on `udp`. Each response contains `name` and the client's
+    /// address.
     pub async fn serve(&mut self, name: &'static str, port: u16, udp: u16) {
         let pid = self.pid();
         let (stop, stopped) = oneshot::channel();
@@ -124,8 +124,8 @@ impl Machine {
         is_ready.await.expect("the server listens");
     }
 
-    /// Kill the process as the kernel or a user would, and stop the test's servers in its
-    /// namespace, so that nothing holds the namespace any more.
+    /// Kills the process and stops the test's servers in its namespace, so that nothing keeps the
+    /// namespace alive.
     pub fn kill(&mut self) {
         for (stop, thread) in self.servers.drain(..) {
             let _ = stop.send(());
@@ -177,7 +177,7 @@ async fn answer(
     }
 }
 
-/// The body of `GET /`, as a blocking call to use inside machines.
+/// Returns the body of `GET /`. Blocks, so it can be used with `inside`.
 pub fn http(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     let to = SocketAddr::V4(SocketAddrV4::new(ip, port));
     let mut stream = TcpStream::connect_timeout(&to, HANG)?;
@@ -186,10 +186,10 @@ pub fn http(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     let mut reply = String::new();
     stream.read_to_string(&mut reply)?;
     let body = reply.split_once("\r\n\r\n").map(|(_, body)| body.to_string());
-    body.ok_or_else(|| io::Error::other(format!("no HTTP: {reply:?}")))
+    body.ok_or_else(|| io::Error::other(format!("invalid HTTP response: {reply:?}")))
 }
 
-/// The answer to one datagram.
+/// Sends one datagram and returns the response.
 pub fn udp(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.set_read_timeout(Some(HANG))?;
@@ -200,7 +200,7 @@ pub fn udp(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&reply[..length]).into_owned())
 }
 
-/// Run a blocking call on the host while its runtime continues (the proxy runs there).
+/// Runs a blocking call on the host without blocking its runtime, which the proxy needs.
 pub async fn on_host<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, answer) = oneshot::channel();
     // A thread inherits the namespace of the thread that starts it.

@@ -92,7 +92,7 @@ fn nftables_publish_ports_with_and_without_bridge_filtering() {
         on_a_host(move || async move {
             match std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", value) {
                 Ok(()) => life(Publication::Auto).await,
-                // Without br_netfilter there is only one way, which the test above covers.
+                // Without br_netfilter there is only one case, which the test above covers.
                 Err(e) => eprintln!("br_netfilter is not loaded here: {e}"),
             }
         });
@@ -122,12 +122,12 @@ fn the_proxy_waits_for_a_port_that_becomes_free() {
     });
 }
 
-/// Two containers, from attaching them to removing the bridge.
+/// Runs two containers through their whole lifecycle, from attaching them to removing the bridge.
 async fn life(publication: Publication) {
     let directory = directory();
     let network = network(&directory, publication);
     network.prune(&[]).await.expect("nothing to prune");
-    assert!(!is_on_host(BRIDGE), "looking made the bridge");
+    assert!(!is_on_host(BRIDGE), "pruning created the bridge");
 
     let (mut one, mut two) = (Machine::start(), Machine::start());
     let ports = [port(18_080, 80, true), port(15_353, 5_353, false)];
@@ -141,7 +141,7 @@ async fn life(publication: Publication) {
     reach(&one, &two, first.ip, publication).await;
     conflicts(&network).await;
     if publication == Publication::Auto {
-        // As the first line of a firewall's own rules does.
+        // Firewall rule sets commonly start with this command.
         let flushed = Command::new("nft").args(["flush", "ruleset"]).status();
         assert!(flushed.expect("nft runs").success());
         network.repair().await.expect("publishes again");
@@ -169,7 +169,7 @@ async fn reach(one: &Machine, two: &Machine, first: Ipv4Addr, publication: Publi
         // The program in the container sees the client's own address.
         assert_eq!(seen, format!("one {OUTSIDE_IP}"));
     }
-    // Twice: a redirect that came with the first answer must not break the second request.
+    // Twice: an ICMP redirect sent with the first response must not break the second request.
     for (from, container) in [("neighbour", two), ("itself", one), ("neighbour", two)] {
         let reply = container.inside(|| http(HOST_IP, 18_080)).await;
         assert!(reply.is_ok(), "hairpin from {from}: {reply:?}");
@@ -183,7 +183,7 @@ async fn reach(one: &Machine, two: &Machine, first: Ipv4Addr, publication: Publi
     }
 }
 
-/// If attaching fails, the error gives the reason and nothing is left.
+/// A failed attach reports the reason and leaves nothing behind.
 async fn conflicts(network: &Network) {
     let before = bare_veths();
     let (third, taken) = (Machine::start(), TcpListener::bind("0.0.0.0:18090").expect("binds"));
@@ -209,8 +209,8 @@ async fn conflicts(network: &Network) {
     drop(taken);
 }
 
-/// A new agent process adopts running tasks and removes what ended ones left; with the last task
-/// the bridge can be removed.
+/// A new agent process adopts running tasks and cleans up after exited ones. The bridge can be
+/// removed once the last task is gone.
 async fn restart(
     directory: &TempDir,
     publication: Publication,
@@ -223,11 +223,11 @@ async fn restart(
     assert_eq!(adopted.ip, ip);
     network.prune(&[task("one")]).await.expect("prunes");
     assert_eq!(name_of(host_http(LOCALHOST, 18_080).await), "one");
-    assert!(!network.close().await.expect("looks"), "a task hangs on the bridge");
+    assert!(!network.close().await.expect("looks"), "a task is still attached to the bridge");
 
     let third = Machine::start();
     let attached = network.attach(&task("three"), third.pid(), &[], None).await.expect("attaches");
-    assert_ne!(attached.ip, ip, "an address was given twice");
+    assert_ne!(attached.ip, ip, "an address was assigned twice");
     one.kill();
     drop(third);
     network.prune(&[]).await.expect("prunes");
@@ -271,7 +271,7 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
     });
 }
 
-/// A connection to another machine's container is rejected, and never reaches a container here.
+/// A connection to another node's container is rejected and never reaches a local container.
 #[test]
 fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
     if !has_nft() {
@@ -285,7 +285,7 @@ fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
         let share = Some(SubnetShare { number: 1, given: 3 });
         let beside = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
         let old: Subnet = "172.31.240.0/20".parse().expect("a subnet");
-        assert!(old.contains(before.ip) && old.contains(beside.ip), "a task keeps the bridge");
+        assert!(old.contains(before.ip) && old.contains(beside.ip), "a bridge in use keeps its subnet");
         network.detach(&task("one")).await.expect("detaches");
         network.detach(&task("two")).await.expect("detaches");
         (one, two) = (Machine::start(), Machine::start());
@@ -324,7 +324,7 @@ fn many_tasks_come_and_go_at_once() {
         }
         addresses.sort();
         addresses.dedup();
-        assert_eq!(addresses.len(), usize::from(TASKS), "everyone has an own address");
+        assert_eq!(addresses.len(), usize::from(TASKS), "addresses are unique");
         for detached in join_all(ids.iter().map(|id| network.detach(id))).await {
             detached.expect("detaches");
         }
@@ -442,7 +442,7 @@ fn veth_names_are_short_and_their_own() {
     assert_eq!(names[0], veth_name("br0", &task("one")));
 }
 
-/// The agent uses the network from tasks of a runtime with several threads.
+/// The agent uses the network from a multi-threaded runtime.
 #[test]
 fn futures_of_the_network_can_be_sent() {
     fn sendable<T: Send>(_: T) {}

@@ -1,5 +1,4 @@
-//! Pods on a simulated machine: what happens to the pod when one container ends or fails, and after
-//! a restart.
+//! Pods on a fake host: what happens when one container exits or fails, and after an agent restart.
 
 use crate::ledger::WENT_DOWN;
 use crate::reconciler::ending::TaskEnd;
@@ -15,7 +14,7 @@ use bramble_core::model::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Containers, and the state in which the machine has them.
+/// Container IDs and their states on the fake host.
 type Parts = &'static [(&'static str, &'static str)];
 
 /// State and message of each container.
@@ -23,7 +22,7 @@ fn told(status: &TaskStatus) -> Vec<(&str, TaskState, &str)> {
     status.containers.iter().map(|c| (c.name.as_str(), c.state, c.message.as_str())).collect()
 }
 
-/// An agent that runs the pod `p` of containers `a` and `b`.
+/// Starts an agent that runs pod `p` with containers `a` and `b`.
 async fn running(directory: &tempfile::TempDir, machine: &Arc<Machine>) -> Agent {
     let mut agent = Agent::start(directory.path(), machine, "boot").await;
     agent.assign(vec![pod("p", &["a", "b"])]).await;
@@ -128,7 +127,7 @@ async fn what_never_ran_is_told_of_every_container() {
     machine.with(|state| state.hold_fetch = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut task = pod("p", &["a", "b"]);
-    // The simulated machine checks only the image of the pod itself.
+    // The fake host only checks the image of the pod itself.
     let image = image("nginx");
     task.spec.image = Some(image);
     agent.assign(vec![task.clone()]).await;
@@ -198,7 +197,7 @@ async fn health_is_that_of_all_containers_and_probed_inside_them() {
     assert_eq!(status.probes.as_ref().map(|p| p.health.len()), Some(2));
     let probed = machine.with(|state| state.probed.clone());
     assert_eq!(probed, BTreeSet::from(["p-a", "p-b"].map(TaskId::new)));
-    // An ended container is not probed any more, and its health does not count any more.
+    // An exited container is no longer probed, and its health no longer counts.
     exit(&machine, "p-a", 0);
     let half = until_container(&agent, "a", Finished).await;
     assert_eq!((half.healthy, half.containers[0].healthy), (Some(true), Some(true)));
@@ -219,8 +218,8 @@ async fn an_unhealthy_container_ends_its_pod() {
     agent.leave().await;
 }
 
-/// Restart the agent of a running pod; the machine then has its containers in the states `found`.
-/// Gives the new agent, with all earlier reports acknowledged.
+/// Restarts the agent of a running pod, with the host's containers in the states `found`. Returns
+/// the new agent, with all earlier statuses acknowledged.
 async fn restarted(machine: &Arc<Machine>, directory: &tempfile::TempDir, found: Parts) -> Agent {
     let agent = running(directory, machine).await;
     for status in agent.waiting() {
@@ -242,7 +241,7 @@ async fn a_restart_goes_on_with_the_same_containers() {
     let found: Parts = &[("p-a", "running"), ("p-b", "running")];
     let agent = restarted(&machine, &directory, found).await;
     agent.settle().await;
-    assert_eq!(agent.waiting(), [], "nothing new is told");
+    assert_eq!(agent.waiting(), [], "nothing new is reported");
     assert_eq!(machine.log(), ["resize(1048576) p-a", "resize(1048576) p-b"]);
     assert_eq!(seen(&agent, "p-a"), Some(Seen::Running));
     exit(&machine, "p-a", 7);
@@ -285,7 +284,7 @@ async fn a_restart_sees_what_ended_meanwhile() {
         assert!(ended.containers.iter().all(|c| c.state.is_terminal()), "{ended:?}");
         agent.until_logged("clean p-b").await;
         agent.leave().await;
-        // The end is reported once, however often the agent restarts.
+        // The exit is reported once, no matter how often the agent restarts.
         let agent = Agent::start(directory.path(), &machine, "boot").await;
         assert_eq!(agent.waiting().last(), Some(&ended), "{found:?}");
         assert_eq!(seen(&agent, "p"), Some(Seen::Ended));

@@ -1,4 +1,4 @@
-//! The results are checked by fsck.vfat and read again.
+//! Writes FAT32 volumes, checks them with fsck.vfat and reads them back.
 
 use super::*;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::process::Command;
 
 const MIB: u64 = 1 << 20;
 
-/// Run fsck.vfat, which is often in a directory that is not in PATH.
+/// Runs fsck.vfat, which is often installed outside PATH.
 fn check(path: &Path) {
     let path_with = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
     let output =
@@ -160,7 +160,7 @@ fn garbage_is_no_file_system() {
     std::fs::write(&path, vec![0; 1 << 20]).unwrap();
     let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
     assert!(matches!(Editor::open(file, 0), Err(FatError::NotFat)));
-    // A table in which the clusters of a file form a circle.
+    // A FAT with a loop in a cluster chain.
     write(&path, 0, 34 * MIB);
     let mut disk = OpenOptions::new().read(true).write(true).open(&path).unwrap();
     let mut sector = [0; SECTOR];

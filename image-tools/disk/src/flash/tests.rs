@@ -1,4 +1,4 @@
-//! Cards are files in these tests, and the machine's disks are in a simulated sysfs.
+//! Flashing tests. SD cards are regular files, and the host's disks are in a fake sysfs.
 
 use super::used::use_of;
 use super::*;
@@ -11,7 +11,7 @@ use bramble_image_format::{config, layout};
 /// Little more than FAT32 needs, because every byte is hashed, compressed and compared.
 const CONFIG_BYTES: u64 = 34 << 20;
 
-/// Create a small image of a node.
+/// Creates a small node image.
 pub fn image(path: &Path) -> Vec<u8> {
     let mut file = File::create(path).unwrap();
     let mut volume = Volume::new("BRAMBLE");
@@ -40,7 +40,7 @@ fn a_card_holds_the_image_and_its_own_settings() {
     let dir = tempfile::tempdir().unwrap();
     let (source, card) = (dir.path().join("x.img"), dir.path().join("card"));
     let bytes = image(&source);
-    // All earlier data of the card is gone.
+    // The card's previous data is overwritten.
     let mut before = vec![0xaa; bytes.len() + 5_000_000];
     before[..512].copy_from_slice(&bytes[..512]);
     let before_bytes = before.len();
@@ -56,7 +56,7 @@ fn a_card_holds_the_image_and_its_own_settings() {
     let changes = Changes { settings, founding: Some(b"f".to_vec()) };
     let ready = check(&image, &target, &changes).unwrap();
     let written = write(&ready, &mut target, &changes, true).unwrap();
-    // If the card is removed now, it does not start anywhere.
+    // The card does not boot if it is removed at this point.
     assert!(fs::read(&card).unwrap()[..512].iter().all(|byte| *byte == UNFINISHED));
     written.finish().unwrap();
     let file = || OpenOptions::new().read(true).write(true).open(&card).unwrap();
@@ -83,9 +83,9 @@ fn packed_images_are_unpacked_and_others_refused() {
     fs::write(path("cut.gz"), crate::initramfs::gzip(&bytes[..cut])).unwrap();
     fs::write(path("broken.gz"), &fs::read(path("x.img.gz")).unwrap()[..1000]).unwrap();
     for (name, said) in [
-        ("cut.img", "is not whole"),
-        ("cut.gz", "is not whole"),
-        ("broken.gz", "not fetched whole"),
+        ("cut.img", "is truncated: it has"),
+        ("cut.gz", "is truncated: it has"),
+        ("broken.gz", "corrupt or truncated"),
     ] {
         let mut other = Target::open(&path("other-card")).unwrap();
         let cut = Image::open(&path(name)).unwrap();
@@ -119,7 +119,7 @@ fn files_with_something_else_in_them_are_refused() {
     let path = |name: &str| dir.path().join(name);
     let refused = |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
     fs::write(path("notes.txt"), "do not lose me").unwrap();
-    assert!(refused(&path("notes.txt"), dir.path()).is_err_and(|e| e.contains("something else")));
+    assert!(refused(&path("notes.txt"), dir.path()).is_err_and(|e| e.contains("is not a raw node image")));
     assert!(Target::open(&path("notes.txt")).is_err());
     fs::write(path("empty"), vec![0; 4096]).unwrap();
     image(&path("x.img"));
@@ -154,7 +154,7 @@ fn disks_in_use_are_refused() {
                   23 22 0:99 /x /mnt/two rw - btrfs /dev/sdb1 rw\n";
     let swaps = "Filename Type\n/dev/sdc1 partition 1\n";
     for (disk, part) in [
-        ("sda", Some("holds / of this machine")),
+        ("sda", Some("holds this host's /. ")),
         ("sda1", Some("is a partition")),
         ("sdb", Some("mounted at /mnt/two")),
         ("sdc", Some("swap")),

@@ -1,4 +1,4 @@
-//! Files with typical mistakes of users, and how a node reports them.
+//! Config files with typical mistakes, and how a node reports them.
 
 use super::*;
 
@@ -70,77 +70,78 @@ fn every_slip_is_told_and_the_rest_counts() {
         ("hostnam = \"a\"", "unknown key hostnam; did you mean hostname?"),
         (
             "colour = 1",
-            "unknown key colour; known are hostname, cluster, token, role, attributes, wifi, \
-             network, ssh, tls, bramble",
+            "unknown key colour; valid keys: hostname, cluster, token, role, attributes, \
+             wifi, network, ssh, tls, bramble",
         ),
         (
             "hostname = \"pi_1\"",
-            "hostname is \"pi_1\"; write letters, digits and '-' in between, 63 at most",
+            "hostname is \"pi_1\"; use at most 63 letters, digits and '-', with no '-' at \
+             the start or end",
         ),
-        ("hostname = 5", "hostname is 5; write a text in quotes"),
+        ("hostname = 5", "hostname is 5; use a quoted string"),
         (
             "token = \"oops\"",
-            "token is not a token; write the token as `bramble token` prints it, BRAMBLE-1-...",
+            "token is not a token; use the output of `bramble token`, BRAMBLE-1-...",
         ),
-        ("role = \"slave\"", "role is \"slave\"; write auto, master or agent"),
+        ("role = \"slave\"", "role is \"slave\"; use auto, master or agent"),
         ("attributes = 1", "attributes must be a section, [attributes]"),
         (
             "attributes = { a = \"b:c\" }",
-            "attributes.a is \"b:c\"; write a text of at least one character, without ':', ';' and line breaks",
+            "attributes.a is \"b:c\"; use a non-empty string without ':', ';' or line breaks",
         ),
         (
             "wifi.password = \"secret words\"",
-            "wifi has no ssid; write the network's name, for example ssid = \"home\"",
+            "wifi has no ssid; set the network name, for example ssid = \"home\"",
         ),
         (
             "[wifi]\nssid = \"home\"\ncountry = \"UK\"",
-            "wifi.country is \"UK\"; write GB for the United Kingdom",
+            "wifi.country is \"UK\"; use GB for the United Kingdom",
         ),
         (
             "[wifi]\nssid = \"home\"\ncountry = \"E \"",
-            "wifi.country is \"E \"; write the two letters of a country, for example \"DE\"",
+            "wifi.country is \"E \"; use a two-letter country code, for example \"DE\"",
         ),
         (
             "[network]\ndns = [\"0.0.0.0\"]",
-            "network.dns is \"0.0.0.0\"; write addresses, for example [\"192.168.1.1\"]",
+            "network.dns is \"0.0.0.0\"; use IP addresses, for example [\"192.168.1.1\"]",
         ),
         (
             "[network]\naddress = \"240.0.0.1/8\"",
-            "network.address is \"240.0.0.1/8\"; write an IPv4 address with its prefix, for \
-             example \"192.168.1.5/24\"",
+            "network.address is \"240.0.0.1/8\"; use an IPv4 address with a prefix length, \
+             for example \"192.168.1.5/24\"",
         ),
         (
             "[network]\naddress = \"192.168.1.5\"",
-            "network.address is \"192.168.1.5\"; write an IPv4 address with its prefix, for \
-             example \"192.168.1.5/24\"",
+            "network.address is \"192.168.1.5\"; use an IPv4 address with a prefix length, \
+             for example \"192.168.1.5/24\"",
         ),
         (
             "[network]\ngateway = \"10.0.0.1\"",
-            "network.gateway is 10.0.0.1, but there is no network.address; write both, or neither \
-             for DHCP",
+            "network.gateway is 10.0.0.1, but network.address is not set; set both, or \
+             neither for DHCP",
         ),
         (
             "[network]\ninterface = \"eth1\"",
-            "network.interface is \"eth1\", but there is no network.address for it; write both, or \
+            "network.interface is \"eth1\", but network.address is not set; set both, or \
              neither for DHCP",
         ),
         (
             "[network]\naddress = \"10.0.0.1/8\"\ninterface = \"the first one\"",
-            "network.interface is \"the first one\"; write the name of a network card, for example \
-             \"eth1\"",
+            "network.interface is \"the first one\"; use a network interface name, for \
+             example \"eth1\"",
         ),
-        ("[network]\ndns = 8", "network.dns is 8; write a list of texts: [\"..\", \"..\"]"),
+        ("[network]\ndns = 8", "network.dns is 8; use a list of strings: [\"..\", \"..\"]"),
         (
             "[network]\nip = \"1\"",
-            "unknown key network.ip; known are interface, address, gateway, dns",
+            "unknown key network.ip; valid keys: interface, address, gateway, dns",
         ),
         (
             "[ssh]\nkeys = [\"AAAA\"]",
-            "ssh.keys is \"AAAA\"; write public keys as in id_ed25519.pub, for example \
+            "ssh.keys is \"AAAA\"; use public keys as in id_ed25519.pub, for example \
              \"ssh-ed25519 AAAA... me\"",
         ),
-        ("[bramble]\ndata-dir = \"/x\"", "bramble.data-dir is the node's own"),
-        ("[bramble]\nhttp = [1]", "bramble.http is a array; write a text, a number, true or false"),
+        ("[bramble]\ndata-dir = \"/x\"", "bramble.data-dir cannot be changed on a node image"),
+        ("[bramble]\nhttp = [1]", "bramble.http is a array; use a string, a number, true or false"),
     ];
     for (text, complaint) in cases {
         let (_, found) = parse(text);
@@ -156,7 +157,7 @@ fn every_slip_is_told_and_the_rest_counts() {
 fn a_wrong_password_opens_nothing_and_is_not_shown() {
     let (config, found) = parse("[wifi]\nssid = \"home\"\npassword = \"short\"");
     assert_eq!(config.wifi, None);
-    assert!(found[0].starts_with("bramble.toml line 3: wifi.password: write 8 to 63"), "{found:?}");
+    assert!(found[0].starts_with("bramble.toml line 3: wifi.password: use 8 to 63"), "{found:?}");
     assert!(!found[0].contains("short"));
     let (config, _) = parse("[wifi]\nssid = \"open\"\npassword = \"\"");
     assert_eq!(config.wifi.unwrap().password, None);

@@ -1,4 +1,4 @@
-//! Reading files of machines, and the messages for wrong ones.
+//! Parsing of lab config files, and the errors for invalid ones.
 
 use super::*;
 
@@ -47,23 +47,23 @@ fn every_mistake_is_named_with_its_place_and_what_to_write() {
         ("", "m1: {type: master}"),
         ("{}", "m1: {type: master}"),
         ("[1]", "m1: {type: master}"),
-        ("m1: [1]", "m1: write {key"),
+        ("m1: [1]", "m1: expected {key"),
         ("m_1: {}", "m_1: a name"),
-        ("m1: {colour: red}", "m1: unknown key colour; there are ip, cpus"),
-        ("m1: {ip: 1.2.3}", "m1: ip is \"1.2.3\"; write an IPv4"),
+        ("m1: {colour: red}", "m1: unknown key colour; valid keys: ip, cpus"),
+        ("m1: {ip: 1.2.3}", "m1: ip is \"1.2.3\"; use an IPv4"),
         ("m1: {ip: 7}", "ip is 7"),
         ("m1: {ip: 1.2.3.0}", "ip is \"1.2.3.0\""),
         ("m1: {ip: 1.2.3.4/24}", "ip is"),
-        ("m1: {cpus: 0}", "cpus is 0; write a number of at least 1"),
+        ("m1: {cpus: 0}", "cpus is 0; use a number from 1 to"),
         ("m1: {cpus: many}", "cpus is \"many\""),
         ("m1: {cpus: 1.5}", "cpus is 1.5"),
-        ("m1: {memory: 64}", "memory is 64; write a number of at least 128"),
+        ("m1: {memory: 64}", "memory is 64; use a number from 128 to"),
         ("m1: {memory: [1]}", "memory is a list"),
-        ("m1: {memory-reserved: 256}", "memory-reserved is 256; it must leave some of the 256"),
-        ("m1: {type: slave}", "type is \"slave\"; write one of full, master"),
-        ("m1: {aliases: x}", "aliases is \"x\"; write a list"),
+        ("m1: {memory-reserved: 256}", "memory-reserved is 256; it must be less than the 256"),
+        ("m1: {type: slave}", "type is \"slave\"; use one of full, master"),
+        ("m1: {aliases: x}", "aliases is \"x\"; use a list"),
         ("m1: {aliases: [a b]}", "aliases is a list"),
-        ("a: {ip: 10.0.0.2}\nb: {ip: 10.0.0.2}", "10.0.0.2 is given to two"),
+        ("a: {ip: 10.0.0.2}\nb: {ip: 10.0.0.2}", "10.0.0.2 is assigned to two"),
         ("a: {ip: 10.0.0.2}\nb: {ip: 10.0.1.2}", "10.0.0.0 and 10.0.1.0"),
         ("a: {}\na: {}", "duplicate"),
         ("a: {\n", "f.yaml"),
@@ -72,7 +72,7 @@ fn every_mistake_is_named_with_its_place_and_what_to_write() {
         assert!(said.contains(want) && said.starts_with("f.yaml: "), "{text:?} says {said:?}");
     }
     let many: String = (0..56).map(|n| format!("m{n}: {{}}\n")).collect();
-    assert!(parse(&many, "f").unwrap_err().to_string().contains("no address is left for m55"));
+    assert!(parse(&many, "f").unwrap_err().to_string().contains("no free address for m55"));
 }
 
 #[test]

@@ -4,10 +4,10 @@ use crate::testing::*;
 use std::io::{Cursor, Read, Seek, SeekFrom};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// A store in this process that sends blobs like another node.
+/// An in-process store that serves blobs like a peer.
 struct Node {
     store: Arc<Store>,
-    /// Blobs end after this many bytes, counted from their start.
+    /// Blobs are truncated at this offset.
     cut: AtomicU64,
     /// One byte is wrong in each blob over a kilobyte.
     corrupt: AtomicBool,
@@ -133,7 +133,7 @@ async fn a_transfer_goes_on_where_it_broke_off_also_from_another_node() {
     assert!(children(&to, "partial") > 0);
 
     bring(&to, &other, "x").await.unwrap();
-    // The interrupted layer continues at its offset; the other one at whatever it had reached.
+    // The interrupted layer resumes at its offset, and the other layer wherever it had stopped.
     let offsets = other.offsets();
     assert!(offsets.contains(&30_000), "{offsets:?}");
     assert!(offsets.iter().all(|offset| *offset <= 30_000), "{offsets:?}");
@@ -172,7 +172,7 @@ async fn a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away() {
     assert!(error.is_wrong(), "{error:?}");
     assert_eq!(bad.offsets(), [0], "asked once");
 
-    // The bad node leaves a wrong partial file, for which the good node must not be blamed.
+    // The bad node leaves a corrupt partial file, which must not be blamed on the good node.
     bad.cut.store(10_000, Ordering::SeqCst);
     bring(&to, &bad, "x").await.unwrap_err();
     bring(&to, &good, "x").await.unwrap();
@@ -204,7 +204,7 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
         assert!(error.is_wrong(), "{what}: {error:?}");
         import.end().await.unwrap();
     }
-    // Another image than that with the requested digest.
+    // The image does not match the requested digest.
     let pinned = format!("x@{}", y.digest()).parse().unwrap();
     let import = Import::begin(&to.store, &pinned).await.unwrap();
     let error = import.from(&x, &from, &|_| {}).await.unwrap_err();
@@ -226,7 +226,7 @@ async fn an_image_for_other_machines_stays_there_unless_it_is_labelled_wrongly()
     let import = Import::begin(&to.store, &"x".parse().unwrap()).await.unwrap();
     let error = import.from(&parts, &from, &|_| {}).await.unwrap_err();
     assert!(matches!(error, ImportError::Platform { .. }), "{error:?}");
-    assert!(from.offsets().is_empty(), "no layer was asked for");
+    assert!(from.offsets().is_empty(), "no layer was requested");
     import.end().await.unwrap();
     let lines = Mutex::new(Vec::new());
     let import = Import::begin(&to.store, &"x".parse().unwrap()).await.unwrap();

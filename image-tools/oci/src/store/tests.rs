@@ -20,7 +20,7 @@ fn only_one_process_opens_it() {
 fn a_damaged_index_is_not_taken_for_an_empty_one() {
     let dir = tempfile::tempdir().unwrap();
     let index = dir.path().join(INDEX_FILE);
-    for (text, part) in [("{", "damaged"), (r#"{"version":9,"images":7}"#, "version 9")] {
+    for (text, part) in [("{", "corrupt"), (r#"{"version":9,"images":7}"#, "version 9")] {
         std::fs::write(&index, text).unwrap();
         let error = Store::open(dir.path()).map(drop).unwrap_err();
         assert!(error.to_string().contains(part), "{error}");
@@ -30,7 +30,7 @@ fn a_damaged_index_is_not_taken_for_an_empty_one() {
 
 #[test]
 fn the_index_keeps_its_form() {
-    // As version 0.1.0 writes it. After a change here, no node could read its images.
+    // Written by version 0.1.0. If the format changed, existing nodes could not read their images.
     let golden = include_str!("images-v1.json");
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(INDEX_FILE), golden).unwrap();
@@ -65,7 +65,7 @@ fn opening_removes_what_a_crash_left() {
     std::fs::write(at("layers").join(format!("{stray}.pending")), "").unwrap();
     std::fs::write(at("blobs/sha256").join(&stray), "stray").unwrap();
     std::fs::write(at("blobs/sha256").join(format!("{stray}.pending")), "").unwrap();
-    // Marked, and a power failure before the rename.
+    // Power failed after the marker was written and before the rename.
     let never = Digest::of(b"never").hex().to_owned();
     std::fs::write(at("layers").join(format!("{never}.pending")), "").unwrap();
     let named = image.layers[0].diff_id.hex();
@@ -151,5 +151,5 @@ fn concurrent_loads_share_layers_and_failures_take_none_away() {
 fn a_read_only_place_is_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let error = Store::open(&file.path().join("store")).map(drop).unwrap_err();
-    assert!(error.to_string().contains("making directory"), "{error}");
+    assert!(error.to_string().contains("failed to create directory"), "{error}");
 }

@@ -4,7 +4,7 @@ use super::{Invariant, Sight};
 use crate::client::Known;
 use std::collections::BTreeMap;
 
-/// For each master: its start and term at the last check, and the number of writes then.
+/// For each master: its incarnation, its term and the number of writes at the last check.
 #[derive(Default)]
 pub struct Acknowledged(BTreeMap<usize, (u64, u64, usize)>);
 
@@ -47,7 +47,7 @@ impl Invariant for Acknowledged {
                 }
                 for write in &client.acknowledged {
                     if !state.nodes.contains_key(&write.marker) {
-                        return Err(format!("master {place} has no {write:?}"));
+                        return Err(format!("master {place} is missing {write:?}"));
                     }
                 }
                 for (id, known) in &client.apps {

@@ -1,4 +1,4 @@
-//! All tasks are placed as their constraints say.
+//! Every task placement satisfies its app's constraints.
 
 use super::{Invariant, Looked, Sight};
 use crate::client::Kind;

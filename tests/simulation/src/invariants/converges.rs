@@ -1,14 +1,14 @@
-//! After all faults have ended, the cluster converges: one leader, one state, every app as
-//! requested, every agent running exactly its tasks, and with no unsent statuses.
+//! After the last fault, the cluster converges: there is one leader and one state, every app is at
+//! its desired count, and every agent runs exactly its assigned tasks and has no unsent statuses.
 
 use super::Sight;
 use crate::client::Kind;
 use bramble_core::model::{Goal, State, TaskState};
 
-/// Most entries that one master may be behind another: some are always being sent.
+/// Maximum lag between masters, in entries. Some entries are always in flight.
 const LAG_MAX: u64 = 10;
 
-/// The first thing that has not converged yet.
+/// Describes the first thing that has not converged, if any.
 pub fn unsettled(sight: &Sight) -> Option<String> {
     let mut insides = Vec::new();
     for (place, master) in sight.world.masters.iter().enumerate() {
@@ -19,7 +19,7 @@ pub fn unsettled(sight: &Sight) -> Option<String> {
     }
     let leaders = insides.iter().filter(|inside| inside.consensus.is_leader()).count();
     if leaders != 1 {
-        return Some(format!("{leaders} masters lead"));
+        return Some(format!("{leaders} leaders"));
     }
     insides[0].store.read(|state| {
         for (place, inside) in insides.iter().enumerate().skip(1) {
@@ -43,7 +43,7 @@ fn apps(state: &State) -> Option<String> {
         return Some(format!("{id} has not left"));
     }
     if let Some(id) = state.away.keys().next() {
-        return Some(format!("agent {id} is away"));
+        return Some(format!("agent {id} is unreachable"));
     }
     for (id, record) in &state.apps {
         if Kind::of(id.as_str()) == Some(Kind::Failing) {
@@ -56,7 +56,7 @@ fn apps(state: &State) -> Option<String> {
         let (running, all) = (running.count(), state.instances_of(id).count());
         let wanted = record.app.instances as usize;
         if running != wanted || all != wanted {
-            return Some(format!("{id}: {running} of {wanted} run, {all} are there"));
+            return Some(format!("{id}: {running}/{wanted} running, {all} total"));
         }
     }
     None
@@ -71,7 +71,7 @@ fn agents(sight: &Sight, state: &State) -> Option<String> {
         for (id, process) in &living {
             let known = state.tasks_on(&node.record.id).any(|(_, task)| task.id == *id);
             if !known && !failing(&process.app_id) {
-                return Some(format!("{name} runs {id}, which nobody wants"));
+                return Some(format!("{name} runs {id}, which is not assigned to it"));
             }
         }
         for (instance, task) in state.tasks_on(&node.record.id) {
@@ -81,7 +81,7 @@ fn agents(sight: &Sight, state: &State) -> Option<String> {
         }
         let failing_only = state.apps.keys().any(|id| failing(id.as_str()));
         if !failing_only && !reconciling.outbox.is_empty() {
-            return Some(format!("{name} still has something to say"));
+            return Some(format!("{name} has unacknowledged statuses"));
         }
     }
     None

@@ -1,6 +1,5 @@
-//! Log matching and state machine safety (Raft, section 5.3): an entry that one master has
-//! committed is the same on every master; and two logs that have the same entry are the same before
-//! it.
+//! Log matching and state machine safety (Raft, section 5.3). An entry that one master has
+//! committed is identical on every master, and two logs that share an entry are identical up to it.
 
 use super::{Invariant, Sight};
 use crate::trace::digest;
@@ -17,7 +16,7 @@ type Short = ((u64, u64), u64);
 pub struct LogMatching {
     /// Digests of committed entries, by index.
     committed: BTreeMap<u64, u64>,
-    /// For each start of a master: the index up to which its committed entries were checked.
+    /// For each incarnation of a master: the index up to which committed entries were checked.
     looked: BTreeMap<(usize, u64), u64>,
     authors: BTreeMap<u64, (u64, u64)>,
     looks: u32,

@@ -1,5 +1,4 @@
-//! What must always be true, one invariant per file. They read the state of nodes and machines, and
-//! change nothing.
+//! The invariants, one per file. They read the state of nodes and hosts and never modify it.
 
 mod acknowledged;
 mod constraints;
@@ -15,20 +14,20 @@ use crate::world::World;
 use bramble_core::model::State;
 use std::collections::BTreeMap;
 
-/// What an invariant can read.
+/// The read-only view that an invariant checks.
 pub struct Sight<'a> {
     pub world: &'a World,
 }
 
-/// For each start of a master: the index that was checked last.
+/// For each incarnation of a master: the last index that was checked.
 #[derive(Default)]
 pub(crate) struct Looked(BTreeMap<(usize, u64), u64>);
 
 impl Looked {
-    /// Check the state of each master that has changed since the last check.
+    /// Checks the state of each master that has changed since the last check.
     ///
     /// # Errors
-    /// The first error of `look`.
+    /// Returns the first error from the callback.
     fn each_new(
         &mut self,
         sight: &Sight,
@@ -52,16 +51,16 @@ impl Looked {
 pub trait Invariant {
     fn name(&self) -> &'static str;
 
-    /// Check during the run.
+    /// Checks the invariant during the run.
     ///
     /// # Errors
-    /// The invariant is broken.
+    /// The invariant is violated.
     fn look(&mut self, sight: &Sight) -> Result<(), String>;
 
-    /// Check at the end, when all faults have ended and nothing changes any more.
+    /// Checks the invariant at the end, after the cluster has converged.
     ///
     /// # Errors
-    /// The invariant is broken.
+    /// The invariant is violated.
     fn at_the_end(&mut self, sight: &Sight) -> Result<(), String> {
         self.look(sight)
     }

@@ -1,4 +1,4 @@
-//! No agent gets more than it has: neither in any master's state nor by the agent's own count.
+//! No agent is overcommitted, either in any master's state or by the agent's own accounting.
 
 use super::{Invariant, Looked, Sight};
 
@@ -16,7 +16,7 @@ impl Invariant for NoOvercommit {
                 let used = state.used_on(&agent.id).resources;
                 if !agent.total.holds(&used) {
                     let (name, total) = (&agent.name, &agent.total);
-                    return Err(format!("{name} has {total:?}, is given {used:?}"));
+                    return Err(format!("{name} has {total:?} but is assigned {used:?}"));
                 }
             }
             Ok(())

@@ -1,17 +1,17 @@
 //! One leader per term (Raft, section 5.2: election safety), as openraft defines it.
 //!
-//! openraft's term is a pair: a number, and the id of the candidate. Within one number, a candidate
-//! with a larger id may replace one with a smaller id, which then commits nothing more. The other
-//! direction is an error: if a master leads for the first time in a number after one with a larger
-//! id, it was elected by a master that had lost its vote.
+//! openraft's term is a pair of a number and the candidate's ID. Within one number, a candidate
+//! with a larger ID may replace one with a smaller ID, which then commits nothing more. The reverse
+//! is a violation: a master that first becomes leader after one with a larger ID was elected by a
+//! master that had lost its vote.
 //!
-//! A leader that restarts may go on in its term: its own vote, confirmed by a quorum, is on its
-//! disk, and so is every entry that it has sent.
+//! A restarted leader may resume its term, because its own vote, confirmed by a quorum, is on its
+//! disk, as is every entry that it has sent.
 
 use super::{Invariant, Sight};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The leaders of each term number. Places have the same order as Raft ids.
+/// The leaders of each term number. Node indexes have the same order as Raft IDs.
 #[derive(Default)]
 pub struct OneLeader(BTreeMap<u64, BTreeSet<usize>>);
 
