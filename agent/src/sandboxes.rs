@@ -181,7 +181,10 @@ impl Sandboxes {
             }
             tracing::debug!(path = %path.display(), "removing an old sandbox");
             if let Err(error) = remove(&path) {
-                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove sandbox");
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to remove sandbox"
+                );
             }
         }
         Ok(())

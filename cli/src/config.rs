@@ -342,7 +342,9 @@ impl Settings {
         let cgroup_parent = match self.get("cgroup-parent") {
             "" => default_cgroup_parent(&data_dir),
             given if given.starts_with('/') && !given.contains("..") => given.to_string(),
-            given => bail!("invalid cgroup-parent {given:?}: expected an absolute path such as /bramble"),
+            given => {
+                bail!("invalid cgroup-parent {given:?}: expected an absolute path such as /bramble")
+            }
         };
         Ok(NodeConfig {
             run_dir: directory("run-dir")?,
@@ -422,8 +424,10 @@ impl Settings {
         }
         let good = |mail: &str| mail.contains('@') && !mail.contains([' ', ',', ':', '?']);
         if let Some(mail) = mail.filter(|mail| !good(mail)) {
-            bail!("invalid acme-mail {mail:?}: expected one email address, for example \
-                 me@example.com");
+            bail!(
+                "invalid acme-mail {mail:?}: expected one email address, for example \
+                 me@example.com"
+            );
         }
         let authority = authority.map(PathBuf::from);
         if let Some(path) = &authority {

@@ -26,7 +26,9 @@ const GROUPS: [(&str, &str); 6] = [
 /// Returns each heading with its commands.
 fn groups(root: &Command) -> impl Iterator<Item = (&'static str, Vec<&Command>)> {
     let find = |name: &str| root.find_subcommand(name);
-    GROUPS.into_iter().map(move |(heading, names)| (heading, names.split(' ').filter_map(find).collect()))
+    GROUPS
+        .into_iter()
+        .map(move |(heading, names)| (heading, names.split(' ').filter_map(find).collect()))
 }
 
 fn summary(command: &Command) -> String {
@@ -59,7 +61,8 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let root = Cli::command();
-        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        let mut grouped: Vec<&str> =
+            GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
         let mut all: Vec<&str> = visible(&root).map(Command::get_name).collect();
         grouped.sort_unstable();
         all.sort_unstable();
@@ -83,17 +86,27 @@ mod tests {
             format!("| `{short}{option}` | {} |\n", help.replace('\n', " ").replace('|', "\\|"))
         };
         let rows: String = options.filter(|option| !option.is_hide_set()).map(row).collect();
-        if rows.is_empty() { rows } else { format!("\n| Argument | Description |\n|---|---|\n{rows}") }
+        if rows.is_empty() {
+            rows
+        } else {
+            format!("\n| Argument | Description |\n|---|---|\n{rows}")
+        }
     }
 
     fn section(command: &Command, path: &str) -> String {
         let about = command.get_long_about().map_or_else(|| summary(command), ToString::to_string);
         let usage = command.clone().render_usage().to_string();
         let examples = command.get_after_help().map(|text| format!("\n{text}\n"));
-        let own = command.get_arguments().filter(|one| !one.is_global_set() && one.get_id() != "help");
-        let mut text = format!("\n### {path}\n\n{about}\n\n```text\n{usage}\n{}```\n", examples.unwrap_or_default());
+        let own =
+            command.get_arguments().filter(|one| !one.is_global_set() && one.get_id() != "help");
+        let mut text = format!(
+            "\n### {path}\n\n{about}\n\n```text\n{usage}\n{}```\n",
+            examples.unwrap_or_default()
+        );
         text += &option_table(own);
-        text.extend(visible(command).map(|child| section(child, &format!("{path} {}", child.get_name()))));
+        text.extend(
+            visible(command).map(|child| section(child, &format!("{path} {}", child.get_name()))),
+        );
         text
     }
 
@@ -108,7 +121,9 @@ mod tests {
         );
         for (heading, commands) in groups(&root) {
             page += &format!("\n## {heading}\n");
-            page.extend(commands.iter().map(|one| section(one, &format!("bramble {}", one.get_name()))));
+            page.extend(
+                commands.iter().map(|one| section(one, &format!("bramble {}", one.get_name()))),
+            );
         }
         bramble_golden::check_generated("docs/reference/cli.md", &page);
     }

@@ -34,9 +34,11 @@ const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
 /// Container orchestrator for Raspberry Pi and small x86 clusters
 #[derive(Parser, Debug)]
 #[command(name = "bramble", version = VERSION, max_term_width = 100)]
-#[command(after_help = "Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 API unreachable, 4 \
+#[command(
+    after_help = "Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 API unreachable, 4 \
      --wait timed out, 5 --wait stopped at a canary or blue/green deployment that needs \
-     `promote` or `withdraw`. `exec` returns the command's exit code.")]
+     `promote` or `withdraw`. `exec` returns the command's exit code."
+)]
 struct Cli {
     #[command(flatten)]
     common: Common,

@@ -11,8 +11,10 @@ pub struct EndSignals {
 
 impl EndSignals {
     pub fn listen() -> Result<Self> {
-        let interrupt = signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;
-        let terminate = signal(SignalKind::terminate()).context("failed to install the SIGTERM handler")?;
+        let interrupt =
+            signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;
+        let terminate =
+            signal(SignalKind::terminate()).context("failed to install the SIGTERM handler")?;
         Ok(Self { interrupt, terminate })
     }
 

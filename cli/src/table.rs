@@ -71,7 +71,9 @@ impl Table {
 fn status_color(status: &str) -> Option<u8> {
     match status.to_ascii_lowercase().as_str() {
         "running" | "healthy" | "ready" | "stable" | "finished" | "succeeded" => Some(32),
-        "staging" | "starting" | "pending" | "killing" | "draining" | "drained" | "degraded" => Some(33),
+        "staging" | "starting" | "pending" | "killing" | "draining" | "drained" | "degraded" => {
+            Some(33)
+        }
         "failed" | "error" | "unhealthy" | "unreachable" | "disconnected" | "lost" => Some(31),
         _ => None,
     }
@@ -79,9 +81,12 @@ fn status_color(status: &str) -> Option<u8> {
 
 /// Pads each run of digits, so that text order is numeric order.
 fn natural_key(text: &str) -> Vec<u8> {
-    let runs = text.as_bytes().chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
-    let padding = |run: &[u8]| if run[0].is_ascii_digit() { 20_usize.saturating_sub(run.len()) } else { 0 };
-    runs.flat_map(|run| std::iter::repeat_n(b'0', padding(run)).chain(run.iter().copied())).collect()
+    let runs =
+        text.as_bytes().chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
+    let padding =
+        |run: &[u8]| if run[0].is_ascii_digit() { 20_usize.saturating_sub(run.len()) } else { 0 };
+    runs.flat_map(|run| std::iter::repeat_n(b'0', padding(run)).chain(run.iter().copied()))
+        .collect()
 }
 
 /// Seconds in a short form: `12s`, `3m`, `5h`, `2d`.

@@ -83,7 +83,8 @@ pub fn on_partition(app: &App) -> Result<Option<u64>, String> {
     }
     let after = value.strip_prefix("stop:").and_then(|time| duration_ms(time.trim()).ok());
     after.map(Some).ok_or_else(|| {
-        "must be keep, or stop: followed by a duration from 1s to 7d, for example stop:60s".to_string()
+        "must be keep, or stop: followed by a duration from 1s to 7d, for example stop:60s"
+            .to_string()
     })
 }
 

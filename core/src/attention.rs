@@ -118,7 +118,9 @@ impl Attention {
             Concern::Storage => "data on disk is missing or damaged".into(),
             Concern::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
             Concern::AppFails { machines } => format!("tasks are failing on {machines} nodes"),
-            Concern::AppWaits { for_secret: false } => "waiting for a node with enough capacity".into(),
+            Concern::AppWaits { for_secret: false } => {
+                "waiting for a node with enough capacity".into()
+            }
             Concern::AppWaits { for_secret: true } => "waiting for a missing secret".into(),
             Concern::WaitsForYou => "new version is awaiting promotion".into(),
             Concern::JobFailed if self.detail.is_empty() => {

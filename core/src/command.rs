@@ -423,8 +423,10 @@ pub enum Rejection {
     JobsTooEarly,
     #[error("Job '{0}' not found")]
     JobUnknown(JobName),
-    #[error("task '{0}' is not the latest task of a known run. A run finds its id in \
-         $mesos_task_id")]
+    #[error(
+        "task '{0}' is not the latest task of a known run. A run finds its id in \
+         $mesos_task_id"
+    )]
     RunUnknown(TaskId),
     #[error("job '{job}': parent '{parent}' does not exist. Create the parent first")]
     ParentUnknown { job: JobName, parent: JobName },

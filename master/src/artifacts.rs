@@ -32,8 +32,10 @@ pub enum ArtifactError {
     Path(String),
     #[error("artifact exceeds the limit of {ARTIFACT_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("the artifact store on this node has reached its limit of {ARTIFACTS_BYTES_MAX} \
-         bytes. Delete some artifacts")]
+    #[error(
+        "the artifact store on this node has reached its limit of {ARTIFACTS_BYTES_MAX} \
+         bytes. Delete some artifacts"
+    )]
     Full,
     #[error("Artifact '{0}' does not exist")]
     Unknown(ArtifactPath),

@@ -165,11 +165,19 @@ impl ClusterClock {
         inner.dates = read >= FIRST_BELIEVABLE && !(inner.told && off > leap_max_ms());
         if read <= known {
             if !inner.told && read >= FIRST_BELIEVABLE && known.since_ms(read) > leap_max_ms() {
-                tracing::warn!(?known, ?read, "cluster time is more than a day ahead of the wall clock, keeping \
-                     cluster time");
+                tracing::warn!(
+                    ?known,
+                    ?read,
+                    "cluster time is more than a day ahead of the wall clock, keeping \
+                     cluster time"
+                );
             }
         } else if inner.told && read.since_ms(known) > leap_max_ms() {
-            tracing::warn!(?known, ?read, "wall clock is more than a day ahead of cluster time, ignoring the wall clock");
+            tracing::warn!(
+                ?known,
+                ?read,
+                "wall clock is more than a day ahead of cluster time, ignoring the wall clock"
+            );
         } else {
             inner.rebase(read);
         }

@@ -77,7 +77,9 @@ impl OwnHttps {
         let seconds = i64::try_from(now / 1000).unwrap_or_default();
         let issued = WebAuthority::open(&authority.ok()??)
             .and_then(|one| one.issue_for_api(&from.1, seconds));
-        let issued = issued.inspect_err(|error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"));
+        let issued = issued.inspect_err(
+            |error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"),
+        );
         let config = web_server_with(issued.ok()?.expose()).ok()?;
         *made = Some(Made { from, config: config.clone() });
         Some(config)

@@ -537,10 +537,7 @@ impl Leading {
         let webhook = self.webhook.clone().run(term.clone());
         [
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
-            (
-                "agent liveness",
-                tokio::spawn(async move { dispatcher.watch(timeout, ended).await }),
-            ),
+            ("agent liveness", tokio::spawn(async move { dispatcher.watch(timeout, ended).await })),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
             ("CA maintenance", tokio::spawn(async move { authority.provide(provided).await })),
             ("image replication", tokio::spawn(copies)),

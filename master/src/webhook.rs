@@ -53,7 +53,9 @@ impl Webhook {
         let Some(url) = &self.url else { return };
         let client = match http_client(Trust::System).timeout(REQUEST_MAX).build() {
             Ok(client) => client,
-            Err(error) => return tracing::error!(%error, "failed to create HTTP client for the webhook"),
+            Err(error) => {
+                return tracing::error!(%error, "failed to create HTTP client for the webhook");
+            }
         };
         let mut known = Known::new();
         loop {

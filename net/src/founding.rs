@@ -160,7 +160,8 @@ impl FoundingFile {
         let key = Secret::new(unhexed(&key, "its key is not valid hex")?);
         let ca = ClusterCa::from_parts(&key, certificate)
             .map_err(|error| damaged(&format!("its CA is invalid ({error})")))?;
-        let token: JoinToken = token.parse().map_err(|e| damaged(&format!("its token is invalid: {e}")))?;
+        let token: JoinToken =
+            token.parse().map_err(|e| damaged(&format!("its token is invalid: {e}")))?;
         let named = ca.cluster_id().ok().as_deref() == Some(cluster_id.as_str());
         let hashed = <[u8; 32]>::from(Sha256::digest(ca.certificate()));
         if !named || token.ca_sha256 != hashed || !is_name(&name) {

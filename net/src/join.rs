@@ -308,10 +308,15 @@ async fn decide(
 
 fn bad_name(name: &str) -> Option<String> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Some(format!("a node name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", name.len()));
+        return Some(format!(
+            "a node name must be 1 to {NAME_BYTES_MAX} bytes long, not {}",
+            name.len()
+        ));
     }
     let odd = name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.'));
-    odd.map(|c| format!("a node name may contain only letters, digits, '-', '_' and '.', not {c:?}"))
+    odd.map(|c| {
+        format!("a node name may contain only letters, digits, '-', '_' and '.', not {c:?}")
+    })
 }
 
 /// Exports keying material for a public key. Only the two ends of this TLS session can compute it.

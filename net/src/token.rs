@@ -22,8 +22,10 @@ const SECRET_HEX: usize = (SECRET_BYTES + CHECKSUM_BYTES) * 2;
 pub enum TokenError {
     #[error("a join token starts with {PREFIX}")]
     Prefix,
-    #[error("the token has version {0:?}, but this bramble supports only version 1. Upgrade \
-         bramble")]
+    #[error(
+        "the token has version {0:?}, but this bramble supports only version 1. Upgrade \
+         bramble"
+    )]
     Version(String),
     #[error("the token is truncated or too long: its {part} has {got} characters, not {want}")]
     Length { part: &'static str, got: usize, want: usize },

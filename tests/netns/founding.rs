@@ -217,7 +217,9 @@ fn of_nodes_with_one_founding_file_one_founds() {
     assert_eq!(three.foundings(), 1);
     assert!((0..2).any(|host| three.says(host, "has priority; waiting to join it")));
     let rest = LONGER_THAN_LISTENING.saturating_sub(three.start.elapsed());
-    throughout(rest.max(WATCHED), "a node without a network does not bootstrap", || !three.has_an_api(2));
+    throughout(rest.max(WATCHED), "a node without a network does not bootstrap", || {
+        !three.has_an_api(2)
+    });
     three.cluster.lab.mend(2);
     three.until_one_cluster();
     assert_eq!(three.foundings(), 1);
@@ -275,9 +277,9 @@ fn a_node_that_waits_for_another_founder_founds_when_that_is_gone() {
     }
     let mut two = Founding::new(2);
     (0..2).for_each(|host| drop(two.start_with_file(host)));
-    let waits = two
-        .cluster
-        .awaited("one that waits", || (0..2).find(|host| two.says(*host, "has priority; waiting to join it")));
+    let waits = two.cluster.awaited("one that waits", || {
+        (0..2).find(|host| two.says(*host, "has priority; waiting to join it"))
+    });
     assert_eq!(two.foundings(), 0);
     // Cut the power, so that the node cannot announce its shutdown.
     two.cluster.lab.power_off(1 - waits);

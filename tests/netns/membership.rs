@@ -135,7 +135,8 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
     cluster.until_sleep("77102", 1);
     let refused = cluster.lab.node(leader).ask("PUT", "/v2/apps/opens", Some(r#"{"mem":20}"#), ASK);
     let refused = refused.expect("an answer");
-    let told = refused.status == 503 && refused.body.contains("no changes were made: this node was");
+    let told =
+        refused.status == 503 && refused.body.contains("no changes were made: this node was");
     assert!(told, "a removed master took a change, or lost it: {refused:?}");
 
     // After a restart, every master rejects the node again, and it logs that once.
@@ -148,20 +149,31 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
     cluster.awaited("a second rejection in the log", || {
         (cluster.lab.node(leader).log().matches(words).count() == 2).then_some(())
     });
-    throughout(WATCHED, "the rejection is logged once per start, and rarely by other masters", || {
-        let log = cluster.lab.node(leader).log();
-        let named = |host: &usize| {
-            cluster.lab.node(*host).log().matches("rejected connection from a removed node").count()
-        };
-        log.matches(words).count() == 2
-            && !log.contains("no session with the leader, retrying error=this node was removed")
-            && rest.iter().all(|host| named(host) <= 2)
-    });
+    throughout(
+        WATCHED,
+        "the rejection is logged once per start, and rarely by other masters",
+        || {
+            let log = cluster.lab.node(leader).log();
+            let named = |host: &usize| {
+                cluster
+                    .lab
+                    .node(*host)
+                    .log()
+                    .matches("rejected connection from a removed node")
+                    .count()
+            };
+            log.matches(words).count() == 2
+                && !log.contains("no session with the leader, retrying error=this node was removed")
+                && rest.iter().all(|host| named(host) <= 2)
+        },
+    );
 
     // An agent that was off all the time comes back with its old key; then all nodes restart from
     // their disks.
     cluster.lab.power_on(asleep);
-    cluster.awaited("the powered-off agent is back", || (cluster.connected(rest[0])? == 4).then_some(()));
+    cluster.awaited("the powered-off agent is back", || {
+        (cluster.connected(rest[0])? == 4).then_some(())
+    });
     for host in [rest[0], rest[1], asleep, awake] {
         cluster.lab.kill(host);
         cluster.lab.start([host]);
@@ -221,7 +233,12 @@ fn a_new_master_soon_knows_a_long_history() {
             (apps["apps"].as_array()?.len() == HISTORY).then_some(())
         });
         // A master requests its copy of the data key once, instead of repeatedly until it arrives.
-        let copies = cluster.lab.node(host).log().matches("stored this master's copy of the data key").count();
+        let copies = cluster
+            .lab
+            .node(host)
+            .log()
+            .matches("stored this master's copy of the data key")
+            .count();
         assert!(copies <= COPIES_MAX, "{copies} copies");
     }
 }
@@ -262,9 +279,7 @@ fn a_copied_disk_and_a_name_taken_twice_are_told_apart() {
 
     let data = cluster.lab.node(second).data_dir();
     let reset = ["reset-identity", "--yes", "--data-dir", data.to_str().expect("text")];
-    within(PATIENCE, "the clone exits", || {
-        (!cluster.lab.node_mut(second).is_up()).then_some(())
-    });
+    within(PATIENCE, "the clone exits", || (!cluster.lab.node_mut(second).is_up()).then_some(()));
     cluster.told(second, &reset);
     cluster.lab.node_mut(second).spawn_with(&["--token", &token]);
     cluster.awaited("three are there", || (cluster.connected(0)? == 3).then_some(()));

@@ -165,7 +165,9 @@ fn machines_tell_how_they_do() {
     let output = node.bramble(&["doctor"]);
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    for part in ["undervoltage detected now", "CPU throttling detected now", "82 degrees", "90% of its"] {
+    for part in
+        ["undervoltage detected now", "CPU throttling detected now", "82 degrees", "90% of its"]
+    {
         let own = format!("{}: ", node.name);
         let line = said.lines().find(|line| line.contains(part));
         assert!(line.is_some_and(|line| line.starts_with(&own)), "{part} in {said}");

@@ -120,7 +120,10 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     assert!(told.contains("waiting for the missing secret none"), "{told}");
     succeed(node.verb(&["job", "rm", "secret"]));
     let why = succeed(node.verb(&["why", "huge"]));
-    assert!(why.starts_with("huge: starts on demand\n") && why.contains("no node can run it"), "{why}");
+    assert!(
+        why.starts_with("huge: starts on demand\n") && why.contains("no node can run it"),
+        "{why}"
+    );
 
     put(
         &node,
@@ -328,7 +331,10 @@ fn jobs_are_shown_disabled_and_named_where_apps_are_expected() {
     }
     for (file, named) in [
         (json!({"id": "t", "run": {"cmd": "true"}}), "Metronome"),
-        (json!({"name": "never", "command": "true", "schedule": "R0//P1D"}), "no scheduled runs left"),
+        (
+            json!({"name": "never", "command": "true", "schedule": "R0//P1D"}),
+            "no scheduled runs left",
+        ),
         (json!({"name": "x", "command": "true", "maxDisconnectSeconds": 9_000_000}), "7 days"),
     ] {
         let (_, _, error) =

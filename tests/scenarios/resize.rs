@@ -100,7 +100,11 @@ fn what_does_not_fit_into_less_is_replaced() {
     node.deployed();
     let (after, _) = task(&node, "shrinks");
     assert_ne!(after, id);
-    assert!(node.log().contains("failed to resize task, keeping its previous size"), "{}", node.log());
+    assert!(
+        node.log().contains("failed to resize task, keeping its previous size"),
+        "{}",
+        node.log()
+    );
     assert_eq!(read(&limit_file(&node, &after, MEMORY)), (4 << 20).to_string());
     let app = node.get("/v2/apps/shrinks")["app"].clone();
     assert_eq!(app["lastTaskFailure"], Value::Null, "nothing was killed for memory");

@@ -99,7 +99,10 @@ fn a_second_set_waits_through_a_restart_of_the_master_and_is_promoted() {
     let labels = json!({ "BRAMBLE_BLUEGREEN": "true", "BRAMBLE_ROLLBACK_AFTER": "5m" });
     let waits = deploy(&node, &version(TWO, labels));
     assert_eq!(waits.status.code(), Some(WAITS), "{waits:?}");
-    assert!(errors(&waits).contains("/web: blue/green deployment awaiting promotion, 2/2 new"), "{waits:?}");
+    assert!(
+        errors(&waits).contains("/web: blue/green deployment awaiting promotion, 2/2 new"),
+        "{waits:?}"
+    );
     let all = node.get("/v1/bramble/deployments");
     let id = all[0]["id"].as_str().expect("an id").to_string();
     let app = &all[0]["apps"][0];

@@ -43,7 +43,8 @@ fn why_names_what_is_missing_and_the_smallest_change() {
     node.api("PUT", "/v2/apps/stuck", Some(labels)).expect(200);
     eventually("the metric", || {
         let said = good(node.bramble(&["why", "stuck"]));
-        let unread = said.contains("a metric is unavailable: http://") && said.contains("no response");
+        let unread =
+            said.contains("a metric is unavailable: http://") && said.contains("no response");
         (unread && !said.contains("no problems found")).then_some(())
     });
     let unknown = node.bramble(&["why", "absent"]);
@@ -99,7 +100,10 @@ fn rollback_goes_to_the_version_before_or_the_one_named() {
     node.bramble_with_input(&["deploy", "-", "--wait"], app("echo one").as_bytes());
     let none = node.bramble(&["rollback", "web"]);
     assert!(!none.status.success());
-    assert!(String::from_utf8_lossy(&none.stderr).contains("no earlier working version"), "{none:?}");
+    assert!(
+        String::from_utf8_lossy(&none.stderr).contains("no earlier working version"),
+        "{none:?}"
+    );
     let first = node.get("/v2/apps/web")["app"]["version"].as_str().expect("a version").to_string();
     for text in ["echo two", "echo three"] {
         node.bramble_with_input(&["deploy", "-", "--wait"], app(text).as_bytes());

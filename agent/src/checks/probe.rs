@@ -73,7 +73,11 @@ async fn ask(target: &HttpTarget) -> Result<Vec<u8>, String> {
     let config = any_certificate().ok_or("failed to initialize TLS")?;
     let name = ServerName::IpAddress(address.ip().into());
     let secured = TlsConnector::from(config).connect(name, stream).await;
-    exchange(secured.map_err(|error| format!("TLS handshake with {address} failed: {error}"))?, target).await
+    exchange(
+        secured.map_err(|error| format!("TLS handshake with {address} failed: {error}"))?,
+        target,
+    )
+    .await
 }
 
 async fn exchange(

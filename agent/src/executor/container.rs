@@ -176,7 +176,8 @@ fn init_key(container: &Container) -> Result<ProcessKey, ExecutorError> {
 /// A pipe whose read end never blocks. Its write end belongs to the container's user, because
 /// programs open it again through `/dev/stdout`.
 fn log_pipe(identity: &Identity) -> Result<(OwnedFd, OwnedFd), ExecutorError> {
-    let (read, write) = pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a log pipe"))?;
+    let (read, write) =
+        pipe2(OFlag::O_CLOEXEC).map_err(process_step("failed to create a log pipe"))?;
     set_nonblocking(&read)?;
     nix::unistd::fchown(write.as_raw_fd(), Some(identity.uid.into()), Some(identity.gid.into()))
         .map_err(process_step("failed to change the owner of a log pipe"))?;

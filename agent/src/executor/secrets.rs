@@ -114,7 +114,10 @@ fn mount_tmpfs(dir: &Path, bytes: usize) -> Result<(), ExecutorError> {
     // Kernels before 6.4 cannot keep a tmpfs out of swap.
     with(&format!("{options},noswap"))
         .or_else(|error| if error == nix::Error::EINVAL { with(&options) } else { Err(error) })
-        .map_err(|source| ExecutorError::Process { step: "failed to mount a tmpfs for secrets", source })
+        .map_err(|source| ExecutorError::Process {
+            step: "failed to mount a tmpfs for secrets",
+            source,
+        })
 }
 
 fn write(path: &Path, content: &Secret, owner: Option<&Identity>) -> Result<(), ExecutorError> {

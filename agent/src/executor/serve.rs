@@ -271,7 +271,9 @@ impl<'a> Service<'a> {
             stream.drain(usize::MAX);
         }
         let failure = match (self.failure, self.running, &self.stop) {
-            (None, false, None) => Some("the container's init process exited before it was started".to_string()),
+            (None, false, None) => {
+                Some("the container's init process exited before it was started".to_string())
+            }
             (failure, ..) => failure,
         };
         let record = ExitRecord {

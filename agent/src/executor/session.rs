@@ -52,7 +52,8 @@ pub fn begin() -> Result<SignalFd, ExecutorError> {
     for ignored in IGNORED {
         // SAFETY: ignoring installs no handler; this process has one thread.
         #[allow(unsafe_code)]
-        unsafe { signal(ignored, SigHandler::SigIgn) }.map_err(step("failed to ignore a signal"))?;
+        unsafe { signal(ignored, SigHandler::SigIgn) }
+            .map_err(step("failed to ignore a signal"))?;
     }
     let mut reported = SigSet::empty();
     reported.add(Signal::SIGCHLD);

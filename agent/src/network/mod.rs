@@ -409,8 +409,12 @@ impl Network {
 /// Flushes conntrack entries, so that clients notice immediately that a container is gone.
 async fn end_flows(address: Ipv4Addr) {
     match tokio::task::spawn_blocking(move || bramble_net::forget_flows(address)).await {
-        Ok(Ok(count)) => tracing::debug!(%address, count, "flushed conntrack entries for container"),
-        Ok(Err(error)) => tracing::debug!(%address, %error, "failed to flush conntrack entries for container"),
+        Ok(Ok(count)) => {
+            tracing::debug!(%address, count, "flushed conntrack entries for container")
+        }
+        Ok(Err(error)) => {
+            tracing::debug!(%address, %error, "failed to flush conntrack entries for container")
+        }
         Err(error) => tracing::error!(%error, "failed to flush conntrack entries for container"),
     }
 }

@@ -141,7 +141,9 @@ impl<C: Container> Pod<C> {
         let culprit = self.ends.borrow().culprit;
         if let Some(at) = culprit {
             let name = &self.members[at].name;
-            return Err(TaskEnd::failed(format!("container {name} exited before all containers had started")));
+            return Err(TaskEnd::failed(format!(
+                "container {name} exited before all containers had started"
+            )));
         }
         for member in &self.members {
             let Some(container) = &member.container else { continue };

@@ -168,10 +168,7 @@ async fn a_restart_adopts_reports_and_discards() {
     let ended = agent.until_state("ended", TaskState::Failed).await;
     assert_eq!(ended.message, "Command exited with status 1");
     assert_eq!(agent.until_state("died", TaskState::Failed).await.message, "executor died");
-    assert_eq!(
-        agent.until_state("vanished", TaskState::Killed).await.message,
-        "the node rebooted"
-    );
+    assert_eq!(agent.until_state("vanished", TaskState::Killed).await.message, "the node rebooted");
     assert_eq!(agent.handle.roster.seen(&TaskId::new("lives")), Some(Seen::Running));
     agent.until_logged("clean stranger").await;
     let log = machine.log();
@@ -180,7 +177,10 @@ async fn a_restart_adopts_reports_and_discards() {
     let done: Vec<&String> = log.iter().filter(|line| line.ends_with("lives")).collect();
     assert_eq!(done, ["resize(1048576) lives"], "{log:?}");
     assert!(log.contains(&"stop(0) stranger".to_string()));
-    assert!(agent.waiting().iter().all(|s| s.task_id.as_str() != "lives"), "nothing new is reported");
+    assert!(
+        agent.waiting().iter().all(|s| s.task_id.as_str() != "lives"),
+        "nothing new is reported"
+    );
     // The adopted task is still watched.
     machine.exit("lives", Ending::Exited(exited(0, false)));
     agent.until_state("lives", TaskState::Finished).await;

@@ -59,9 +59,7 @@ pub enum ConfigError {
     Privileged,
     #[error("the app has no command. Set cmd or args, or use an image with a default command")]
     NoCommand,
-    #[error(
-        "{path} is under {root}, which command tasks can read. Choose another data directory"
-    )]
+    #[error("{path} is under {root}, which command tasks can read. Choose another data directory")]
     DataDirVisible { path: String, root: String },
     #[error("environment variable {0:?} has an invalid name or value")]
     Environment(String),

@@ -57,7 +57,8 @@ pub async fn executor(
         Ok(Ok(Greeting::Alive(handle))) => Ok(handle),
         Ok(Ok(Greeting::Failed(reason))) => Err(RuntimeError::NotCreated(reason)),
         Ok(Ok(Greeting::Ended(record))) => {
-            let reason = record.failure.unwrap_or_else(|| "the container exited immediately".to_string());
+            let reason =
+                record.failure.unwrap_or_else(|| "the container exited immediately".to_string());
             Err(RuntimeError::NotCreated(reason))
         }
         // An executor that fails early leaves only its exit record.

@@ -89,7 +89,9 @@ impl System {
     async fn take(&self, file: impl AsyncRead) -> Result<(), String> {
         tokio::fs::create_dir_all(&self.dir).await.map_err(|error| error.to_string())?;
         let path = Passing(self.dir.join(UPDATE_FILE));
-        receive(file, &path.0).await.map_err(|error| format!("failed to receive the update: {error}"))?;
+        receive(file, &path.0)
+            .await
+            .map_err(|error| format!("failed to receive the update: {error}"))?;
         let request = Request::Stage { path: path.0.display().to_string() };
         match self.tell(&request, WRITE_MAX).await {
             Ok(Reply::Refused(reason)) => Err(reason),

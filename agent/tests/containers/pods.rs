@@ -85,7 +85,9 @@ fn a_network_that_is_gone(ground: Ground) -> Outcome {
     let refused = |key| {
         let launch = networked(&ground, "second", "true", Some(key))?;
         match ground.block(ground.runtime.create(launch))? {
-            Err(RuntimeError::NotCreated(reason)) => expect(reason.contains("the process has exited"), reason),
+            Err(RuntimeError::NotCreated(reason)) => {
+                expect(reason.contains("the process has exited"), reason)
+            }
             other => Err(format!("{other:?}")),
         }
     };

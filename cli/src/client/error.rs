@@ -48,8 +48,10 @@ pub enum ClientError {
         #[source]
         source: std::io::Error,
     },
-    #[error("{target} rejected the token in {variable}. Create a token with `bramble user token \
-         NAME`")]
+    #[error(
+        "{target} rejected the token in {variable}. Create a token with `bramble user token \
+         NAME`"
+    )]
     TokenRefused { target: String, variable: &'static str },
     #[error("your session on {target} has expired. Log in again with `bramble login {target}`")]
     LoginOver { target: String },

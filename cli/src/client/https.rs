@@ -73,7 +73,8 @@ pub fn is_fingerprint(certificate: &[u8], wanted: &str) -> bool {
 pub async fn authority_of(stream: TcpStream) -> io::Result<CertificateDer<'static>> {
     let stream = connect(stream, Arc::new(AnyCertificate(default_provider().into()))).await?;
     let last = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
-    last.map(|last| last.clone().into_owned()).ok_or_else(|| other("the node presented no CA certificate"))
+    last.map(|last| last.clone().into_owned())
+        .ok_or_else(|| other("the node presented no CA certificate"))
 }
 
 async fn connect(

@@ -36,8 +36,9 @@ impl Logins {
     pub fn read() -> Result<Logins> {
         let Some(path) = path() else { return Ok(Logins::default()) };
         match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .with_context(|| format!("failed to parse {}; delete it and log in again", path.display())),
+            Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| {
+                format!("failed to parse {}; delete it and log in again", path.display())
+            }),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Logins::default()),
             Err(error) => Err(error).with_context(|| format!("failed to read {}", path.display())),
         }
@@ -48,8 +49,7 @@ impl Logins {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self) -> Result<()> {
-        let path =
-            path().ok_or_else(|| anyhow!("cannot save the login: HOME is not set"))?;
+        let path = path().ok_or_else(|| anyhow!("cannot save the login: HOME is not set"))?;
         write(&path, &serde_json::to_vec_pretty(self)?)
             .with_context(|| format!("failed to write {}", path.display()))
     }

@@ -26,7 +26,11 @@ pub(super) fn describe(field: &FieldError) -> String {
     // The API adds an explanation to most codes.
     let is_explained = !field.errors.iter().all(|error| is_code(error));
     let errors = field.errors.iter().filter(|error| !(is_explained && is_code(error)));
-    format!("{}: {}", field.path, errors.map(|error| sentence(error)).collect::<Vec<_>>().join("; "))
+    format!(
+        "{}: {}",
+        field.path,
+        errors.map(|error| sentence(error)).collect::<Vec<_>>().join("; ")
+    )
 }
 
 fn sentence(error: &str) -> &str {

@@ -32,7 +32,8 @@ pub async fn run(as_json: bool) -> Result<u8> {
         | CloneFlags::CLONE_NEWCGROUP;
     unshare(namespaces).context("cannot create namespaces; run this command as root")?;
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).context("failed to isolate mounts")?;
+    mount(None::<&str>, "/", None::<&str>, private, None::<&str>)
+        .context("failed to isolate mounts")?;
     mount_new("tmpfs", SCRATCH, "")?;
     for directory in ["lower", "upper", "work"] {
         fs::create_dir(format!("{SCRATCH}/{directory}"))?;

@@ -110,7 +110,8 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             None => Ok((joining::keys(&config, role, &finder, &mut signals).await?, None)),
         }
     };
-    const WAITS: &str = "this node is waiting to join or bootstrap a cluster; see its log for details";
+    const WAITS: &str =
+        "this node is waiting to join or bootstrap a cluster; see its log for details";
     let (keys, standing) = api::while_waiting(&listeners, WAITS, admission).await?;
     if config.default_name
         && let Some(given) = joining::given_name(&config.data_dir)
@@ -339,7 +340,8 @@ fn artifacts(config: &NodeConfig) -> Result<Option<Arc<Artifacts>>> {
         return Ok(None);
     }
     let dir = config.data_dir.join("artifacts");
-    let store = Artifacts::open(&dir).with_context(|| format!("failed to open {}", dir.display()))?;
+    let store =
+        Artifacts::open(&dir).with_context(|| format!("failed to open {}", dir.display()))?;
     Ok(Some(Arc::new(store)))
 }
 

@@ -47,8 +47,8 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
         }
         (None, Some(identity)) => {
             let backup = AutomaticBackups::of(data_dir, &identity.key).newest();
-            let backup =
-                backup.context("this master has no intact automatic backup. Specify a backup FILE")?;
+            let backup = backup
+                .context("this master has no intact automatic backup. Specify a backup FILE")?;
             confirm(asked.yes, &backup.cluster_id, backup.made_at)?;
             backup
         }
@@ -130,7 +130,10 @@ fn how_to_start(ran: bool, data_dir: &Path) -> String {
 pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8> {
     let data_dir = &config.data_dir;
     let identity = Identity::load(&identity_dir(data_dir))?.with_context(|| {
-        format!("{} does not belong to a cluster node. Pass the --data-dir of a master", data_dir.display())
+        format!(
+            "{} does not belong to a cluster node. Pass the --data-dir of a master",
+            data_dir.display()
+        )
     })?;
     let log = ConsensusConfig::of_node(data_dir, identity.key.node_id());
     if !log.dir.exists() {
@@ -229,7 +232,8 @@ fn named(removed: &[(NodeId, String)]) -> serde_json::Value {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    let file = std::fs::File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
+    let file =
+        std::fs::File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
     let mut bytes = Vec::new();
     let limit = BACKUP_BYTES_MAX + 1;
     file.take(limit)

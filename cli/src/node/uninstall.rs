@@ -99,13 +99,15 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error).with_context(|| format!("failed to resolve {shown}")),
     };
-    let mut entries = std::fs::read_dir(&real).with_context(|| format!("failed to list {shown}"))?;
+    let mut entries =
+        std::fs::read_dir(&real).with_context(|| format!("failed to list {shown}"))?;
     let empty = entries.next().is_none();
     let ours = marks.iter().any(|mark| real.join(mark).exists());
     if NEVER.iter().any(|never| real == Path::new(never)) || !(empty || ours) {
         bail!("{shown} is not a bramble directory; nothing was removed");
     }
-    let mounts = std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
+    let mounts =
+        std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
     // Mounts of running tasks are in their own namespaces and not in this list.
     match mounted_below(&mounts, &real) {
         Some(mount) => bail!(
@@ -149,7 +151,9 @@ async fn agreed(config: &NodeConfig, asked: Uninstall) -> Result<bool> {
         bail!("{}Rerun with --yes to confirm.", question.replace('\n', " "));
     }
     let mut out = stderr();
-    write!(out, "{question}Continue? (yes/no) ").and_then(|()| out.flush()).context("failed to write the prompt")?;
+    write!(out, "{question}Continue? (yes/no) ")
+        .and_then(|()| out.flush())
+        .context("failed to write the prompt")?;
     let typed = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         stdin().lock().read_line(&mut line).map(|_| line)
@@ -246,7 +250,9 @@ fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     }
     systemctl(&["daemon-reload"])?;
     if systemctl(&["cat", UNIT])? {
-        report.kept.push(format!("{UNIT} (installed by a package; remove it with `apt purge bramble`)"));
+        report
+            .kept
+            .push(format!("{UNIT} (installed by a package; remove it with `apt purge bramble`)"));
     }
     Ok(())
 }

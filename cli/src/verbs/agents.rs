@@ -113,7 +113,8 @@ async fn devices(client: &Client, common: &Common, agent: Option<String>) -> Res
         print_json(&answer)?;
         return Ok(0);
     }
-    let agents: Vec<AgentView> = serde_json::from_value(answer).context("failed to parse the response")?;
+    let agents: Vec<AgentView> =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     let mut table = Table::new(&["AGENT", "DEVICE", "ALIASES", "TASKS"]);
     for (agent, device) in agents.iter().flat_map(|a| a.devices.iter().map(move |d| (a, d))) {
         let (first, also) =
@@ -130,7 +131,8 @@ fn show(common: &Common, answer: Value) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let agents: Vec<AgentView> = serde_json::from_value(answer).context("failed to parse the response")?;
+    let agents: Vec<AgentView> =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     print(&told(&agents))?;
     Ok(0)
 }

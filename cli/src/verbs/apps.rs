@@ -193,8 +193,10 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
             match removed {
                 Some(code) => code,
                 None if client.get(&group_path).await.is_ok() => {
-                    bail!("{app} is a group. Use `bramble rm --group {app}` to remove it and \
-                         everything in it")
+                    bail!(
+                        "{app} is a group. Use `bramble rm --group {app}` to remove it and \
+                         everything in it"
+                    )
                 }
                 None => return Err(error.into()),
             }

@@ -47,7 +47,8 @@ pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u
     }
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let body = Limited::new(answer.into_body(), limit).collect().await;
-    let plain = body.map_err(|error| anyhow::anyhow!("failed to download the backup: {error}"))?.to_bytes();
+    let plain =
+        body.map_err(|error| anyhow::anyhow!("failed to download the backup: {error}"))?.to_bytes();
     let bytes = match &passphrase {
         Some(passphrase) => seal(&plain, passphrase)?,
         None => plain.to_vec(),

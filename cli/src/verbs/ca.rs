@@ -18,16 +18,16 @@ pub struct CaArgs {
 }
 
 pub async fn run(client: &Client, common: &Common, args: CaArgs) -> Result<u8> {
-    let answer: Value = client
-        .get("/v1/bramble/https-authority")
-        .await
-        .context("the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
-             the cluster has a user")?;
+    let answer: Value = client.get("/v1/bramble/https-authority").await.context(
+        "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
+             the cluster has a user",
+    )?;
     if common.json {
         print_json(&answer)?;
         return Ok(0);
     }
-    let authority: HttpsAuthority = serde_json::from_value(answer).context("failed to parse the response")?;
+    let authority: HttpsAuthority =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     match args.fingerprint {
         true => print(&format!("{}\n", fingerprint(&certificate_der(&authority.certificate)?)))?,
         false => print(&authority.certificate)?,

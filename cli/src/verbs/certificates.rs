@@ -14,7 +14,8 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let answer: HostCertificates = serde_json::from_value(answer).context("failed to parse the response")?;
+    let answer: HostCertificates =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     if answer.certificates.is_empty() {
         print("No app has a hostname. Set one with the HAPROXY_0_VHOST label.\n")?;
         return Ok(0);

@@ -4,15 +4,15 @@ use super::definition::{self, Definition};
 use super::project::ProjectArgs;
 use super::{Common, app_path, job_files, list, number, pods, rollouts, text, why};
 use crate::client::{Client, ClientError};
+use crate::output::escape_line;
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
+use bramble_protocol::native::DeploymentView;
 use bramble_protocol::native::{ObstacleView, UndoView, Why};
 use bramble_protocol::rest::parse::Kind;
 use bramble_protocol::timestamp;
 use clap::Args;
 use http::{Method, StatusCode};
-use crate::output::escape_line;
-use bramble_protocol::native::DeploymentView;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -219,7 +219,9 @@ async fn until_done(
 
 /// One line about the deployment's step and its unfinished apps, such as their image pulls.
 async fn progress(client: &Client, apps: &[&str], deployment: Option<&DeploymentView>) -> String {
-    let mut parts = Vec::from_iter(deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)));
+    let mut parts = Vec::from_iter(
+        deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)),
+    );
     for app in apps {
         let response = why::ask(client, app).await.unwrap_or_default();
         let Ok(why) = serde_json::from_value::<Why>(response) else { continue };
@@ -295,7 +297,8 @@ pub(super) async fn refused(client: &Client, apps: &[&str]) -> Result<Vec<String
             // The app was removed meanwhile, so nothing waits.
             Err(_) => continue,
         };
-        let why: Why = serde_json::from_value(answer).context("failed to parse the scheduling status")?;
+        let why: Why =
+            serde_json::from_value(answer).context("failed to parse the scheduling status")?;
         let outlook = &why.outlook;
         if why.waiting == 0 || outlook.unplaced == 0 {
             continue;

@@ -32,7 +32,8 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
             (Vec::new(), vec![AttentionView::no_quorum(&message)])
         }
         answer => {
-            let status: Status = serde_json::from_value(answer?).context("failed to parse the status")?;
+            let status: Status =
+                serde_json::from_value(answer?).context("failed to parse the status")?;
             // Only the leader knows which nodes are connected.
             (if status.elected { status.agents } else { Vec::new() }, status.attention)
         }
@@ -85,11 +86,12 @@ fn examine(agent: &AgentView) -> Vec<Finding> {
     let found = match (&agent.hardware, agent.connected) {
         (Some(hardware), _) => of_hardware(hardware),
         (None, true) => Vec::new(),
-        (None, false) => vec![("node is unreachable".into(), "check its power and network connection")],
+        (None, false) => {
+            vec![("node is unreachable".into(), "check its power and network connection")]
+        }
     };
     let ports = agent.occupied_ports.iter().map(|port| {
-        let what =
-            format!("service port {port} is in use by another process or task");
+        let what = format!("service port {port} is in use by another process or task");
         (what, "choose another service port for the app, or connect through other nodes")
     });
     let alerts = agent.hardware.iter().flat_map(|hardware| &hardware.alerts);

@@ -173,10 +173,7 @@ mod tests {
         let one = view("draining", &[("t1", true, "stops")]);
         assert_eq!(progress(&one), "pi-1: 1 task left\n");
         assert_eq!(told(&view("drained", &[])), "pi-1 is drained, 0 tasks left\n");
-        assert_eq!(
-            told(&view("open", &[("t1", true, "x")])),
-            "pi-1 is schedulable\n"
-        );
+        assert_eq!(told(&view("open", &[("t1", true, "x")])), "pi-1 is schedulable\n");
         assert_eq!(progress(&view("open", &[])), "pi-1 was undrained\n");
     }
 }

@@ -94,7 +94,8 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
 /// Send what the user types, and the terminal's size when that changes.
 async fn send_input(mut up: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
     let mut stdin = tokio::io::stdin();
-    let mut resized = signal(SignalKind::window_change()).context("failed to install the SIGWINCH handler")?;
+    let mut resized =
+        signal(SignalKind::window_change()).context("failed to install the SIGWINCH handler")?;
     let mut buffer = vec![0; INPUT_BYTES];
     let mut open = true;
     loop {

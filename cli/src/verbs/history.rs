@@ -22,7 +22,8 @@ pub async fn run(client: &Client, common: &Common, args: HistoryArgs) -> Result<
         print_json(&answer)?;
         return Ok(0);
     }
-    let history: AppHistory = serde_json::from_value(answer).context("failed to parse the response")?;
+    let history: AppHistory =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     let mut table = Table::new(&["TIME", "USER", "SOURCE", "CHANGE"]);
     for change in history.changes {
         let what = match change.differs.is_empty() {

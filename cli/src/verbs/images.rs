@@ -213,7 +213,8 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let images: Vec<ImageView> = serde_json::from_value(answer).context("failed to parse the image list")?;
+    let images: Vec<ImageView> =
+        serde_json::from_value(answer).context("failed to parse the image list")?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut table = Table::new(&["IMAGE", "DIGEST", "PLATFORM", "SIZE", "AGE", "AGENTS"]);
     for image in images {

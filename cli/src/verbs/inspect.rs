@@ -46,5 +46,6 @@ pub async fn run(client: &Client, InspectArgs { name }: InspectArgs) -> Result<u
 }
 
 fn is_no_match(status: StatusCode) -> bool {
-    [StatusCode::NOT_FOUND, StatusCode::BAD_REQUEST, StatusCode::UNPROCESSABLE_ENTITY].contains(&status)
+    [StatusCode::NOT_FOUND, StatusCode::BAD_REQUEST, StatusCode::UNPROCESSABLE_ENTITY]
+        .contains(&status)
 }

@@ -117,7 +117,8 @@ fn quoted(words: &[String]) -> Result<String> {
 }
 
 async fn all(client: &Client) -> Result<Vec<JobSummary>> {
-    serde_json::from_value(client.get("/v1/bramble/jobs").await?).context("failed to parse the response")
+    serde_json::from_value(client.get("/v1/bramble/jobs").await?)
+        .context("failed to parse the response")
 }
 
 fn starts(job: &JobSummary) -> String {
@@ -182,7 +183,9 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
                 serde_json::from_value(answer).context("failed to parse the response")?;
             if detach {
                 if !common.json {
-                    print(&format!("started {job}. Follow its output with `bramble job logs {job} -f`\n"))?;
+                    print(&format!(
+                        "started {job}. Follow its output with `bramble job logs {job} -f`\n"
+                    ))?;
                 }
                 return Ok(0);
             }
@@ -255,7 +258,8 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
         print_json(&serde_json::to_value(&details)?)?;
         return Ok(0);
     }
-    let head = ["RUN", "DUE", "TRIGGER", "STATE", "DURATION", "ATTEMPTS", "EXIT", "NODE", "MESSAGE"];
+    let head =
+        ["RUN", "DUE", "TRIGGER", "STATE", "DURATION", "ATTEMPTS", "EXIT", "NODE", "MESSAGE"];
     let mut table = Table::new(&head);
     let skipped =
         details.skips.into_iter().filter(|due| "skipped".contains(&word) || due.contains(&word));
@@ -353,7 +357,9 @@ async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String
     };
     match (found.and_then(|run| run.task), run) {
         (Some(task), _) => Ok(task),
-        (None, None) if waits.is_empty() => bail!("{job} has not run yet. Start it with `bramble job run {job}`"),
+        (None, None) if waits.is_empty() => {
+            bail!("{job} has not run yet. Start it with `bramble job run {job}`")
+        }
         (None, None) => bail!("{job} has no output yet: {waits}"),
         (None, Some(run)) => {
             bail!("{job} has no output for run {run}. See `bramble job history {job}`")

@@ -131,8 +131,10 @@ pub async fn logout(common: &Common, args: LogoutArgs) -> Result<u8> {
 
 fn confirm(address: &str, shown: &str) -> Result<()> {
     if !stdin().is_terminal() {
-        bail!("--fingerprint is required without a terminal. Run `bramble ca --fingerprint` \
-             on a node to get it");
+        bail!(
+            "--fingerprint is required without a terminal. Run `bramble ca --fingerprint` \
+             on a node to get it"
+        );
     }
     let question = format!(
         "The CA of {address} has the fingerprint\n  {shown}\nDoes it match the output of \
@@ -146,7 +148,9 @@ fn confirm(address: &str, shown: &str) -> Result<()> {
 
 fn ask(question: &str) -> Result<String> {
     let mut prompt = stderr();
-    write!(prompt, "{question}").and_then(|()| prompt.flush()).context("failed to write the prompt")?;
+    write!(prompt, "{question}")
+        .and_then(|()| prompt.flush())
+        .context("failed to write the prompt")?;
     let mut line = String::new();
     stdin().lock().read_line(&mut line).context("failed to read input")?;
     Ok(line.trim().to_string())

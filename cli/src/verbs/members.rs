@@ -42,7 +42,8 @@ pub async fn masters(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let masters: Vec<MasterView> = serde_json::from_value(answer).context("failed to parse the master list")?;
+    let masters: Vec<MasterView> =
+        serde_json::from_value(answer).context("failed to parse the master list")?;
     print(&told(&masters))?;
     Ok(0)
 }
@@ -97,7 +98,8 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
         print_json(&answer)?;
         return Ok(0);
     }
-    let removed: RemovedNode = serde_json::from_value(answer).context("failed to parse the response")?;
+    let removed: RemovedNode =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     print(&said(&removed))?;
     Ok(0)
 }
@@ -123,8 +125,10 @@ fn said(removed: &RemovedNode) -> String {
 /// Prompts for confirmation. Fails without a terminal.
 fn agreed(node: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
-        bail!("removing {node} stops its tasks and abandons its volumes. Rerun with --yes to \
-             confirm");
+        bail!(
+            "removing {node} stops its tasks and abandons its volumes. Rerun with --yes to \
+             confirm"
+        );
     }
     let mut out = std::io::stdout();
     write!(out, "Remove {node}, stop its tasks and abandon its volumes? [y/N] ")?;

@@ -40,7 +40,8 @@ pub(super) async fn translate(
         None => translate::project_name(content, variable).context("translation failed")?,
         named => named,
     };
-    let into = |group: &str| translate::compose(content, group, variable).context("translation failed");
+    let into =
+        |group: &str| translate::compose(content, group, variable).context("translation failed");
     // A file in the root directory has always been deployed under its own name.
     let directory = Some(directory).filter(|name| !name.is_empty()).or(named.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));

@@ -153,6 +153,9 @@ mod tests {
             ["/g/a: canary awaiting promotion, 1/1 new and 8/9 old instances ready. Run \
                  `bramble promote g/a` to continue or `bramble withdraw g/a` to roll back"]
         );
-        assert!(told(&view("d", "/a", "green-waiting"))[0].contains("blue/green deployment awaiting promotion"));
+        assert!(
+            told(&view("d", "/a", "green-waiting"))[0]
+                .contains("blue/green deployment awaiting promotion")
+        );
     }
 }

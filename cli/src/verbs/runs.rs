@@ -50,7 +50,8 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     loop {
         // The run goes on while a leader is elected.
         let answer = again(|| client.get(&path)).await?;
-        let details: JobDetails = serde_json::from_value(answer).context("failed to parse the response")?;
+        let details: JobDetails =
+            serde_json::from_value(answer).context("failed to parse the response")?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
             note!("the run no longer exists");
             return Ok(EXIT_NO_RUN);

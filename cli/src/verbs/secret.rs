@@ -140,8 +140,10 @@ async fn remove(client: &Client, common: &Common, args: &RemoveArgs) -> Result<u
         print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {
             let apps = view.apps.join(", ");
-            print(&format!("running tasks of {apps} keep their value; new tasks wait until the secret \
-                 exists again\n"))?;
+            print(&format!(
+                "running tasks of {apps} keep their value; new tasks wait until the secret \
+                 exists again\n"
+            ))?;
         }
         if !view.jobs.is_empty() {
             print(&format!(

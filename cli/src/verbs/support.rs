@@ -68,8 +68,8 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
     // Fail early if the node is unreachable, instead of writing an empty bundle.
     client.get("/v1/bramble/node").await?;
-    let file =
-        std::fs::File::create(&path).with_context(|| format!("failed to write {}", path.display()))?;
+    let file = std::fs::File::create(&path)
+        .with_context(|| format!("failed to write {}", path.display()))?;
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
     let mut add = |name: &str, content: &[u8]| {
         let mut header = Header::new_gnu();
@@ -110,7 +110,10 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
             add(name, without_url_paths(&String::from_utf8_lossy(&output.stdout)).as_bytes())?;
         }
     }
-    archive.into_inner()?.finish().with_context(|| format!("failed to write {}", path.display()))?;
+    archive
+        .into_inner()?
+        .finish()
+        .with_context(|| format!("failed to write {}", path.display()))?;
     if !common.json {
         print(&format!(
             "wrote {}. It excludes app commands, environment variables and labels. It \

@@ -19,7 +19,8 @@ impl RawTerminal {
         let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
         let mut raw = before.clone();
         termios::cfmakeraw(&mut raw);
-        termios::tcsetattr(stdin(), SetArg::TCSANOW, &raw).context("failed to set the terminal to raw mode")?;
+        termios::tcsetattr(stdin(), SetArg::TCSANOW, &raw)
+            .context("failed to set the terminal to raw mode")?;
         Ok(Some(Self { before }))
     }
 }
@@ -59,7 +60,9 @@ impl Drop for Silence {
 pub async fn ask_hidden(question: &str) -> Result<String> {
     let _silent = Silence::begin()?;
     let mut prompt = stderr();
-    write!(prompt, "{question}").and_then(|()| prompt.flush()).context("failed to write the prompt")?;
+    write!(prompt, "{question}")
+        .and_then(|()| prompt.flush())
+        .context("failed to write the prompt")?;
     let typed = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         stdin().lock().read_line(&mut line).map(|_| line)

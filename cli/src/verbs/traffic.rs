@@ -41,7 +41,12 @@ pub async fn run(common: &Common, args: TrafficArgs) -> Result<u8> {
 
 async fn ask(common: &Common) -> Result<Traffic> {
     let socket = common.run_dir().join(GATEWAY_SOCKET);
-    let hint = || format!("failed to query the gateway at {} (is a node running on this host?)", socket.display());
+    let hint = || {
+        format!(
+            "failed to query the gateway at {} (is a node running on this host?)",
+            socket.display()
+        )
+    };
     let mut stream = UnixStream::connect(&socket).await.with_context(hint)?;
     write_frame(&mut stream, &ToGateway::Traffic).await.with_context(hint)?;
     match read_frame(&mut stream).await.with_context(hint)? {

@@ -129,7 +129,8 @@ fn path(name: &str) -> String {
 }
 
 async fn whoami(client: &Client) -> Result<WhoAmI> {
-    serde_json::from_value(client.get("/v1/bramble/whoami").await?).context("failed to parse the response")
+    serde_json::from_value(client.get("/v1/bramble/whoami").await?)
+        .context("failed to parse the response")
 }
 
 /// Users manage their own tokens without the admin role.

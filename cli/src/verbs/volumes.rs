@@ -49,7 +49,8 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("failed to parse the volume list")?;
+    let volumes: Vec<VolumeView> =
+        serde_json::from_value(answer).context("failed to parse the volume list")?;
     print(&table(volumes))?;
     Ok(0)
 }
@@ -98,7 +99,8 @@ fn words(volume: &VolumeView) -> String {
 /// A message about the volumes that an app leaves behind; empty if it has none.
 pub(super) async fn left_by(client: &Client, app: &str) -> Result<String> {
     let answer = client.get("/v1/bramble/volumes").await?;
-    let volumes: Vec<VolumeView> = serde_json::from_value(answer).context("failed to parse the volume list")?;
+    let volumes: Vec<VolumeView> =
+        serde_json::from_value(answer).context("failed to parse the volume list")?;
     let own = |volume: &&VolumeView| {
         let same = |of: &str| of.trim_matches('/') == app.trim_matches('/');
         volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(same)

@@ -111,9 +111,7 @@ fn lost_port(lost: &LostPortView) -> Vec<String> {
     });
     let hosts = (!lost.hosts.is_empty()).then(|| {
         let hosts = lost.hosts.join(", ");
-        format!(
-            "service port {port} is in use by another process or task on {hosts}"
-        )
+        format!("service port {port} is in use by another process or task on {hosts}")
     });
     app.chain(hosts).collect()
 }
@@ -123,8 +121,7 @@ fn ends(why: &Why) -> Vec<String> {
     let mut lines: Vec<String> = why.ends.iter().rev().flat_map(end).collect();
     for agent in &why.avoided {
         let (host, failures) = (&agent.host, agent.failures);
-        lines
-            .push(format!("failed {failures} times in a row on {host}; preferring other nodes"));
+        lines.push(format!("failed {failures} times in a row on {host}; preferring other nodes"));
     }
     // A task that never ran has no output.
     if let Some(end) = why.ends.iter().rev().find(|end| end.ran_seconds.is_some()) {

@@ -32,7 +32,12 @@ const MAX: u32 = 10_000;
 
 const TARGETS: [(&str, Measure, &str, &str); 5] = [
     (LABEL_AUTOSCALE_RPS, Measure::Rate, "", "requests per second per instance, such as 50"),
-    (LABEL_AUTOSCALE_CONCURRENCY, Measure::Concurrency, "", "a number of concurrent requests, such as 10"),
+    (
+        LABEL_AUTOSCALE_CONCURRENCY,
+        Measure::Concurrency,
+        "",
+        "a number of concurrent requests, such as 10",
+    ),
     (LABEL_AUTOSCALE_LATENCY, Measure::Latency, "ms", "milliseconds, like 200ms"),
     (LABEL_AUTOSCALE_CPU, Measure::Cpu, "%", "a percentage of cpus from 1% to 100%, such as 70%"),
     (LABEL_AUTOSCALE_MEM, Measure::Memory, "%", "a percentage of mem from 1% to 100%, such as 80%"),
@@ -94,7 +99,10 @@ pub fn policy(app: &App) -> (Option<Policy>, Vec<BadLabel>) {
             wrong(label, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
         }
         (None, None) if min.is_some() && idle_ms.is_none() => {
-            wrong(LABEL_AUTOSCALE_MIN, &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"));
+            wrong(
+                LABEL_AUTOSCALE_MIN,
+                &format!("requires {LABEL_AUTOSCALE_MAX} (the maximum instance count)"),
+            );
         }
         (Some(_), None) if idle_ms.is_none() => {
             let all = labels.chain([LABEL_AUTOSCALE_IDLE]).collect::<Vec<_>>().join(", ");

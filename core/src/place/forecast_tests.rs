@@ -131,7 +131,10 @@ fn constraints_count_what_already_runs() {
     let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &wanted);
     assert_eq!((landed(&found), found.unplaced), (vec![("b", 1)], 1));
     for (_, reasons) in &found.in_the_way {
-        assert_eq!(reasons[0].smallest_change(), "change or remove the constraint [hostname UNIQUE]");
+        assert_eq!(
+            reasons[0].smallest_change(),
+            "change or remove the constraint [hostname UNIQUE]"
+        );
     }
 }
 

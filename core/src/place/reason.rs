@@ -110,9 +110,15 @@ impl Reason {
     pub fn describe(&self) -> String {
         match self {
             Reason::UnfulfilledRole { accepted, roles } => {
-                format!("role mismatch: the app accepts {}, the agent offers {}", list(accepted), list(roles))
+                format!(
+                    "role mismatch: the app accepts {}, the agent offers {}",
+                    list(accepted),
+                    list(roles)
+                )
             }
-            Reason::UnfulfilledConstraint { rule } => format!("constraint [{rule}] is not satisfied"),
+            Reason::UnfulfilledConstraint { rule } => {
+                format!("constraint [{rule}] is not satisfied")
+            }
             Reason::Forbidden { permission, .. } => {
                 format!("{} are not allowed on this node", permission.describe())
             }
@@ -120,9 +126,7 @@ impl Reason {
             Reason::NoCorrespondingReservationFound { host } => {
                 format!("the instance's volumes are on {host}")
             }
-            Reason::AgentMaintenance { .. } => {
-                "node is draining".to_string()
-            }
+            Reason::AgentMaintenance { .. } => "node is draining".to_string(),
             Reason::TaskLeaves => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
                 short("cpus", *need_milli, *free_milli, 1000, "")
@@ -149,8 +153,12 @@ impl Reason {
             Reason::DeviceMissing { id, taken: true } => {
                 format!("device {id} is in use by another task")
             }
-            Reason::KnowsNoJobs { .. } => "this version of bramble does not support jobs".to_string(),
-            Reason::DeclinedScarceResources => "the agent reserves its scarce resources".to_string(),
+            Reason::KnowsNoJobs { .. } => {
+                "this version of bramble does not support jobs".to_string()
+            }
+            Reason::DeclinedScarceResources => {
+                "the agent reserves its scarce resources".to_string()
+            }
         }
     }
 
@@ -173,8 +181,10 @@ impl Reason {
             }
             Reason::SecretMissing { name } => format!("bramble secret put {name}"),
             Reason::NoCorrespondingReservationFound { host } => {
-                format!("bring {host} back online, or discard the data: DELETE the tasks with \
-                     wipe=true")
+                format!(
+                    "bring {host} back online, or discard the data: DELETE the tasks with \
+                     wipe=true"
+                )
             }
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
             Reason::TaskLeaves => "wait for the migration to finish".to_string(),
@@ -301,10 +311,7 @@ mod tests {
                 "constraint [rack LIKE r1] is not satisfied",
             ),
             (Reason::SecretMissing { name: "a/b".into() }, "secret 'a/b' does not exist"),
-            (
-                Reason::AgentMaintenance { host: "n1".into() },
-                "node is draining",
-            ),
+            (Reason::AgentMaintenance { host: "n1".into() }, "node is draining"),
             (Reason::TaskLeaves, "a task of the app is migrating off this node"),
             (
                 Reason::DeviceMissing { id: "usb:10c4:ea60".into(), taken: false },

@@ -70,7 +70,10 @@ fn going_back_restores_only_what_the_deployment_changed() {
     let cmd = |id: &str| bench.stored(id).app.cmd.clone();
     assert_eq!((cmd("/a").as_deref(), cmd("/b").as_deref()), (Some("one"), Some("two")));
     assert_eq!(bench.instances("/b").len(), 3);
-    assert!(!bench.state.apps.contains_key(&AppId::new("/c")), "an app that the deployment created is removed");
+    assert!(
+        !bench.state.apps.contains_key(&AppId::new("/c")),
+        "an app that the deployment created is removed"
+    );
     // Rolling back a change of only the count is a plain scaling.
     let before: BTreeSet<InstanceId> = bench.instances("/a").iter().map(|i| i.id.clone()).collect();
     let scaled = bench.update(version("/a", 5, "one"));

@@ -324,7 +324,11 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
     }
     for instance in state.instances.values() {
         prop_assert!(state.app_of(instance).is_some(), "{} has no definition", instance.id);
-        prop_assert!(state.assigned_app(instance).is_some(), "{} has no assigned definition", instance.id);
+        prop_assert!(
+            state.assigned_app(instance).is_some(),
+            "{} has no assigned definition",
+            instance.id
+        );
         if let Some(task) = &instance.task {
             prop_assert!(!task.state.is_terminal());
             prop_assert_eq!(&task.id, &instance.id.task(instance.incarnation));
@@ -357,7 +361,11 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
             let deadline = rollout.deadline.is_some();
             prop_assert!(!deadline || rollout.rollback_after_ms.is_some());
             let at_it = deployment.current_actions().iter().any(|a| a.app_id == *app_id);
-            prop_assert!(at_it || !waiting.contains(&rollout.phase), "{} is not in the current step", app_id);
+            prop_assert!(
+                at_it || !waiting.contains(&rollout.phase),
+                "{} is not in the current step",
+                app_id
+            );
         }
         prop_assert!((deployment.current_step as usize) < deployment.plan.steps.len());
         for app_id in deployment.affected() {

@@ -287,7 +287,9 @@ fn build(args: BuildArgs) -> Result<()> {
         refresh: args.refresh,
     };
     let built = build::build(&order, &Progress::steps(build::STEPS))?;
-    let bytes = |path: &Path| path.metadata().map(|found| found.len()).context("failed to read the update file's size");
+    let bytes = |path: &Path| {
+        path.metadata().map(|found| found.len()).context("failed to read the update file's size")
+    };
     if args.json {
         let packages: serde_json::Map<_, _> = built
             .packages
@@ -385,16 +387,13 @@ fn list(args: ManifestArgs) -> Result<()> {
     let form = time::macros::format_description!("[year]-[month]-[day]");
     let date = match args.date {
         None => time::OffsetDateTime::now_utc().date(),
-        Some(text) => time::Date::parse(&text, &form)
-            .ok()
-            .with_context(|| format!("invalid --date {text:?}: expected a date such as 2026-11-28"))?,
+        Some(text) => time::Date::parse(&text, &form).ok().with_context(|| {
+            format!("invalid --date {text:?}: expected a date such as 2026-11-28")
+        })?,
     };
     let date = date.format(&form)?;
     if !args.url.contains("://") {
-        bail!(
-            "invalid --url {:?}: expected a URL such as https://example.org/images",
-            args.url
-        );
+        bail!("invalid --url {:?}: expected a URL such as https://example.org/images", args.url);
     }
     let (url, version) = (args.url.as_str(), args.release.as_str());
     let about = manifest::About { url, version, date: &date, pi_5: args.pi_5 };

@@ -163,8 +163,9 @@ impl Apt {
         self.with_lists(|apt| {
             let mut needed = apt.depends(&[meta.to_string()])?.into_iter();
             let image = needed.find(|name| name.starts_with("linux-image-"));
-            let image =
-                image.ok_or_else(|| DiskError::Refused(format!("{meta} does not depend on a kernel package")))?;
+            let image = image.ok_or_else(|| {
+                DiskError::Refused(format!("{meta} does not depend on a kernel package"))
+            })?;
             let version = image.trim_start_matches("linux-image").to_string();
             let mut packages = vec![image];
             packages.extend(apt.depends(&packages)?.into_iter().filter(|n| n.ends_with(&version)));
@@ -265,7 +266,8 @@ fn machine_sources(suite: Option<&str>) -> Result<String, DiskError> {
     let listed = run(&mut command)?;
     let listed = String::from_utf8_lossy(&listed);
     if let Some(suite) = suite {
-        let text = format!("this board needs a kernel from Debian {suite}. Build the image on Debian");
+        let text =
+            format!("this board needs a kernel from Debian {suite}. Build the image on Debian");
         return source_of_suite(&listed, suite).ok_or(DiskError::Refused(text));
     }
     let sources = sources_of(&listed);

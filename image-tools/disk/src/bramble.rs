@@ -39,10 +39,14 @@ pub fn program(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     if let Some(path) = given.filter(|path| !path.as_os_str().is_empty()) {
         if is_program(&path.to_path_buf()) {
             // Without a directory in front, the name would be searched in PATH.
-            let path = fs::canonicalize(path).doing(|| format!("failed to resolve {}", path.display()))?;
+            let path =
+                fs::canonicalize(path).doing(|| format!("failed to resolve {}", path.display()))?;
             return Ok(Some(path));
         }
-        let text = format!("{} is not an executable. Pass the bramble binary with --bramble", path.display());
+        let text = format!(
+            "{} is not an executable. Pass the bramble binary with --bramble",
+            path.display()
+        );
         return Err(DiskError::Refused(text));
     }
     let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.join(PROGRAM)));
@@ -85,8 +89,8 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
         }
     }
     let who = program.display();
-    let (status, said) =
-        answer(&mut command, &text).doing(|| format!("failed to validate the settings with {who}"))?;
+    let (status, said) = answer(&mut command, &text)
+        .doing(|| format!("failed to validate the settings with {who}"))?;
     if status.is_some_and(|status| status.success()) {
         return Ok(());
     }
@@ -94,10 +98,14 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
     let said = said.replace(&format!("{INPUT}: "), "").replace(&format!(" ({INPUT})"), "");
     Err(DiskError::Refused(match status {
         None => format!("{who} did not validate the settings within {} s", PATIENCE.as_secs()),
-        Some(status) if said.is_empty() => format!("{who} failed ({status}) while validating the settings"),
+        Some(status) if said.is_empty() => {
+            format!("{who} failed ({status}) while validating the settings")
+        }
         Some(_) => {
-            format!("invalid settings: {said} (validated by {who}; use --bramble to choose \
-                 another binary)")
+            format!(
+                "invalid settings: {said} (validated by {who}; use --bramble to choose \
+                 another binary)"
+            )
         }
     }))
 }
@@ -161,10 +169,7 @@ mod tests {
         let check = |settings: &Settings| check(Some(&program), settings);
         assert!(check(&with("90s")).is_ok());
         let said = check(&with("lots")).unwrap_err().to_string();
-        assert!(
-            said.starts_with("invalid settings: a is \"lots\": write a time"),
-            "{said}"
-        );
+        assert!(said.starts_with("invalid settings: a is \"lots\": write a time"), "{said}");
         // A setting that belongs to those on the card, and not to bramble.
         let gateway = Some("192.168.1.1".to_string());
         assert!(check(&Settings { gateway, ..with("90s") }).is_ok());

@@ -79,13 +79,19 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     check_output(&order.output)?;
     let update = order.output.with_extension("update");
     if update == order.output {
-        let text = format!("{} is reserved for the update file. Choose another output name", update.display());
+        let text = format!(
+            "{} is reserved for the update file. Choose another output name",
+            update.display()
+        );
         return Err(DiskError::Refused(text));
     }
     check_output(&update)?;
     for input in order.preload.iter().chain([&order.bramble, &order.init]) {
         if [&update, &order.output].contains(&input) {
-            let text = format!("{} is an input of this build. Choose another path with -o", input.display());
+            let text = format!(
+                "{} is an input of this build. Choose another path with -o",
+                input.display()
+            );
             return Err(DiskError::Refused(text));
         }
     }
@@ -148,9 +154,10 @@ fn check_programs(order: &Order) -> Result<(), DiskError> {
         let machine = Elf::new(&bytes).and_then(|elf| elf.machine());
         if machine != Ok(order.board.machine()) {
             let (board, cpu) = (order.board.name(), order.board.cpu());
-            let text =
-                format!("{shown} is not an executable for {board}. Pass {flag} a binary built \
-                     for {cpu}");
+            let text = format!(
+                "{shown} is not an executable for {board}. Pass {flag} a binary built \
+                     for {cpu}"
+            );
             return Err(DiskError::Refused(text));
         }
         if Elf::new(&bytes).and_then(|elf| elf.needed()).is_ok_and(|needed| !needed.is_empty()) {
@@ -253,7 +260,10 @@ fn slot_of(
     }
     let mut files = BTreeMap::new();
     for (name, content) in slot.files() {
-        files.insert(name.to_string(), digest_of(content).doing(|| format!("failed to read {name}"))?);
+        files.insert(
+            name.to_string(),
+            digest_of(content).doing(|| format!("failed to read {name}"))?,
+        );
     }
     let release = Release { version: version.clone(), board: board.name().into(), files };
     slot.add(layout::RELEASE_FILE, Content::Bytes(release.render().into_bytes()));

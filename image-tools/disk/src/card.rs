@@ -95,7 +95,9 @@ pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, D
             founding.done()?;
             told.push(format!("This card bootstraps cluster {cluster}."));
         }
-        Some(Part::Joins(other)) => told.push(format!("This card joins cluster {cluster}: {other}.")),
+        Some(Part::Joins(other)) => {
+            told.push(format!("This card joins cluster {cluster}: {other}."))
+        }
         None => {}
     }
     told.extend(lost.map(|lost| lost.to_string()));
@@ -107,7 +109,10 @@ pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, D
 /// Returns instructions for the user's next steps.
 fn next(node: &NodeConfig) -> String {
     let port = node.api_port();
-    let named = node.hostname.as_ref().map(|name| format!(", and it will be reachable at http://{name}.local:{port}"));
+    let named = node
+        .hostname
+        .as_ref()
+        .map(|name| format!(", and it will be reachable at http://{name}.local:{port}"));
     let mut text = format!(
         "Insert the card and power on the node. The node writes its address to {} on the \
          card's first partition{}.",

@@ -116,13 +116,17 @@ impl Keys {
     ) -> Result<Part, DiskError> {
         self.give_token(&mut changes.settings)?;
         if changes.settings.role.as_deref() == Some("agent") {
-            return Ok(Part::Joins("an agent cannot bootstrap a cluster, so a card with another role must".into()));
+            return Ok(Part::Joins(
+                "an agent cannot bootstrap a cluster, so a card with another role must".into(),
+            ));
         }
         let path = self.path("founding");
         let founding = self.read(&path)?;
         let file = File::open(&path).doing(at("open", &path))?;
         let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) else {
-            return Ok(Part::Joins("the card that is being written right now bootstraps it".into()));
+            return Ok(Part::Joins(
+                "the card that is being written right now bootstraps it".into(),
+            ));
         };
         let held = held.filter(|held| token_of(held) == token_of(founding.as_bytes()));
         let mark = self.path("founded");
@@ -144,7 +148,10 @@ impl Keys {
                     "" => "another card".to_string(),
                     device => format!("the card flashed at {device}"),
                 };
-                return Ok(Part::Joins(format!("{card} bootstraps it, according to {}", mark.display())));
+                return Ok(Part::Joins(format!(
+                    "{card} bootstraps it, according to {}",
+                    mark.display()
+                )));
             }
         }
         // The other cards join with the token in the bootstrap file.
@@ -416,7 +423,10 @@ mod tests {
         // A card that is not the recorded one does not change the record.
         assert!(Lost::new(&second, dir.path(), "/dev/sdx").is_none(), "another card bootstraps it");
         let other = Lost::new(b"name: home\ntoken: y\n", dir.path(), "/dev/sdx").unwrap();
-        assert!(other.to_string().contains("remove home.founded from its key directory"), "{other}");
+        assert!(
+            other.to_string().contains("remove home.founded from its key directory"),
+            "{other}"
+        );
         other.begins().and_then(|()| other.done()).unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // After an interrupted reflash, the card no longer counts as the bootstrap card.

@@ -98,7 +98,9 @@ pub fn change_at<D: Read + Write + Seek>(
             }
         },
         Err(super::fat::FatError::Absent(_)) => config::TEMPLATE.to_string(),
-        Err(error) => return Err(error).doing(|| format!("failed to read {}", layout::CONFIG_FILE)),
+        Err(error) => {
+            return Err(error).doing(|| format!("failed to read {}", layout::CONFIG_FILE));
+        }
     };
     let new = changes.settings.apply(&old)?;
     let mut write = |file: &str, bytes: &[u8]| {

@@ -152,7 +152,10 @@ impl Target {
             return Err(DiskError::Refused(format!("{} is not a disk", path.display())));
         }
         if path.starts_with("/dev") && !device {
-            let text = format!("disk {} not found. Check that the SD card is in the reader", path.display());
+            let text = format!(
+                "disk {} not found. Check that the SD card is in the reader",
+                path.display()
+            );
             return Err(DiskError::Refused(text));
         }
         let made = !path.exists();
@@ -329,7 +332,8 @@ fn refuse_itself(image: &Image, target: &Target) -> Result<(), DiskError> {
     let source = image.path.metadata().doing(at("read", &image.path))?;
     let card = target.file.metadata().doing(at("read", &target.path))?;
     if (source.dev(), source.ino()) == (card.dev(), card.ino()) {
-        let text = format!("{} is the image itself. Pass the SD card device", target.path.display());
+        let text =
+            format!("{} is the image itself. Pass the SD card device", target.path.display());
         return Err(DiskError::Refused(text));
     }
     Ok(())

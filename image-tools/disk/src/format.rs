@@ -89,8 +89,7 @@ fn name_by_content(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
     let mut source = File::open(raw).doing(at("read", raw))?;
     io::copy(&mut source, &mut digest).doing(at("read", raw))?;
     let number = &hex::encode(digest.finalize())[..DIGITS];
-    let mut file =
-        OpenOptions::new().read(true).write(true).open(vmdk).doing(at("open", vmdk))?;
+    let mut file = OpenOptions::new().read(true).write(true).open(vmdk).doing(at("open", vmdk))?;
     let mut head = Vec::new();
     (&file).take(HEAD_BYTES).read_to_end(&mut head).doing(at("read", vmdk))?;
     let (place, text) = renamed(&head, number)

@@ -78,7 +78,8 @@ pub fn uefi(
 fn directory(packages: &[PathBuf], format: &str) -> Result<PathBuf, DiskError> {
     let mut places = packages.iter().map(|tree| tree.join("usr/lib/grub").join(format));
     let found = places.find(|place| place.is_dir());
-    found.ok_or_else(|| DiskError::Refused(format!("the packages do not contain GRUB for {format}")))
+    found
+        .ok_or_else(|| DiskError::Refused(format!("the packages do not contain GRUB for {format}")))
 }
 
 fn image(

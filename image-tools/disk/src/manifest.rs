@@ -69,8 +69,8 @@ fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
     let first = image.first()?;
     let board = Board::of_disk(mbr::signature(&first));
     let Some(board) = board.filter(|board| board.is_pi()) else {
-        let found =
-            board.map_or("not a bramble image".into(), |board| format!("built for {}", board.name()));
+        let found = board
+            .map_or("not a bramble image".into(), |board| format!("built for {}", board.name()));
         return Err(DiskError::Refused(format!(
             "{} is {found}. Raspberry Pi Imager needs an image from `build --board pi`",
             path.display()

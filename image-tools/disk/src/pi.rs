@@ -64,7 +64,8 @@ impl PiFiles {
         let exists =
             |name: &str| firmware.iter().chain([&trees]).any(|place| place.join(name).exists());
         if let Some((model, name)) = needed.into_iter().find(|(_, name)| !exists(name)) {
-            let text = format!("the packages do not contain {name}, which a Raspberry Pi {model} needs");
+            let text =
+                format!("the packages do not contain {name}, which a Raspberry Pi {model} needs");
             return Err(DiskError::Refused(text));
         }
         Ok(PiFiles { board, kernel, modules, firmware, trees, overlays: None, makers: false })
@@ -176,10 +177,9 @@ impl PiFiles {
                 "os_check=0\n",
                 "# A board with the D0 stepping may need:\n#device_tree=bcm2712-d-rpi-5-b.dtb\n",
             ),
-            false => (
-                "upstream_kernel=1\n",
-                "# SPI and I2C require an image built with --pi-files.\n",
-            ),
+            false => {
+                ("upstream_kernel=1\n", "# SPI and I2C require an image built with --pi-files.\n")
+            }
         };
         format!(
             "# Read by the Pi's firmware. It is replaced by the next update.\n\

@@ -200,7 +200,10 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     let mut wanted: Vec<(String, PathBuf)> = Vec::new();
     for program in parts.board.programs() {
         let found = find(parts.packages, program.path).ok_or_else(|| {
-            DiskError::Refused(format!("package {} does not contain {}", program.package, program.path))
+            DiskError::Refused(format!(
+                "package {} does not contain {}",
+                program.package, program.path
+            ))
         })?;
         wanted.push((program.path.into(), found));
     }

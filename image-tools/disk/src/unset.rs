@@ -118,7 +118,10 @@ mod tests {
         assert_eq!(without(&["network"]), rest);
         assert_eq!(without(&["wifi", "wifi.ssid", "bramble.open-api", "token"]), text);
         let said = unset(text, &["hostnam".into()]).unwrap_err().to_string();
-        assert!(said.contains("\"hostnam\"") && said.contains("Valid settings: hostname, "), "{said}");
+        assert!(
+            said.contains("\"hostnam\"") && said.contains("Valid settings: hostname, "),
+            "{said}"
+        );
         let said = unset(text, &["wifi.pasword".into()]).unwrap_err().to_string();
         assert!(said.ends_with("Valid settings: wifi.ssid, wifi.password, wifi.country"), "{said}");
         assert!(unset(text, &["hostname.x".into()]).is_err());

@@ -39,19 +39,23 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
     let release = release(image)?;
     if release.board != "x86" {
         let (path, board) = (image.display(), release.board);
-        return Err(DiskError::Refused(format!("{path} is built for {board}, but a box needs an x86 image")));
+        return Err(DiskError::Refused(format!(
+            "{path} is built for {board}, but a box needs an x86 image"
+        )));
     }
     let image_bytes = image.metadata().doing(at("read", image))?.len();
     if !bytes.is_multiple_of(GIB) || bytes < image_bytes {
         let least = image_bytes.div_ceil(GIB);
-        let text = format!("the disk size must be a whole number of GiB. Use --size {least}G or more");
+        let text =
+            format!("the disk size must be a whole number of GiB. Use --size {least}G or more");
         return Err(DiskError::Refused(text));
     }
     let gib = bytes / GIB;
     let within = output.parent().filter(|parent| !parent.as_os_str().is_empty());
     let work = Work::new(within.unwrap_or(Path::new(".")))?;
     let raw = work.path("raw");
-    fs::copy(image, &raw).doing(|| format!("failed to copy {} to {}", image.display(), raw.display()))?;
+    fs::copy(image, &raw)
+        .doing(|| format!("failed to copy {} to {}", image.display(), raw.display()))?;
     let file = OpenOptions::new().write(true).open(&raw).doing(at("open", &raw))?;
     file.set_len(bytes).doing(at("write", &raw))?;
     let disk = work.path("box-disk");

@@ -64,7 +64,8 @@ pub fn add(
     let needed: &[_] = if board == Board::Pi5 { &NEEDED_PI_5 } else { &NEEDED };
     for (name, models) in needed {
         if find(&files, name).is_none() {
-            let text = format!("the packages do not contain firmware {name} (Raspberry Pi {models})");
+            let text =
+                format!("the packages do not contain firmware {name} (Raspberry Pi {models})");
             return Err(DiskError::Refused(text));
         }
     }

@@ -120,7 +120,9 @@ pub fn settle_founding() {
     if fat::path(FOUNDING_FILE).exists() && !Path::new(FOUNDING_COPY).exists() {
         match fat::remove(FOUNDING_FILE) {
             Ok(()) => say("removed the used bootstrap file from the card"),
-            Err(error) => say(&format!("failed to remove the used {FOUNDING_FILE}: {error}. Remove it manually")),
+            Err(error) => say(&format!(
+                "failed to remove the used {FOUNDING_FILE}: {error}. Remove it manually"
+            )),
         }
     }
 }

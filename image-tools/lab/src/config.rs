@@ -176,9 +176,9 @@ impl<'y> Fields<'y> {
     fn count(&self, key: &str, default: u32, least: u32, most: u32) -> Result<u32, String> {
         let Some(value) = self.get(key) else { return Ok(default) };
         let number = value.as_integer().and_then(|number| u32::try_from(number).ok());
-        number.filter(|number| (least..=most).contains(number)).ok_or_else(|| {
-            self.wrong(key, &format!("use a number from {least} to {most}"))
-        })
+        number
+            .filter(|number| (least..=most).contains(number))
+            .ok_or_else(|| self.wrong(key, &format!("use a number from {least} to {most}")))
     }
 
     fn check_keys(&self) -> Result<(), String> {
@@ -230,7 +230,8 @@ impl Draft {
     fn read(name: &str, given: &Yaml<'_>) -> Result<Option<Draft>, String> {
         if !is_name(name) {
             return Err("a name must be at most 63 letters, digits and '-', with no '-' at the \
-                 start or end".into());
+                 start or end"
+                .into());
         }
         if !given.is_null() && given.as_mapping().is_none() {
             return Err("expected {key: value, ...}".into());

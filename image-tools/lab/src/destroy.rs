@@ -35,7 +35,9 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
     let made: Vec<_> = machines.iter().map(|(name, _)| name.clone()).collect();
     if let Some(name) = names.iter().find(|name| !made.contains(name)) {
         let made = if made.is_empty() { "none".into() } else { made.join(", ") };
-        return Err(LabError::refused(format!("machine {name} does not exist. Existing machines: {made}")));
+        return Err(LabError::refused(format!(
+            "machine {name} does not exist. Existing machines: {made}"
+        )));
     }
     let wanted = |name: &String| names.is_empty() || names.contains(name);
     let (gone, stay): (Vec<_>, Vec<_>) = made.iter().cloned().partition(wanted);

@@ -172,7 +172,9 @@ pub fn stop(files: &Files) -> Result<(), LabError> {
         let pid = process.pid();
         match kill(process.0, Signal::SIGKILL) {
             Ok(()) | Err(Errno::ESRCH) => {}
-            Err(error) => return Err(LabError::refused(format!("failed to kill process {pid}: {error}"))),
+            Err(error) => {
+                return Err(LabError::refused(format!("failed to kill process {pid}: {error}")));
+            }
         }
         if begun.elapsed() > KILLED_MAX {
             return Err(LabError::refused(format!("process {pid} did not exit after SIGKILL")));

@@ -149,7 +149,8 @@ fn other(network: Ipv4Addr) -> Ipv4Addr {
 /// This host's address: the first one that no machine has.
 pub fn host_address(network: Ipv4Addr, taken: &[Ipv4Addr]) -> Result<Ipv4Addr, LabError> {
     let mut free = (1..=254).map(|last| address_in(network, last)).filter(|ip| !taken.contains(ip));
-    free.next().ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
+    free.next()
+        .ok_or_else(|| LabError::refused("the lab network has no free address for this host"))
 }
 
 /// A route of this host.

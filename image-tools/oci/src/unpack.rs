@@ -89,7 +89,9 @@ impl Unpacked {
         }
         if self.xattrs_skipped > 0 {
             let count = self.xattrs_skipped;
-            notes.push(format!("skipped {count} extended attributes that this file system does not support"));
+            notes.push(format!(
+                "skipped {count} extended attributes that this file system does not support"
+            ));
         }
         notes
     }
@@ -247,8 +249,8 @@ impl<'a> Unpacker<'a> {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(applying("create a directory for", entry)(error.into())),
         }
-        let fd =
-            rootdir::open_directory(parent, name).map_err(applying("open the directory of", entry))?;
+        let fd = rootdir::open_directory(parent, name)
+            .map_err(applying("open the directory of", entry))?;
         self.metadata(entry, fd.as_fd())?;
         if opaque {
             set_opaque(entry, fd.as_fd())?;

@@ -105,7 +105,11 @@ fn nothing_leaves_the_root() {
         ("dot-dot inside", Tar::new().file("a/../../x", "evil"), Some("escapes the root")),
         ("dot-dot back", Tar::new().file("a/../x", "fine"), None),
         ("absolute", Tar::new().file("/x", "fine"), None),
-        ("pax path", Tar::new().pax(&[("path", b"../x")]).file("y", "evil"), Some("escapes the root")),
+        (
+            "pax path",
+            Tar::new().pax(&[("path", b"../x")]).file("y", "evil"),
+            Some("escapes the root"),
+        ),
         ("through absolute link", Tar::new().symlink("l", "/").file("l/x", "evil"), None),
         ("through climbing link", Tar::new().symlink("l", &long_up).file("l/x", "evil"), None),
         ("through parent link", Tar::new().symlink("l", "..").file("l/x", "evil"), None),

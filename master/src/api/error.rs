@@ -148,14 +148,14 @@ pub(crate) enum ApiError {
          after an upgrade, the rollback period (update-grace) must also expire"
     )]
     NoUsersYet,
-    #[error(
-        "{0} require all masters to be upgraded and the update-grace period to expire"
-    )]
+    #[error("{0} require all masters to be upgraded and the update-grace period to expire")]
     UpgradeFirst(&'static str),
     #[error("the cluster already has users. Log in as one of them")]
     HasUsers,
-    #[error("this endpoint is only available on the node itself. Use its local socket or \
-         127.0.0.1")]
+    #[error(
+        "this endpoint is only available on the node itself. Use its local socket or \
+         127.0.0.1"
+    )]
     NodeOnly,
     #[error("cross-origin changes from {origin} are not allowed")]
     ForeignOrigin { origin: String },
@@ -197,8 +197,10 @@ pub(crate) enum ApiError {
     Vault(VaultError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("image {name} is in use by {app}. Remove the app first, or use force (`images rm \
-         --force`)")]
+    #[error(
+        "image {name} is in use by {app}. Remove the app first, or use force (`images rm \
+         --force`)"
+    )]
     ImageUsed { name: String, app: AppId },
     #[error("{name} has been unreachable for {seconds} s. Try again when it reconnects")]
     AgentAway { name: String, seconds: u64 },

@@ -96,10 +96,20 @@ fn own_process(out: &mut Out, call: &Call) {
         line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0)
     };
     let memory = of(&read("status"), "VmRSS:") << 10;
-    out.one("process_resident_memory_bytes", "gauge", "Resident memory of the bramble process.", memory);
+    out.one(
+        "process_resident_memory_bytes",
+        "gauge",
+        "Resident memory of the bramble process.",
+        memory,
+    );
     let now = call.shared.api.store.now().0 / 1000;
     let start = now.saturating_sub(call.shared.started.elapsed().as_secs());
-    out.one("process_start_time_seconds", "gauge", "Start time of the bramble process, in Unix seconds.", start);
+    out.one(
+        "process_start_time_seconds",
+        "gauge",
+        "Start time of the bramble process, in Unix seconds.",
+        start,
+    );
     let written = of(&read("io"), "write_bytes:");
     out.one(
         "bramble_written_bytes_total",
@@ -121,12 +131,21 @@ fn of_node(out: &mut Out, measured: &Measured) {
             machine.memory_available_bytes,
         ),
         ("disk_bytes", "Size of the disk that holds this node's data.", machine.disk_bytes),
-        ("disk_free_bytes", "Free space on the disk that holds this node's data.", machine.disk_free_bytes),
+        (
+            "disk_free_bytes",
+            "Free space on the disk that holds this node's data.",
+            machine.disk_free_bytes,
+        ),
     ] {
         out.one(&format!("bramble_machine_{name}"), "gauge", help, value);
     }
     let busy = seconds(machine.busy_ms);
-    out.one("bramble_machine_cpu_seconds_total", "counter", "Busy CPU time, summed over all cores.", busy);
+    out.one(
+        "bramble_machine_cpu_seconds_total",
+        "counter",
+        "Busy CPU time, summed over all cores.",
+        busy,
+    );
     let help = "Bytes written to all disks since boot.";
     out.some("bramble_machine_disk_written_bytes_total", "counter", help, machine.written_bytes);
     let vitals = &measured.vitals;
@@ -153,10 +172,17 @@ fn of_node(out: &mut Out, measured: &Measured) {
             out.value(name, &[("app", app.as_str())], value(used));
         }
     };
-    each("bramble_app_tasks", "gauge", "Number of the app's tasks on this node.", &|used| used.0 as f64);
+    each("bramble_app_tasks", "gauge", "Number of the app's tasks on this node.", &|used| {
+        used.0 as f64
+    });
     let help = "CPU time of the app's tasks on this node, including exited tasks.";
     each("bramble_app_cpu_seconds_total", "counter", help, &|used| seconds(used.1));
-    each("bramble_app_memory_bytes", "gauge", "Memory used by the app's tasks on this node.", &|used| used.2 as f64);
+    each(
+        "bramble_app_memory_bytes",
+        "gauge",
+        "Memory used by the app's tasks on this node.",
+        &|used| used.2 as f64,
+    );
     of_traffic(out, &measured.traffic);
 }
 
@@ -219,7 +245,11 @@ fn of_master(out: &mut Out, call: &Call) {
             let count = problems.iter().filter(|one| one.concern.kind() == kind).count();
             out.value("bramble_problems", &[("kind", kind)], count);
         }
-        out.head("bramble_problem", "gauge", "1 for each active alert, labeled with its node or app.");
+        out.head(
+            "bramble_problem",
+            "gauge",
+            "1 for each active alert, labeled with its node or app.",
+        );
         for one in problems.iter().take(APPS_MAX) {
             let labels = [("kind", one.concern.kind()), ("subject", one.subject.name())];
             out.value("bramble_problem", &labels, 1);
@@ -236,7 +266,12 @@ fn of_cluster(out: &mut Out, state: &State) {
     for (name, count) in [("connected", connected), ("away", away), ("drained", closed)] {
         out.value("bramble_machines", &[("state", name)], count);
     }
-    out.one("bramble_deployments", "gauge", "Number of deployments in progress.", state.deployments.len());
+    out.one(
+        "bramble_deployments",
+        "gauge",
+        "Number of deployments in progress.",
+        state.deployments.len(),
+    );
     let counts: Vec<_> = state
         .apps
         .values()
@@ -251,7 +286,11 @@ fn of_cluster(out: &mut Out, state: &State) {
     for (app, _, counts) in &counts {
         out.value("bramble_app_instances_running", &[("app", app)], counts.running);
     }
-    out.head("bramble_app_instances_healthy", "gauge", "Number of instances that pass their health checks.");
+    out.head(
+        "bramble_app_instances_healthy",
+        "gauge",
+        "Number of instances that pass their health checks.",
+    );
     for (app, _, counts) in &counts {
         out.value("bramble_app_instances_healthy", &[("app", app)], counts.healthy);
     }

@@ -10,9 +10,13 @@ fn permission(endpoint: &Endpoint) -> &'static str {
         Right::ViewAll => "Requires the view role for the whole cluster.",
         Right::Own => "Available to every user.",
         Right::Change => "Requires the operate role for everything that the request changes.",
-        Right::Operate => "Requires the operate role for the resource's group, or for the whole cluster if it has none.",
+        Right::Operate => {
+            "Requires the operate role for the resource's group, or for the whole cluster if it has none."
+        }
         Right::Admin => "Requires the admin role.",
-        Right::Trusted | Right::Proven => "Requires the admin role or a local client, even with --open-api.",
+        Right::Trusted | Right::Proven => {
+            "Requires the admin role or a local client, even with --open-api."
+        }
         Right::Machine => "Available only to clients on the node.",
         Right::Root => "Available only through the node's Unix socket.",
     }
@@ -34,7 +38,8 @@ fn operation(endpoint: &Endpoint) -> (String, Value) {
 fn parameter(segment: &str) -> Option<Value> {
     let pattern = segment.strip_prefix('{')?.strip_suffix('}')?;
     let name = pattern.trim_end_matches('+');
-    let mut parameter = json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}});
+    let mut parameter =
+        json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}});
     if name != pattern {
         parameter["description"] = json!("May contain slashes.");
     }

@@ -34,7 +34,8 @@ pub(crate) fn abdicate(call: &Call) -> Result<Reply, ApiError> {
     // In Marathon these options write the store to a backup, or restore it, while there is no
     // leader.
     if let Some(key) = ["backup", "restore"].into_iter().find(|key| call.query.get(key).is_some()) {
-        let message = format!("{key} is not supported: the log is stored on the masters' local disks");
+        let message =
+            format!("{key} is not supported: the log is stored on the masters' local disks");
         return Err(ApiError::Argument(message));
     }
     (call.api().abdicate)();

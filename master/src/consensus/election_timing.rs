@@ -77,8 +77,11 @@ impl Consensus {
             let profile = self.profile();
             let outcome = match weather.see(Instant::now(), term, led) {
                 Verdict::Storm if profile == Some(Profile::Fast) => {
-                    tracing::warn!(term, "repeated elections without a stable leader, increasing election \
-                         timeouts");
+                    tracing::warn!(
+                        term,
+                        "repeated elections without a stable leader, increasing election \
+                         timeouts"
+                    );
                     self.set_profile(Profile::Slow).await
                 }
                 Verdict::Calm if profile == Some(Profile::Slow) => {
@@ -88,7 +91,10 @@ impl Consensus {
             };
             if let Err(error) = outcome {
                 // This only fails if raft has stopped, which also stops the node.
-                tracing::error!(error = &error as &dyn std::error::Error, "failed to change raft timing");
+                tracing::error!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to change raft timing"
+                );
                 return;
             }
             let calm = weather.steady_from.0 + CALM_AFTER;

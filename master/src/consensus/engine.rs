@@ -145,7 +145,10 @@ impl Engine {
         let most = if drain { DRAIN_MAX } else { Duration::ZERO };
         let drained = tokio::time::timeout(most, &mut batching).await.is_ok();
         if let Err(error) = raft.shutdown().await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "raft did not shut down cleanly");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "raft did not shut down cleanly"
+            );
         }
         drop(raft);
         // A task that panicked has ended too.

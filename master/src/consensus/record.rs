@@ -45,8 +45,10 @@ pub enum RecordError {
     },
     #[error("log entry {index} is too large: it needs {parts} parts of {VALUE_BYTES_MAX} bytes")]
     TooLarge { index: u64, parts: usize },
-    #[error("log entry {index} has format version {version}, but this bramble supports \
-         {RECORD_VERSION}")]
+    #[error(
+        "log entry {index} has format version {version}, but this bramble supports \
+         {RECORD_VERSION}"
+    )]
     Version { index: u64, version: u8 },
     #[error("log entry {index} has {found} of {expected} parts")]
     Parts { index: u64, found: usize, expected: usize },

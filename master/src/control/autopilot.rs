@@ -36,7 +36,9 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                     tracing::info!(?change, "raft membership changed");
                     continue;
                 }
-                Err(error) => tracing::warn!(%error, "failed to change raft membership, will retry"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to change raft membership, will retry")
+                }
             }
         }
         let idle = alone && control.membership.members().len() < 2;

@@ -27,7 +27,9 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         if able && since.elapsed() >= control.update_grace {
             match control.propose.propose(Command::RaiseLevel { level: LEVEL }).await {
                 Ok(_) => tracing::info!(level = LEVEL, "cluster feature level raised"),
-                Err(error) => tracing::warn!(%error, "failed to raise cluster feature level, will retry"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to raise cluster feature level, will retry")
+                }
             }
         }
         tokio::select! {

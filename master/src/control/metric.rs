@@ -20,7 +20,11 @@ const BYTES_MAX: usize = 4 << 20;
 static CLIENT: LazyLock<Option<Client>> = LazyLock::new(|| {
     let client =
         http_client(Trust::System).redirect(Policy::none()).no_proxy().timeout(ANSWER_MAX).build();
-    client.inspect_err(|error| tracing::error!(%error, "failed to create HTTP client for app metrics")).ok()
+    client
+        .inspect_err(
+            |error| tracing::error!(%error, "failed to create HTTP client for app metrics"),
+        )
+        .ok()
 });
 
 /// Aggregates a metric over all running instances. The error names the first instance that failed.

@@ -103,7 +103,11 @@ fn secrets(state: &State, put: &[Assignment], vault: &Vault) -> BTreeMap<String,
             Ok(None) => {}
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
-                tracing::error!(secret = source, error, "failed to decrypt secret, sending assignment without it");
+                tracing::error!(
+                    secret = source,
+                    error,
+                    "failed to decrypt secret, sending assignment without it"
+                );
             }
         }
     }

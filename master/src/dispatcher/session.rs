@@ -216,7 +216,9 @@ async fn tell(
                     frame::write_chunked(&mut send, &ToAgent::Identity { certificate, ca }).await?;
                 }
                 // This master does not have the CA key yet. It retries after the next state change.
-                Err(error) => tracing::info!(%agent_id, error, "failed to renew agent certificate, will retry"),
+                Err(error) => {
+                    tracing::info!(%agent_id, error, "failed to renew agent certificate, will retry")
+                }
             }
         }
         let (vault, own) = (&dispatcher.vault, dispatcher.own.as_ref());

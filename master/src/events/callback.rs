@@ -38,8 +38,10 @@ pub enum CallbackUrlError {
     Malformed(String),
     #[error("callbackUrl '{0}' is not http; only plain HTTP is supported")]
     NotHttp(String),
-    #[error("callbackUrl '{0}' contains a user name; credentials in the URL would be visible to \
-         everyone")]
+    #[error(
+        "callbackUrl '{0}' contains a user name; credentials in the URL would be visible to \
+         everyone"
+    )]
     Credentials(String),
 }
 
@@ -182,7 +184,11 @@ async fn insist(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
             }
         }
     }
-    tracing::warn!(host, event = notice.event_type(), "dropping event for callback after repeated failures");
+    tracing::warn!(
+        host,
+        event = notice.event_type(),
+        "dropping event for callback after repeated failures"
+    );
 }
 
 async fn post(to: &CallbackUrl, json: Bytes) -> Result<StatusCode, DeliveryError> {

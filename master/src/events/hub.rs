@@ -150,7 +150,10 @@ impl Inner {
                     false
                 }
                 (Err(TrySendError::Full(_)), None) => {
-                    tracing::debug!(event = notice.event_type(), "dropping event for callback: queue is full");
+                    tracing::debug!(
+                        event = notice.event_type(),
+                        "dropping event for callback: queue is full"
+                    );
                     true
                 }
                 (Err(TrySendError::Closed(_)), _) => false,

@@ -29,8 +29,10 @@ pub enum AdministrationError {
     Ambiguous { name: String, candidates: Vec<String> },
     #[error("the cluster has no leader right now. Try again")]
     NoLeader,
-    #[error("no other master can take over as the leader. Wait until `bramble masters` shows \
-         one that is ready")]
+    #[error(
+        "no other master can take over as the leader. Wait until `bramble masters` shows \
+         one that is ready"
+    )]
     NoHeir,
     #[error("cannot remove the only voter. Wait until `bramble masters` shows another voter")]
     OnlyVoter,

@@ -41,8 +41,10 @@ pub enum AuthorityRoomError {
     NoMember(NodeId),
     #[error("no other master is available to store a copy of the new data key")]
     NoPeers,
-    #[error("only {copies} of {masters} masters have a copy of the new data key; a majority is \
-         required")]
+    #[error(
+        "only {copies} of {masters} masters have a copy of the new data key; a majority is \
+         required"
+    )]
     TooFewCopies { copies: usize, masters: usize },
     #[error("failed to commit the cluster's keys")]
     Propose(#[from] ProposeError),

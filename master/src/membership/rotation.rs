@@ -48,9 +48,7 @@ impl Authority {
             join_token: drawn.seal(JOIN_TOKEN, &text)?,
         };
         self.propose.propose(Command::ReplaceKeys { keys: Box::new(keys) }).await?;
-        tracing::warn!(
-            "rotated the CA, data key and join token because a master was removed"
-        );
+        tracing::warn!("rotated the CA, data key and join token because a master was removed");
         Ok(())
     }
 }

@@ -198,8 +198,7 @@ impl<'a> Reader<'a> {
         let Some(image) = get("image").filter(|image| image.as_str() != Some("")) else {
             let is_empty = |value: &Value| value.is_null() || value == "" || value == &json!([]);
             if !container.values().all(is_empty) {
-                let told =
-                    "is missing. Omit the container to run the job directly on the host";
+                let told = "is missing. Omit the container to run the job directly on the host";
                 self.refuse("container/image", told);
             }
             return None;

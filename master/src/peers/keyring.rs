@@ -98,7 +98,10 @@ impl Peers {
         let handed_in = self.hand_in(propose, leader, id, copy).await;
         match &handed_in {
             Ok(()) => tracing::info!("stored this master's copy of the data key"),
-            Err(reason) => tracing::info!(reason, "failed to store this master's copy of the data key, will retry"),
+            Err(reason) => tracing::info!(
+                reason,
+                "failed to store this master's copy of the data key, will retry"
+            ),
         }
         handed_in.is_ok()
     }
@@ -111,8 +114,12 @@ impl Peers {
             let asked = self.ask(node, &PeerRequest::DataKey);
             match tokio::time::timeout(ANSWER_MAX, asked).await {
                 Ok(Ok(PeerReply::DataKey(Some(key)))) => return Some(key),
-                Ok(Ok(other)) => tracing::debug!(node_id = %node, ?other, "master did not provide the data key"),
-                Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "failed to request the data key"),
+                Ok(Ok(other)) => {
+                    tracing::debug!(node_id = %node, ?other, "master did not provide the data key")
+                }
+                Ok(Err(error)) => {
+                    tracing::debug!(node_id = %node, %error, "failed to request the data key")
+                }
                 Err(_) => tracing::debug!(node_id = %node, "data key request timed out"),
             }
         }

@@ -93,8 +93,7 @@ fn explained(error: FormError, unset: &BTreeSet<String>) -> FormError {
 /// Normalizes the root. Version 1 Compose files have their services at the top level.
 fn with_services(root: Node) -> Result<Node, FormError> {
     let Some(entries) = root.table() else {
-        let problem =
-            format!("expected a top-level `services:` key, found {}", root.kind());
+        let problem = format!("expected a top-level `services:` key, found {}", root.kind());
         return Err(FormError::at("the file", problem));
     };
     if root.get("services").is_some_and(|services| services.table().is_none()) {
@@ -158,7 +157,10 @@ fn active(
         }
     }
     match active.is_empty() {
-        true => Err(FormError::at("services", "every service has an inactive profile: remove the profiles of at least one")),
+        true => Err(FormError::at(
+            "services",
+            "every service has an inactive profile: remove the profiles of at least one",
+        )),
         false => Ok(active),
     }
 }

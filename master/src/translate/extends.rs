@@ -28,8 +28,7 @@ pub(crate) fn extended(
         let other = extends.text().or_else(|| extends.get("service")?.text());
         let other = other.ok_or_else(|| FormError::at(&place, "missing service name"))?;
         let base = services.iter().find(|(known, _)| known == other).map(|(_, base)| base);
-        let base =
-            base.ok_or_else(|| FormError::at(&place, format!("unknown service {other}")))?;
+        let base = base.ok_or_else(|| FormError::at(&place, format!("unknown service {other}")))?;
         whole = over(base.clone(), whole);
         next = base.get("extends");
         count += 1;

@@ -183,7 +183,8 @@ fn pair(
         Value::Table(_) => {
             let get = |key: &str| value.get(key).and_then(Node::text);
             let limits = get("soft").zip(get("hard"));
-            let (soft, hard) = limits.ok_or_else(|| FormError::at(place, "expected `soft` and `hard`"))?;
+            let (soft, hard) =
+                limits.ok_or_else(|| FormError::at(place, "expected `soft` and `hard`"))?;
             pairs.push(format!("{name}{separator}{soft}:{hard}"));
         }
         Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),

@@ -48,7 +48,9 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, Trouble> {
     let (host_first, host_last) = if host.is_empty() { (0, 0) } else { range(host)? };
     let count = last - first;
     if host_first != 0 && host_last - host_first != count && count != 0 {
-        return Err(Trouble::Wrong("host and container port ranges must have the same length".into()));
+        return Err(Trouble::Wrong(
+            "host and container port ranges must have the same length".into(),
+        ));
     }
     let at = |offset: u16| Port {
         inside: first + offset,
@@ -85,7 +87,9 @@ fn range(text: &str) -> Result<(u16, u16), Trouble> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
     match last.checked_sub(first) {
-        None => Err(Trouble::Wrong(format!("invalid port range {text}: the end is before the start"))),
+        None => {
+            Err(Trouble::Wrong(format!("invalid port range {text}: the end is before the start")))
+        }
         Some(more) if more >= RANGE_MAX => Err(Trouble::Unlike(format!(
             "the range has more than {RANGE_MAX} ports: use host networking instead"
         ))),

@@ -295,8 +295,7 @@ impl Draft {
         match &option.open {
             Some(open) if !is_path => {
                 let text = &option.value;
-                self.notes
-                    .add(format!("{place} {text}: ignored: replace {open} with its value"));
+                self.notes.add(format!("{place} {text}: ignored: replace {open} with its value"));
                 Ok(())
             }
             _ => self.take(&option.name, &option.value, &place),

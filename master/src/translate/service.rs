@@ -161,7 +161,8 @@ impl Draft {
         take: impl Fn(&mut Draft, &Node) -> Result<(), FormError>,
     ) -> Result<(), FormError> {
         let Value::List(items) = &value.value else {
-            let problem = format!("expected a list (lines that start with `- `), found {}", value.kind());
+            let problem =
+                format!("expected a list (lines that start with `- `), found {}", value.kind());
             return Err(FormError::at(place, problem));
         };
         items.iter().try_for_each(|item| take(self, item))
@@ -281,7 +282,12 @@ impl Draft {
                     Some((kind, _)) if kind == "NONE" => return Ok(()),
                     Some((kind, rest)) if kind == "CMD-SHELL" => rest.join(" "),
                     Some((kind, rest)) if kind == "CMD" => health::line(rest),
-                    _ => return Err(FormError::at(place, "the list must start with CMD or CMD-SHELL")),
+                    _ => {
+                        return Err(FormError::at(
+                            place,
+                            "the list must start with CMD or CMD-SHELL",
+                        ));
+                    }
                 }
             }
         };

@@ -70,7 +70,8 @@ impl Draft {
     }
 
     fn take_size(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
-        let wrong = |form: &str| FormError::at(place, format!("invalid value {value:?}: use {form}"));
+        let wrong =
+            |form: &str| FormError::at(place, format!("invalid value {value:?}: use {form}"));
         let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
         let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
         let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
@@ -145,9 +146,7 @@ impl Draft {
                     self.notes.list(Topic::Taken, place);
                 }
                 match self.published.len() + self.exposed.len() > PORTS_MAX {
-                    true => {
-                        Err(FormError::at(place, format!("more than {PORTS_MAX} ports")))
-                    }
+                    true => Err(FormError::at(place, format!("more than {PORTS_MAX} ports"))),
                     false => Ok(ports),
                 }
             }
@@ -193,7 +192,8 @@ impl Draft {
     /// Converts `--cpu-quota` and `--cpu-period` into a CPU limit.
     fn quota(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
         let number = value.trim().parse::<i64>();
-        let number = number.map_err(|_| FormError::at(place, format!("invalid number {value:?}")))?;
+        let number =
+            number.map_err(|_| FormError::at(place, format!("invalid number {value:?}")))?;
         match name {
             "cpu-quota" if number > 0 => self.quota = Some(number as f64),
             "cpu-period" if number > 0 => self.period = Some(number as f64),

@@ -117,7 +117,9 @@ impl<'a> Variables<'a> {
             }
             (Some('+'), Some(_)) => self.filled(other, depth + 1),
             (Some('+'), None) => Ok(String::new()),
-            _ => Err(format!("invalid substitution ${{{inner}}}: use $$ for a literal dollar sign")),
+            _ => {
+                Err(format!("invalid substitution ${{{inner}}}: use $$ for a literal dollar sign"))
+            }
         }
     }
 }

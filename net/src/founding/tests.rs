@@ -48,7 +48,10 @@ fn what_is_wrong_is_named_with_the_file_and_the_fix() {
     let cases = [
         (String::new(), "is not a bootstrap file"),
         ("BRAMBLE-1-ab-cd".into(), "is not a bootstrap file"),
-        (good.replace("version 1", "version 2"), "version 2, but this bramble supports only version 1"),
+        (
+            good.replace("version 1", "version 2"),
+            "version 2, but this bramble supports only version 1",
+        ),
         (good[..good.len() / 2].into(), "corrupt: it has no"),
         (good[..good.len() - 9].into(), "checksum does not match"),
         (good.replace(&key, &line(&other, "key")), "checksum does not match"),

@@ -174,7 +174,9 @@ async fn a_proof_of_another_session_or_key_is_refused() {
         };
         let (reply, ()) = tokio::join!(ask, answer_next(&endpoint, &cluster));
         match reply {
-            JoinReply::Refused { reason } => assert!(reason.contains("signature of the node's key is invalid"), "{reason}"),
+            JoinReply::Refused { reason } => {
+                assert!(reason.contains("signature of the node's key is invalid"), "{reason}")
+            }
             other => panic!("{other:?} (forged: {forged})"),
         }
     }

@@ -285,7 +285,10 @@ fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
         let share = Some(SubnetShare { number: 1, given: 3 });
         let beside = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
         let old: Subnet = "172.31.240.0/20".parse().expect("a subnet");
-        assert!(old.contains(before.ip) && old.contains(beside.ip), "a bridge in use keeps its subnet");
+        assert!(
+            old.contains(before.ip) && old.contains(beside.ip),
+            "a bridge in use keeps its subnet"
+        );
         network.detach(&task("one")).await.expect("detaches");
         network.detach(&task("two")).await.expect("detaches");
         (one, two) = (Machine::start(), Machine::start());

@@ -182,9 +182,9 @@ impl Report {
                 "no network; waiting to check for an existing cluster before bootstrapping. \
                  For a single-node cluster, start without --founding"
             ),
-            Heard::NotSaid if again => tracing::warn!(
-                "cannot send multicast announcements; bootstrap is waiting"
-            ),
+            Heard::NotSaid if again => {
+                tracing::warn!("cannot send multicast announcements; bootstrap is waiting")
+            }
             Heard::NotSaid => {}
             Heard::Rival => tracing::warn!(
                 "another node with the same bootstrap file has priority; waiting to join \

@@ -87,7 +87,8 @@ async fn status(client: &Client, common: &Common) -> Result<u8> {
         print_json(&answer)?;
         return Ok(0);
     }
-    let views: Vec<OsView> = serde_json::from_value(answer).context("failed to parse the response")?;
+    let views: Vec<OsView> =
+        serde_json::from_value(answer).context("failed to parse the response")?;
     print(&table(&views))?;
     Ok(0)
 }
@@ -102,9 +103,9 @@ fn table(views: &[OsView]) -> String {
                 vec![view.host.clone(), none(), none(), none(), none(), message]
             }
             Some(slots) => {
-                let trial = slots
-                    .trial_seconds_left
-                    .map(|left| format!("unconfirmed; reverts to slot {} in {left} s", slots.lasting));
+                let trial = slots.trial_seconds_left.map(|left| {
+                    format!("unconfirmed; reverts to slot {} in {left} s", slots.lasting)
+                });
                 let spare = slots.spare_version.as_deref();
                 vec![
                     view.host.clone(),

@@ -99,8 +99,10 @@ impl Node<'_> {
             return Err(self.back_out(error).await);
         }
         if self.own {
-            self.say("this is the local node; it confirms its new image automatically after the \
-                 reboot");
+            self.say(
+                "this is the local node; it confirms its new image automatically after the \
+                 reboot",
+            );
             return Ok(());
         }
         match self.wait(spare).await? {
@@ -115,8 +117,11 @@ impl Node<'_> {
                 return Err(self.back_out(error).await);
             }
             Look::NotYet => {
-                let message =
-                    format!("{} did not come back with the new image; {}", self.host, self.left_alone());
+                let message = format!(
+                    "{} did not come back with the new image; {}",
+                    self.host,
+                    self.left_alone()
+                );
                 return Err(ClientError::TimedOut { seconds: self.back.as_secs(), message }.into());
             }
         }
@@ -321,7 +326,9 @@ impl Node<'_> {
     pub async fn open(&self) -> Result<()> {
         if self.stage.drained.load(Ordering::Relaxed) {
             let opened = self.drain_view(Method::DELETE).await;
-            opened.with_context(|| format!("failed to undrain {}{}", self.host, self.stays_drained()))?;
+            opened.with_context(|| {
+                format!("failed to undrain {}{}", self.host, self.stays_drained())
+            })?;
             self.stage.drained.store(false, Ordering::Relaxed);
         }
         Ok(())
@@ -361,8 +368,7 @@ impl Node<'_> {
             }
             if Instant::now() >= until {
                 let app = missing.flatten().unwrap_or("an app");
-                let message =
-                    format!("{app} has not recovered since {} rebooted", self.host);
+                let message = format!("{app} has not recovered since {} rebooted", self.host);
                 return Err(ClientError::TimedOut { seconds: self.back.as_secs(), message }.into());
             }
             tokio::time::sleep(LOOK_EVERY).await;

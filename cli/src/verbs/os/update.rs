@@ -215,7 +215,9 @@ fn plan<'a>(view: &OsView, files: &'a [UpdateFile]) -> Plan<'a> {
         return Plan::Leave(format!("no update file for board {}", slots.board));
     };
     if slots.trial_seconds_left.is_some() {
-        return Plan::Leave("its image is unconfirmed; wait until it is confirmed or reverted".into());
+        return Plan::Leave(
+            "its image is unconfirmed; wait until it is confirmed or reverted".into(),
+        );
     }
     if slots.version == file.version {
         return Plan::Done(file.version.clone());

@@ -42,7 +42,9 @@ impl Tls {
         for (host, pem) in certificates {
             match certified_key(pem.expose()) {
                 Ok(key) => _ = keys.insert(host.clone(), Arc::new(key)),
-                Err(error) => eprintln!("bramble gateway: failed to load the certificate for {host}: {error}"),
+                Err(error) => {
+                    eprintln!("bramble gateway: failed to load the certificate for {host}: {error}")
+                }
             }
         }
         *self.keys.0.write().unwrap_or_else(PoisonError::into_inner) = keys;

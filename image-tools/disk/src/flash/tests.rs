@@ -119,7 +119,10 @@ fn files_with_something_else_in_them_are_refused() {
     let path = |name: &str| dir.path().join(name);
     let refused = |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
     fs::write(path("notes.txt"), "do not lose me").unwrap();
-    assert!(refused(&path("notes.txt"), dir.path()).is_err_and(|e| e.contains("is not a raw node image")));
+    assert!(
+        refused(&path("notes.txt"), dir.path())
+            .is_err_and(|e| e.contains("is not a raw node image"))
+    );
     assert!(Target::open(&path("notes.txt")).is_err());
     fs::write(path("empty"), vec![0; 4096]).unwrap();
     image(&path("x.img"));

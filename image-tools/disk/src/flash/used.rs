@@ -33,8 +33,10 @@ pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
         let backing = fs::read_to_string(disk.path().join("loop/backing_file"));
         if backing.is_ok_and(|backing| Path::new(backing.trim_end_matches('\n')) == own) {
             let device = disk.file_name().to_string_lossy().into_owned();
-            let text =
-                format!("{} is in use as /dev/{device}. Pass that device or detach it", own.display());
+            let text = format!(
+                "{} is in use as /dev/{device}. Pass that device or detach it",
+                own.display()
+            );
             return Err(DiskError::Refused(text));
         }
     }

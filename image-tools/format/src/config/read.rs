@@ -209,7 +209,10 @@ impl<'a> Reader<'a> {
             DeValue::Boolean(on) => Some(Setting::Flag(*on)),
             DeValue::Integer(number) => {
                 let number = i64::from_str_radix(number.as_str(), number.radix());
-                number.map(Setting::Number).map_err(|_| self.refuse(value, "the number is too large")).ok()
+                number
+                    .map(Setting::Number)
+                    .map_err(|_| self.refuse(value, "the number is too large"))
+                    .ok()
             }
             _ => {
                 self.refuse(value, "use a string, a number, true or false");

@@ -66,15 +66,19 @@ pub enum StoreError {
         #[source]
         source: serde_json::Error,
     },
-    #[error("image index {path} has version {version}, which this version of bramble does not \
-         support")]
+    #[error(
+        "image index {path} has version {version}, which this version of bramble does not \
+         support"
+    )]
     IndexVersion { path: PathBuf, version: u32 },
     #[error("{what} has digest {actual}, expected {expected}")]
     DigestMismatch { what: String, expected: Digest, actual: Digest },
     #[error("{what} has {actual} bytes, expected {expected}")]
     SizeMismatch { what: String, expected: u64, actual: u64 },
-    #[error("hard link {path:?} points to {target:?}, which is not in its layer or any lower \
-         layer")]
+    #[error(
+        "hard link {path:?} points to {target:?}, which is not in its layer or any lower \
+         layer"
+    )]
     LinkTarget { path: String, target: String },
     #[error(
         "hard link {path:?} to {target:?} resolves to a different file in another image \

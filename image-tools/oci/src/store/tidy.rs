@@ -54,7 +54,8 @@ impl Store {
                     // longer.
                     let number = self.next_session.fetch_add(1, Ordering::Relaxed);
                     let grave = self.root.join("tmp").join(format!("{number}-removed"));
-                    std::fs::rename(&path, &grave).map_err(super::failed("failed to remove", &path))?;
+                    std::fs::rename(&path, &grave)
+                        .map_err(super::failed("failed to remove", &path))?;
                     let _ = std::fs::remove_file(self.marker(&object));
                     self.forget_notes(&object);
                     grave

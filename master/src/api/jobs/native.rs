@@ -149,7 +149,8 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
     if let Some(job) = body.as_object_mut() {
         let own = job.entry("name").or_insert_with(|| name.into());
         if own.as_str() != Some(name) {
-            let details = vec![FieldError::new("/name", format!("must be {name} to match the path"))];
+            let details =
+                vec![FieldError::new("/name", format!("must be {name} to match the path"))];
             return Err(ApiError::NotValid { details });
         }
     }
@@ -173,8 +174,9 @@ pub(in crate::api) async fn patch(call: &Call, name: &str, body: Body) -> Result
     let body = body::any_json(&call.headers, body).await?;
     let only = body.as_object().filter(|fields| fields.len() == 1);
     let disabled = only.and_then(|fields| fields.get("disabled")?.as_bool());
-    let disabled =
-        disabled.ok_or_else(|| ApiError::Argument(r#"expected {"disabled": true} or {"disabled": false}"#.into()))?;
+    let disabled = disabled.ok_or_else(|| {
+        ApiError::Argument(r#"expected {"disabled": true} or {"disabled": false}"#.into())
+    })?;
     let record = super::find(call, name)?;
     let next = match &record.job.trigger {
         Trigger::Schedule(schedule) => schedule.next_after(call.api().store.date()),

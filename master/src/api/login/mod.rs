@@ -311,7 +311,8 @@ fn question(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
 
 /// Read the response to a [`question`].
 async fn identity(answer: Reply) -> Result<Who, ApiError> {
-    let unavailable = || ApiError::NoMaster("no master is available to verify the credentials".into());
+    let unavailable =
+        || ApiError::NoMaster("no master is available to verify the credentials".into());
     if answer.status().is_server_error() {
         return Err(unavailable());
     }

@@ -240,7 +240,10 @@ mod tests {
             (r#"{}"#, None),
             (r#"{"attributes":{"":"x"}}"#, Some("''")),
             (r#"{"attributes":{"a b":"x"}}"#, Some("'a b'")),
-            (r#"{"attributes":{"hostname":"x"}}"#, Some("hostname is reserved for the agent's name")),
+            (
+                r#"{"attributes":{"hostname":"x"}}"#,
+                Some("hostname is reserved for the agent's name"),
+            ),
             ("{\"attributes\":{\"a\":\"x\\ny\"}}", Some("'a' must be one line")),
             (r#"{"roles":["a/b"]}"#, Some("invalid role 'a/b'")),
             (r#"{"roles":["-a"]}"#, Some("invalid role '-a'")),

@@ -63,7 +63,8 @@ fn words(state: &State, agent_id: &AgentId, stay: &Stay) -> String {
         Stay::Data => "cannot migrate: its app has a persistent volume on this node".into(),
         Stay::Device => {
             "cannot migrate: it uses a device on this node. Unplug the device to move the \
-             task".into()
+             task"
+                .into()
         }
         Stay::Deployments(ids) => {
             let ids: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
@@ -74,7 +75,9 @@ fn words(state: &State, agent_id: &AgentId, stay: &Stay) -> String {
             let others: Vec<String> = others.map(|(id, why)| refusal(state, id, why)).collect();
             match others.is_empty() {
                 true => "cannot migrate: there is no other agent".into(),
-                false => format!("cannot migrate: no other agent can run it: {}", others.join("; ")),
+                false => {
+                    format!("cannot migrate: no other agent can run it: {}", others.join("; "))
+                }
             }
         }
     }

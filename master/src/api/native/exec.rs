@@ -66,7 +66,9 @@ pub(super) async fn begin(
 ) -> Result<(OwnedSemaphorePermit, AgentStream), ApiError> {
     let command: Vec<String> = call.query.all("arg").map(str::to_string).collect();
     if command.is_empty() {
-        return Err(ApiError::Argument("no command given. Pass it as one or more arg= parameters".into()));
+        return Err(ApiError::Argument(
+            "no command given. Pass it as one or more arg= parameters".into(),
+        ));
     }
     let permit = stream_permit(&call.shared)?;
     let found = call.api().store.read(|state| find(state, name))?;

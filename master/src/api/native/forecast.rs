@@ -62,5 +62,9 @@ fn held_port(state: &State, agent: &AgentId, missing: &[u16]) -> Option<(String,
         tasks.find(|(_, task)| task.ports.contains(port)).map(|(instance, _)| (port, instance))
     })?;
     let missing = format!("host port {port} is in use by {}", holder.app_id);
-    Some((missing, "only one task per node can use a host port: use port 0 (any free port), or add nodes".into()))
+    Some((
+        missing,
+        "only one task per node can use a host port: use port 0 (any free port), or add nodes"
+            .into(),
+    ))
 }

@@ -43,7 +43,9 @@ pub(in crate::api) async fn all(call: &Call) -> Vec<ImageView> {
     for (agent, held) in agents.iter().zip(held) {
         match held {
             Ok(images) => all.extend(images.into_iter().map(|image| (agent.clone(), image))),
-            Err(error) => tracing::warn!(agent_id = %agent, %error, "failed to list images on agent"),
+            Err(error) => {
+                tracing::warn!(agent_id = %agent, %error, "failed to list images on agent")
+            }
         }
     }
     merge(all)
@@ -354,7 +356,10 @@ async fn follow(
             Ok(Some(LoadProgress::Done(images))) => return Ok(images),
             Ok(Some(LoadProgress::Failed(reason))) => return Err((LoadLine::Failed, reason)),
             Ok(None) => {
-                return Err((LoadLine::Lost, "the agent closed the stream without a result".into()));
+                return Err((
+                    LoadLine::Lost,
+                    "the agent closed the stream without a result".into(),
+                ));
             }
             Err(error) => {
                 return Err((LoadLine::Lost, format!("lost connection to the agent: {error}")));

@@ -106,7 +106,11 @@ fn checked(name: &str) -> Result<&str, ApiError> {
 
 /// Read the JSON form. Error messages never repeat any part of the body.
 fn of_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
-    let form = || ApiError::Argument("expected {\"value\": \"...\"}, or the raw bytes with another content type".into());
+    let form = || {
+        ApiError::Argument(
+            "expected {\"value\": \"...\"}, or the raw bytes with another content type".into(),
+        )
+    };
     let Ok(Value::Object(mut object)) = serde_json::from_slice(bytes) else { return Err(form()) };
     match (object.remove("value"), object.is_empty()) {
         (Some(Value::String(value)), true) => Ok(value.into_bytes()),

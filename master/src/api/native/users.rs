@@ -335,9 +335,10 @@ fn groups(rights: BTreeMap<String, Grade>) -> Result<Rights, ApiError> {
         let inner = path.trim_matches('/');
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
         if !inner.chars().all(good) || inner.contains("//") {
-            let text =
-                format!("invalid group '{path}': use a path such as /shop, or / for the whole \
-                     cluster");
+            let text = format!(
+                "invalid group '{path}': use a path such as /shop, or / for the whole \
+                     cluster"
+            );
             return Err(ApiError::Argument(text));
         }
         Ok((GroupId::new(format!("/{inner}")), grade))

@@ -34,7 +34,9 @@ pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
                 sizes.extend(volumes.into_iter().map(sized));
                 answered.insert(agent);
             }
-            Err(error) => tracing::warn!(agent_id = %agent, %error, "failed to list volumes on agent"),
+            Err(error) => {
+                tracing::warn!(agent_id = %agent, %error, "failed to list volumes on agent")
+            }
         }
     }
     // Read the state after the agents respond, so that a volume created in the meantime is not

@@ -235,7 +235,9 @@ fn absence_words(patience: Patience, now: Time) -> String {
     let seconds = |at: Time| at.since_ms(now).div_ceil(SECOND_MS);
     let coming = |at: Option<Time>| at.filter(|at| *at > now).map(seconds);
     match (coming(patience.inactive), coming(patience.expunge), patience.expunge) {
-        (Some(replaced), ..) => format!("its agent is unreachable; will be replaced in {replaced} s"),
+        (Some(replaced), ..) => {
+            format!("its agent is unreachable; will be replaced in {replaced} s")
+        }
         (None, Some(gone), _) => format!("its agent is unreachable; will be expunged in {gone} s"),
         (None, None, Some(_)) => "its agent is unreachable; being expunged".into(),
         (None, None, None) => "its agent is unreachable; waiting for it to reconnect".into(),
@@ -245,9 +247,8 @@ fn absence_words(patience: Patience, now: Time) -> String {
 /// Describes restarts that the agent performed while it was disconnected.
 fn restarts_words(task: &Task) -> Option<String> {
     let message = if task.message.is_empty() { "" } else { ": " };
-    (task.restarts > 0).then(|| {
-        format!("restarted {} times by its node{message}{}", task.restarts, task.message)
-    })
+    (task.restarts > 0)
+        .then(|| format!("restarted {} times by its node{message}{}", task.restarts, task.message))
 }
 
 /// Describes how a task is resized to match its app.
@@ -257,7 +258,9 @@ fn size_words(task: &Task, verdict: Option<&Result<(), Unresizable>>) -> Option<
     }
     match verdict? {
         Err(Unresizable::NewTask) | Ok(()) => None,
-        Err(why) => Some(format!("will be replaced instead of resized in place: {}", why.describe())),
+        Err(why) => {
+            Some(format!("will be replaced instead of resized in place: {}", why.describe()))
+        }
     }
 }
 

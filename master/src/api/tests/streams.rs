@@ -169,7 +169,12 @@ async fn exec_needs_an_upgrade_a_command_and_a_running_task() {
     });
     type Row<'a> = (&'a str, &'a [(&'a str, &'a str)], u16, &'a str);
     let rows: [Row<'_>; 4] = [
-        ("a/exec?arg=ls", &[], 426, "this endpoint requires a connection upgrade to bramble-exec/1"),
+        (
+            "a/exec?arg=ls",
+            &[],
+            426,
+            "this endpoint requires a connection upgrade to bramble-exec/1",
+        ),
         (
             "a/exec?arg=ls",
             &[("Connection", "Upgrade"), ("Upgrade", "websocket")],

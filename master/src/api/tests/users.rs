@@ -192,7 +192,10 @@ async fn the_page_has_a_login_of_its_own() {
     let form = "user=joe&password=joe-password&next=%2Fui%2Fapps";
     let wrong = form.replace("joe-password", "wrong-password");
     let refused = client.ask("POST", "/ui/login", &[html], wrong).await;
-    assert!(refused.status == 403 && refused.text.contains("Incorrect username or password"), "{refused:?}");
+    assert!(
+        refused.status == 403 && refused.text.contains("Incorrect username or password"),
+        "{refused:?}"
+    );
     let entered = client.ask("POST", "/ui/login", &[html], form).await;
     assert_eq!((entered.status, entered.header("location")), (303, "/ui/apps"), "{entered:?}");
     let cookie = entered.header("set-cookie").to_string();

@@ -82,16 +82,19 @@ fn every_mistake_is_named_with_its_place() {
         ("services:\n  a:\n    image: x\n    image: y", "line 4: duplicate key in image: y"),
         ("services:\n  a:\n    image: [x]", "services.a.image: expected a string, found a list"),
         ("services:\n  a: {image: x, ports: {a: b}}", "services.a.ports: expected a list"),
-        ("services:\n  a: {image: x, ports: ['x:80']}", "services.a.ports x:80: invalid port \"x\""),
-        ("services:\n  a: {image: x, environment: y}", "services.a.environment: expected a mapping"),
+        (
+            "services:\n  a: {image: x, ports: ['x:80']}",
+            "services.a.ports x:80: invalid port \"x\"",
+        ),
+        (
+            "services:\n  a: {image: x, environment: y}",
+            "services.a.environment: expected a mapping",
+        ),
         ("services:\n  a: {image: x, volumes: ['a:b']}", "container path \"b\" is not absolute"),
         ("services:\n  a: {image: x, scale: two}", "services.a.scale: expected a number"),
         ("services:\n  a: {image: x, depends_on: [a]}", "cannot depend on itself"),
         ("services:\n  a: {image: 'x:$TAG'}", "These variables are not set: TAG"),
-        (
-            "services:\n  a:\n    image: ${TAG:?set it}",
-            "line 3: variable TAG is not set: set it",
-        ),
+        ("services:\n  a:\n    image: ${TAG:?set it}", "line 3: variable TAG is not set: set it"),
         ("services:\n  a: {image: x, extends: b}", "unknown service b"),
         ("services: {a: {extends: b}, b: {extends: a}}", "circular or too deeply nested `extends`"),
         ("services: {a_b: {image: x}, a-b: {image: x}}", "same id"),
@@ -122,6 +125,10 @@ fn large_files_take_little_time() {
     let base =
         format!("services:\n  a0: {{image: x, labels: [{}]}}\n", "'yyyyyyyyyyyy', ".repeat(50_000));
     let more = (1..100).map(|n| format!("  a{n}: {{extends: a0}}\n"));
-    refused(translate(&format!("{base}{}", more.collect::<String>())), "copies", "too large after resolving");
+    refused(
+        translate(&format!("{base}{}", more.collect::<String>())),
+        "copies",
+        "too large after resolving",
+    );
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }
