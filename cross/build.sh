@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Build static release binaries; prints their paths, bramble's as the last line.
-# Statically linked and not relocatable: an executor shares every page of it with the others,
-# where a relocated one would hold about 1 MB of its own.
+# Build static release binaries and print their paths, with bramble on the last line.
+# The binaries are not position-independent, so executors share all of their pages. Relocations would
+# cost each executor about 1 MB of private memory.
 #
 #   cross/build.sh [TARGET [BINARY...]]
 #
-# TARGET  aarch64 | armv7 | x86_64; without: bramble for this machine
-# BINARY  bramble-init, bramble-image, bramble; without: all
-# PROFILE=quick builds in a fraction of the time what is larger and a little slower.
+# TARGET  aarch64 | armv7 | x86_64; default: only bramble, for this host
+# BINARY  bramble-init, bramble-image, bramble; default: all
+# PROFILE=quick builds much faster, but the binaries are larger and slightly slower.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
@@ -17,10 +17,10 @@ profile=${PROFILE:-release}
 binaries=("$@")
 packages=(-p bramble)
 if [[ -z $target ]]; then
-    # What this machine runs needs the node alone.
+    # Running on this host needs only the node binary.
     binaries=(bramble)
 else
-    # Always both, so that what they share is compiled once, whichever is asked for.
+    # Always select all packages, so that shared dependencies compile once for any choice of binaries.
     packages+=(-p bramble-image -p bramble-init)
     [[ ${#binaries[@]} -gt 0 ]] || binaries=(bramble-init bramble-image bramble)
 fi
@@ -28,18 +28,17 @@ fi
 # shellcheck source=cross/toolchain.sh
 source cross/toolchain.sh
 toolchain "$target"
-# A panic aborts, so nothing is ever unwound. The compiler still makes tables for it, a sixth of the
-# program; the linker leaves them out. Flags are separated by spaces, so a path may have none.
+# Panics abort, so nothing unwinds. The compiler still emits unwind tables, a sixth of the binary, and the
+# linker script discards them. RUSTFLAGS is space-separated, so the path must not contain spaces.
 RUSTFLAGS+=" -C force-unwind-tables=no"
 [[ $profile != release || ${cargo[0]} != cargo || $PWD == *[[:space:]]* ]] ||
     RUSTFLAGS+=" -C link-arg=-Wl,-T,$PWD/cross/no-unwinding.ld"
-# Functions that became the same code are kept once. Only LLVM's linker does that, which rustup's compiler
-# brings along.
+# Fold identical functions. This needs LLVM's linker, which ships with rustup's toolchain.
 folding="$(rustc --print sysroot)/lib/rustlib/$(rustc -vV | sed -n 's/^host: //p')/bin/gcc-ld"
 if [[ $profile == release && ${cargo[0]} == cargo && -x $folding/ld.lld ]]; then
     RUSTFLAGS+=" -C link-arg=-B$folding -C link-arg=-fuse-ld=lld -C link-arg=-Wl,--icf=all"
 fi
-# Code names the files that it came from: without the directory they were in on this machine.
+# Strip this host's registry directory from the source paths embedded in the binary.
 for registry in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/; do
     [[ $registry == *[[:space:]]* ]] || RUSTFLAGS+=" --remap-path-prefix=$registry="
 done

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Unpack Debian packages of another architecture below a directory, without this machine's apt
-# hearing of that architecture: the lists, the settings and the state are of an apt root of its own,
-# the sources and keys are the machine's.
+# Unpack Debian packages of a foreign architecture into a directory without adding that architecture to
+# the host's apt. Package lists, settings and state live in a private apt root; the sources and keys
+# are the host's.
 #
 #   cross/foreign.sh ARCHITECTURE DIRECTORY PACKAGE[=VERSION]...
 set -euo pipefail
@@ -13,7 +13,7 @@ wanted="$*"
 [[ -e $stamp && $(< "$stamp") == "$wanted" ]] && exit
 
 command -v apt-get >/dev/null || {
-    echo "there is no apt-get here to fetch $wanted ($architecture) with" >&2
+    echo "cannot fetch $wanted ($architecture): apt-get not found" >&2
     exit 1
 }
 mkdir -p "$directory"
@@ -43,16 +43,16 @@ export APT_CONFIG=$root/apt.conf
 
 echo "fetching for $architecture: $wanted" >&2
 log=$root/log
-# Not the end if one of several sources does not answer: what counts is whether the packages come.
+# Ignore unreachable sources here. Only the download has to succeed.
 apt-get update -q > "$log" 2>&1 || true
 (cd "$root/packages" && apt-get download -q "$@") >> "$log" 2>&1 || {
     cat "$log" >&2
-    echo "these packages could not be fetched for $architecture: $wanted" >&2
+    echo "failed to fetch packages for $architecture: $wanted" >&2
     exit 1
 }
 for package in "$root"/packages/*.deb; do
     dpkg-deb -x "$package" "$directory"
 done
 rm -rf "$root"
-# Last: its presence says that all the rest is there.
+# Write the stamp last, because it marks the directory as complete.
 echo "$wanted" > "$stamp"

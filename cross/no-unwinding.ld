@@ -1,4 +1,4 @@
-/* Added to the linker's own script. What the C library's start files have of it is asked for by them. */
+/* Extends the default linker script. The C library and its startup files need their unwind tables. */
 SECTIONS
 {
   /DISCARD/ : { *(EXCLUDE_FILE(*crt*.o *libc.a:* *libgcc*) .eh_frame) }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Put every crate of Cargo.lock into a directory, those with a patch in cross/patches patched: what
-# does not build for a 32-bit machine as published. Cargo.lock stays as it is.
+# Vendor every crate of Cargo.lock into a directory and apply cross/patches, which fix crates that do not
+# build for 32-bit targets. Cargo.lock is not changed.
 #
 #   cross/patched.sh DIRECTORY
 set -euo pipefail
@@ -17,12 +17,12 @@ cargo vendor --quiet --locked --versioned-dirs "$directory" >/dev/null
 for patch in cross/patches/*.patch; do
     crate=$directory/$(basename "$patch" .patch)
     [[ -d $crate ]] || {
-        echo "cross/patched: $patch is for a version that Cargo.lock does not have; see whether" \
-            "the one it has builds without, or renew the patch" >&2
+        echo "cross/patched: $patch is for a version that is not in Cargo.lock; remove the patch if" \
+            "the locked version builds without it, or update it" >&2
         exit 1
     }
     patch --quiet --strip 1 --directory "$crate" < "$patch"
-    # What cargo knows of the files was true before; of the package it stays so.
+    # The patch invalidates the file checksums. The package checksum must still match Cargo.lock.
     sed -i -E 's/"files":\{[^}]*\}/"files":{}/' "$crate/.cargo-checksum.json"
 done
 echo "$made_of" > "$stamp"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Install what this machine lacks for a purpose:
+# Install the missing prerequisites for a purpose:
 # run | check | test | lint | fresh | fuzz | vm | lab | image | deb | acceptance | bench | cross-TARGET |
 # emulate-TARGET.
-# Debian, Ubuntu and Raspberry Pi OS; elsewhere it says exactly what is missing.
+# Supports Debian, Ubuntu and Raspberry Pi OS. On other systems, it lists the missing packages.
 set -euo pipefail
 
 purpose=${1:-run}
@@ -27,7 +27,7 @@ export PATH="$HOME/.cargo/bin:/usr/sbin:/sbin:$PATH"
 rust_least=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml")
 rust_here=$(cargo --version 2>/dev/null | cut -d' ' -f2 || true)
 if [[ $(printf '%s\n' "$rust_least" "${rust_here:-0}" | sort -V | head -n 1) != "$rust_least" ]]; then
-    echo "bramble is built with Rust $rust_least or newer, and here is ${rust_here:-none}." >&2
+    echo "bramble requires Rust $rust_least or newer; installed version: ${rust_here:-none}." >&2
     echo "Install Rust with rustup (see the Rust project's install page), then run this again." >&2
     exit 1
 fi
@@ -48,19 +48,19 @@ echo '#include <stdlib.h>' | cc -E - >/dev/null 2>&1 || {
 need pkg-config pkg-config "finds libseccomp"
 need nft nftables "publishes container ports and connects containers to other hosts"
 need ip iproute2 "shows networks while testing"
-need curl curl "the hello line"
+need curl curl "deploys the example app"
 pkg-config --exists libseccomp 2>/dev/null || {
     packages+=(libseccomp-dev)
     missing_for_others+=("  libseccomp-dev: compiles the system call filter")
 }
-# compiler_for TARGET GNU-NAME DEBIAN-NAME: what builds for a machine that is not like this one.
+# compiler_for TARGET GNU-NAME DEBIAN-NAME: require the cross toolchain for a target.
 compiler_for() {
     [[ $(uname -m) != "$1"* ]] || return 0
     local way
     # shellcheck source=cross/toolchain.sh
     way=$(source "$(dirname "$0")/toolchain.sh" && way_to "$1")
     [[ $way != zig ]] || return 0
-    # Not by the name of its program: rustup's and an older one have the same.
+    # Query the package, because rustup's compiler and an older Debian one are also named rustc.
     [[ $way == rustup ||
         $(dpkg-query -W -f '${db:Status-Abbrev}' rustc-web 2>/dev/null) == ii* ]] || {
         packages+=(rustc-web)
@@ -87,33 +87,33 @@ check | test | vm)
     need cpio cpio "packs and reads an initramfs"
     ;;&
 image | vm)
-    need mksquashfs squashfs-tools "packs an image's root"
+    need mksquashfs squashfs-tools "builds the root file system of images"
     need grub-mkimage grub-common "an image's boot loader"
     need mke2fs e2fsprogs "an image's data partition"
     need qemu-img qemu-utils "images for virtual machines"
-    need xz xz-utils "packs images"
+    need xz xz-utils "compresses images"
     ;;&
 test)
-    need docker-registry docker-registry "a registry that is not ours to pull from"
-    need skopeo skopeo "images that are not ours, in every format"
+    need docker-registry docker-registry "a third-party registry to pull from"
+    need skopeo skopeo "creates test images in every format"
     need htpasswd apache2-utils "the registry's users"
     need ssh-keygen openssh-client "keys of a lab"
     need openssl openssl "the registry's certificates"
-    need zstd zstd "packed archives"
-    need bzip2 bzip2 "packed archives"
-    need xz xz-utils "packed archives"
-    need zip zip "packed archives"
-    need setpriv util-linux "servers that end with their test"
+    need zstd zstd "compressed archives"
+    need bzip2 bzip2 "compressed archives"
+    need xz xz-utils "compressed archives"
+    need zip zip "compressed archives"
+    need setpriv util-linux "stops servers when their test exits"
     need haproxy haproxy "a load balancer fed from the task list"
-    need nghttpd nghttp2-server "a server that speaks HTTP/2 alone, as those of gRPC do"
-    need nghttp nghttp2-client "a client that shows what follows an answer"
-    need pebble pebble "a server that gives certificates"
-    need pebble-challtestsrv pebble "names for that server"
-    need prometheus prometheus "a monitor that finds tasks by the API"
-    need node nodejs "runs a client that is not ours"
-    need npm npm "installs a client that is not ours, for the tests alone"
-    need_pip "installs a client that is not ours, for the tests alone"
-    need chromium chromium "a browser for the page"
+    need nghttpd nghttp2-server "an HTTP/2-only server, like gRPC servers"
+    need nghttp nghttp2-client "a client that shows response trailers"
+    need pebble pebble "an ACME test server"
+    need pebble-challtestsrv pebble "DNS for the ACME test server"
+    need prometheus prometheus "tests service discovery through the API"
+    need node nodejs "runs a third-party client"
+    need npm npm "installs a third-party client for the tests"
+    need_pip "installs a third-party client for the tests"
+    need chromium chromium "a browser for the web UI tests"
     ;;
 bench)
     need haproxy haproxy "a load balancer to compare with"
@@ -121,12 +121,12 @@ bench)
     need h2load nghttp2-client "sends requests at a fixed rate"
     ;;
 fresh)
-    need mmdebstrap mmdebstrap "a Debian that was just installed"
+    need mmdebstrap mmdebstrap "creates a fresh Debian root"
     ;;
 lint)
     need shellcheck shellcheck "lints shell scripts"
-    need_pip "installs what lints Python"
-    need tsc node-typescript "checks the types of the page's script"
+    need_pip "installs the Python linter"
+    need tsc node-typescript "type-checks the web UI's script"
     ;;
 acceptance)
     need python3 python3 "runs the journeys"
@@ -150,7 +150,7 @@ fuzz)
     ;;
 vm)
     need busybox busybox-static "the guest's userland"
-    need python3 python3 "starts the machines, and asks them"
+    need python3 python3 "drives the VMs"
     need qemu-system-x86_64 qemu-system-x86 "boots the guest"
     need /usr/share/ovmf/OVMF.fd ovmf "boots images by UEFI"
     need ssh openssh-client "logs in on a node"
@@ -168,7 +168,7 @@ cross-aarch64)
     compiler_for aarch64 aarch64-linux-gnu arm64
     ;;
 cross-armv7)
-    need patch patch "mends crates for 32-bit machines"
+    need patch patch "patches crates for 32-bit targets"
     need ld.lld lld "links for 32-bit ARM"
     compiler_for armv7 arm-linux-gnueabihf armhf
     ;;
@@ -177,9 +177,9 @@ cross-x86_64)
     ;;
 lab)
     need vagrant vagrant "reads the lab's Vagrantfile"
-    need /usr/share/doc/vagrant-libvirt vagrant-libvirt "Vagrant's way to QEMU"
+    need /usr/share/doc/vagrant-libvirt vagrant-libvirt "Vagrant's libvirt provider"
     need /usr/sbin/libvirtd libvirt-daemon-system "runs the lab's machines"
-    need virsh libvirt-clients "clears away what a broken run left"
+    need virsh libvirt-clients "cleans up after a failed run"
     need dnsmasq dnsmasq-base "gives the lab's machines addresses"
     need qemu-system-x86_64 qemu-system-x86 "runs the lab's machines"
     need qemu-img qemu-utils "the disks of the lab's machines"
@@ -189,12 +189,12 @@ esac
 [[ ${#packages[@]} -eq 0 ]] && exit 0
 
 say() {
-    echo "This machine lacks:" >&2
+    echo "Missing packages:" >&2
     printf '%s\n' "${missing_for_others[@]}" >&2
 }
 if ! command -v apt-get >/dev/null; then
     say
-    echo "There is no apt-get here: install these with your own package manager." >&2
+    echo "apt-get not found. Install these with your package manager." >&2
     exit 1
 fi
 as_root=()
@@ -208,9 +208,9 @@ if [[ $(id -u) -ne 0 ]]; then
 fi
 echo "Installing: ${packages[*]}"
 "${as_root[@]}" apt-get update -q
-# Debian's packages of QEMU exclude those of other releases, and a machine may have one that came
-# from backports: then the new ones come from there, too, or, where no source has them, that one is
-# exchanged for the release's.
+# Debian's QEMU packages conflict with those of other releases. If qemu-utils came from backports, install
+# the same version of the new packages. If no source has that version, replace qemu-utils with the release's
+# version.
 one_qemu() {
     local here release at
     here=$(dpkg-query -W -f '${Version}' qemu-utils 2>/dev/null) || return 0
@@ -221,25 +221,25 @@ one_qemu() {
         if apt-cache madison "${packages[at]}" | awk '{ print $3 }' | grep -qxF "$here"; then
             packages[at]+="=$here"
         elif [[ " ${packages[*]} " != *" qemu-utils="* ]]; then
-            echo "Exchanging qemu-utils $here for $release, which ${packages[at]} needs"
+            echo "Replacing qemu-utils $here with $release, which ${packages[at]} needs"
             packages+=("qemu-utils=$release")
         fi
     done
 }
 one_qemu
-# Debian starts the services it installs, and nobody asked for a registry or a load balancer open
-# to the network: masked they cannot start, and afterwards they are the owner's to enable.
+# Debian starts the services that it installs, which would expose a registry or a load balancer to the
+# network. Mask them during the installation and leave them disabled afterwards.
 quiet_services=()
 for service in docker-registry haproxy prometheus prometheus-node-exporter libvirt-daemon-system; do
     if [[ " ${packages[*]} " == *" $service "* && -d /run/systemd/system ]]; then
         case $service in
-        # A bridge and rules of its own in this machine's network, for a lab that has its own.
+        # libvirtd would add a bridge and firewall rules to the host network; the lab has its own network.
         libvirt-daemon-system) quiet_services+=(libvirtd.service libvirtd.socket) ;;
         *) quiet_services+=("$service.service") ;;
         esac
     fi
 done
-# Without systemd, this is what Debian's packages ask before they start anything.
+# Without systemd, Debian's packages consult this script before they start a service.
 policy=/usr/sbin/policy-rc.d
 if [[ " ${packages[*]} " == *" libvirt-daemon-system "* && ! -d /run/systemd/system &&
     ! -e $policy ]]; then

@@ -1,14 +1,14 @@
 # shellcheck shell=bash
-# To be sourced: where this machine's distribution has its packages.
+# To be sourced: finds the package sources of the host's distribution.
 
-# own_sources DIRECTORY: write apt's sources there, as own.list and own.sources. Without those of
-# others, who often serve one architecture only.
+# own_sources DIRECTORY: write the apt sources to own.list and own.sources. Third-party sources are omitted
+# because they often serve only one architecture.
 own_sources() {
     local directory=$1 file
     for file in /etc/apt/sources.list /etc/apt/sources.list.d/*.list; do
         [[ ! -e $file ]] || grep -iE '^deb .*(debian|raspbian)' "$file" || true
     done > "$directory/own.list"
-    # What is restricted to this machine's architecture is meant for the other one as well.
+    # Drop architecture restrictions, so that the sources also apply to the foreign architecture.
     sed -i -E 's/\[([^]]*)arch=[^] ]*/[\1/; s/\[ *\]//' "$directory/own.list"
     for file in /etc/apt/sources.list.d/*.sources; do
         [[ -e $file ]] || continue

@@ -1,18 +1,18 @@
 # shellcheck shell=bash disable=SC2034
-# To be sourced: what cargo needs to build static programs for a target, in its environment.
+# To be sourced: sets up cargo's environment for building static binaries for a target.
 #
 #   toolchain TARGET      "" (this machine) | aarch64 | armv7 | x86_64
 #
 # Sets `triple`, `cargo` (the command) and `sources` (options of its build), and exports the rest.
-# What a machine lacks for a target is installed by `cross/prerequisites.sh cross-TARGET`.
+# `cross/prerequisites.sh cross-TARGET` installs the prerequisites for a target.
 #
-# Three ways lead to another architecture; CROSS_WITH=rustup|debian|zig forces one:
-# - rustup: the target of rustup's compiler, with Debian's linker and C library. Taken where rustup
-#   has it, since that compiler needs half the time of Debian's.
-# - debian: Debian's own compiler (rustc-web), linker and libraries, nothing from elsewhere.
-# - zig: a target of rustup's and cargo-zigbuild, where there are no packages of Debian's.
+# There are three cross toolchains; CROSS_WITH=rustup|debian|zig forces one:
+# - rustup: rustup's compiler with Debian's linker and C library. Preferred if rustup has the target,
+#   because it compiles twice as fast as Debian's compiler.
+# - debian: only Debian's compiler (rustc-web), linker and libraries.
+# - zig: a rustup target and cargo-zigbuild, for hosts without Debian's packages.
 
-# Of this machine's compiler, which is not always the one here (.ci/run).
+# The wrapper (.ci/run) belongs to the host compiler, which may not be the one used here.
 unset RUSTC_WORKSPACE_WRAPPER
 
 directory_of_target() { (mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-target}" && pwd); }
@@ -39,13 +39,13 @@ debian_names() {
     armv7) architecture=armhf gnu=arm-linux-gnueabihf triple=armv7-unknown-linux-gnueabihf ;;
     x86_64) architecture=amd64 gnu=x86_64-linux-gnu triple=x86_64-unknown-linux-gnu ;;
     *)
-        echo "$1 is no target; there are aarch64, armv7 and x86_64" >&2
+        echo "unknown target $1; use aarch64, armv7 or x86_64" >&2
         return 2
         ;;
     esac
 }
 
-# Whether rustup's compiler can build for a target, asked for if need be.
+# Whether rustup has the target, installing it if necessary.
 rustup_has() {
     command -v rustup >/dev/null || return
     rustup target list --installed | grep -qx "$1" ||
@@ -53,7 +53,7 @@ rustup_has() {
 }
 rustup_seconds_max=120
 
-# The way to a target that is not this machine's: CROSS_WITH's, or the fastest there is.
+# Print the cross toolchain for a target: CROSS_WITH, or else the fastest available one.
 way_to() {
     local architecture gnu triple
     if [[ -n ${CROSS_WITH:-} ]]; then
@@ -64,7 +64,7 @@ way_to() {
     fi
 }
 
-# Debian's linker and C library, with the compiler of rustup or, without a word, Debian's.
+# Use Debian's linker and C library, with Debian's compiler unless the second argument is `rustup`.
 debian_toolchain() {
     cargo=(cargo)
     local version sysroot
@@ -80,14 +80,14 @@ debian_toolchain() {
     else
         version=$(dpkg-query -W -f '${Version}' rustc-web 2>/dev/null) || true
         [[ -n $version ]] || {
-            echo "Debian's compiler is not here: run cross/prerequisites.sh cross-$1" >&2
+            echo "Debian's compiler is not installed: run cross/prerequisites.sh cross-$1" >&2
             return 1
         }
-        # A standard library is of one compiler only.
+        # The standard library must match the compiler's version.
         cross/foreign.sh "$architecture" "$sysroot" \
             "libstd-rust-web-dev=$version" libseccomp-dev || return
         export RUSTC=/usr/bin/rustc
-        # Flags do not reach what runs while building: that is this machine's.
+        # These flags do not apply to build scripts and macros, which are compiled for the host.
         RUSTFLAGS="--sysroot=$sysroot/usr $RUSTFLAGS"
     fi
     local upper=${triple^^}
@@ -96,10 +96,11 @@ debian_toolchain() {
         "AR_${triple//-/_}=$gnu-ar"
     export LIBSECCOMP_LINK_TYPE=static LIBSECCOMP_LIB_PATH=$sysroot/usr/lib/$gnu
     if [[ $1 == armv7 ]]; then
-        # binutils 2.40 takes glibc's choice of memchr for ARM code, which is Thumb: the program
-        # ends with an illegal instruction before it begins. gcc finds a linker by its name only.
+        # binutils 2.40 treats glibc's memchr resolver as ARM code although it is Thumb, so the binary dies
+        # with an illegal instruction at startup. Use lld, through a symlink because gcc finds linkers by
+        # name.
         command -v ld.lld >/dev/null || {
-            echo "ld.lld is not here: run cross/prerequisites.sh cross-$1" >&2
+            echo "ld.lld is not installed: run cross/prerequisites.sh cross-$1" >&2
             return 1
         }
         mkdir -p "$sysroot/linker"
@@ -117,7 +118,7 @@ zig_toolchain() {
     local tool
     for tool in rustup cargo-zigbuild; do
         command -v "$tool" >/dev/null || {
-            echo "$tool is not here (rustup; pip install ziglang cargo-zigbuild)" >&2
+            echo "$tool is not installed (rustup; pip install ziglang cargo-zigbuild)" >&2
             return 1
         }
     done
@@ -152,8 +153,8 @@ C
     export RUSTFLAGS="$static_flags -C link-arg=$shim.o"
 }
 
-# Options of a build with patched crates. What is compiled of them lies apart: cargo compiles a crate
-# anew when it comes from another place, and all that needs it, for every target.
+# Set the options for a build with patched crates. It uses a separate build directory, because cargo
+# recompiles a crate and its dependents, for every target, whenever the crate's source location changes.
 patched_sources() {
     local directory
     directory=$(directory_of_target)/patched
@@ -187,7 +188,7 @@ toolchain() {
     debian) debian_toolchain "$1" ;;
     zig) zig_toolchain "$1" ;;
     *)
-        echo "CROSS_WITH is rustup, debian or zig" >&2
+        echo "CROSS_WITH must be rustup, debian or zig" >&2
         return 2
         ;;
     esac

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# Build the debug programs and all tests but the simulation's, in one go.
+# Build the debug binaries and all tests except the simulation in one cargo invocation.
 #
-#   tests/build.sh [programs] [CARGO-OPTION...]     `programs`: these alone
+#   tests/build.sh [programs] [CARGO-OPTION...]     `programs`: only the binaries
 #
-# cargo gives a dependency the features that everything built together asks of it, and compiles it
-# anew for another choice of packages: whatever needs a debug build asks for this one. The
-# simulation is apart, as its features change the agent and the master themselves.
+# Cargo unifies a dependency's features across the selected packages and recompiles it when the selection
+# changes, so every debug build goes through this script. The simulation is built separately because its
+# features change the agent and the master.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="$HOME/.cargo/bin:$PATH"
 what=(--bins --tests)
 if [[ ${1:-} == programs ]]; then
     shift
-    # With a test, as dependencies then get the features they have with tests.
+    # Include one test so that dependencies get the same features as in a test build.
     what=(--bins --test tidy)
 fi
 exec cargo build --locked ${JOBS:+-j "$JOBS"} --workspace --exclude bramble-simulation "${what[@]}" "$@"

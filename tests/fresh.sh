@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Run a command in this repository on a Debian that was just installed: with git, make and this
-# machine's Rust, and nothing else. What is missing there was missing for a newcomer, too.
+# Run a command in this repository on a fresh Debian that has only git, make and this host's Rust.
+# This finds prerequisites that a new contributor would be missing.
 #
 #   tests/fresh.sh COMMAND...
 #
-# Needs root. What the command installs is gone afterwards; what it builds stays.
+# Requires root. Packages that the command installs are discarded; build output is kept.
 set -euo pipefail
 top=$(cd "$(dirname "$0")/.." && pwd)
 cd "$top"
 
-# Go over to the root, with the kernel's own, the repository and Rust in it.
+# Switch to the new root, with the kernel file systems, the repository and Rust mounted in it.
 inside() {
     local root=$1 directory
     shift
@@ -23,7 +23,7 @@ inside() {
         mount --bind "$directory" "$root$directory"
     done
     cp /etc/hosts /etc/resolv.conf "$root/etc/"
-    # Whom this machine trusts, as its packages may come through a cache of its own.
+    # Copy the host's trusted CAs, because packages may come through a private cache.
     rm -r "$root/etc/ssl/certs"
     cp -rL /etc/ssl/certs "$root/etc/ssl/"
     cd "$root"
@@ -33,11 +33,11 @@ inside() {
     rmdir /.before
     cd "$top"
     export PATH=$CARGO_HOME/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-    # Not instead of this process: the first of a machine also waits for what others leave behind.
+    # Do not exec: as PID 1, this shell must reap orphaned processes.
     "$@"
 }
 
-# Make the root that others are copies of.
+# Create the base root that each run copies.
 debian() {
     [[ ! -e $fresh/debian ]] || return 0
     local sources=$fresh/sources release
@@ -48,8 +48,8 @@ debian() {
     own_sources "$sources"
     find "$sources" -empty -delete
     release=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-    # What it mounts goes with it, however it ends. Files are not written to the disk one by one: all is
-    # made anew if anything happens to it.
+    # The mount namespace cleans up mounts on any exit. Skipping fsync is safe because an interrupted root
+    # is rebuilt from scratch.
     unshare --mount mmdebstrap --quiet --variant=minbase --dpkgopt=force-unsafe-io \
         --include=ca-certificates,git,make "$release" "$fresh/debian.new" "$sources"/*
     mv "$fresh/debian.new" "$fresh/debian"
@@ -57,7 +57,7 @@ debian() {
 
 [[ $# -gt 0 ]] || { sed -n '2,7s/^# \{0,1\}//p' tests/fresh.sh >&2; exit 2; }
 [[ $(id -u) -eq 0 ]] || {
-    echo "It makes a root of its own: sudo env HOME=\"\$HOME\" tests/fresh.sh $*" >&2
+    echo "This script needs root. Run: sudo env HOME=\"\$HOME\" tests/fresh.sh $*" >&2
     exit 1
 }
 export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
@@ -70,7 +70,7 @@ if [[ $1 == --inside ]]; then
 fi
 mkdir -p "$fresh"
 (
-    # Others may want it at the same time.
+    # Serialize concurrent runs.
     flock 9
     cross/prerequisites.sh fresh >&2
     debian
@@ -78,6 +78,6 @@ mkdir -p "$fresh"
 root=$(mktemp -d "$fresh/root-XXXXXX")
 trap 'rm -rf --one-file-system "$root"' EXIT
 cp -a "$fresh/debian/." "$root"
-# All processes in it end with the first, and that one with this.
+# All processes in the namespace exit with its PID 1, which exits with this script.
 setpriv --pdeathsig KILL unshare --mount --pid --fork --kill-child -- \
     tests/fresh.sh --inside "$root" "$@"

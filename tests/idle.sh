@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Run a command in what others leave of the processors.
+# Run a command at idle CPU priority.
 #
-#   setsid tests/idle.sh COMMAND... & kill -- "-$!"      ends it with all it has started
+#   setsid tests/idle.sh COMMAND... & kill -- "-$!"      stops it and its children
 #
-# In a session of its own: where each has a priority (autogroup), that of a process counts only within.
+# Run it in its own session: with autogroup scheduling, a nice value applies only within the session.
 set -euo pipefail
-# The kernel takes few such wishes a second; the other priority stays.
+# The kernel rate-limits this write. If it fails, the process's nice value still applies.
 [[ ! -e /proc/self/autogroup ]] || echo 19 > /proc/self/autogroup || true
 exec nice -n 19 "$@"

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Whether this machine can build bramble once `cross/prerequisites.sh PURPOSE` has run: compiles a bit
-# of C and links a small static program, by the compiler, flags and libraries of the real one.
+# Check that this host can build bramble after `cross/prerequisites.sh PURPOSE`: compile a C file and link a
+# small static binary with the compiler, flags and libraries of the real build.
 #
 #   tests/links.sh run | test | cross-TARGET
 set -euo pipefail
 cd "$(dirname "$0")/.."
 purpose=${1:?run, test or cross-TARGET}
 cross/prerequisites.sh "$purpose"
-# What it installed, it must find.
+# A second run must find everything that the first one installed.
 left=$(cross/prerequisites.sh "$purpose")
-[[ -z $left ]] || { echo "it would install again: $left" >&2; exit 1; }
+[[ -z $left ]] || { echo "a second run installed packages again: $left" >&2; exit 1; }
 target=
 [[ $purpose != cross-* ]] || target=${purpose#cross-}
 # shellcheck source=cross/toolchain.sh
@@ -32,7 +32,7 @@ unsafe extern "C" {
     fn seccomp_api_get() -> u32;
 }
 fn main() {
-    // SAFETY: it takes and keeps nothing.
+    // SAFETY: the function takes no arguments.
     println!("{}", unsafe { seccomp_api_get() });
 }
 RUST
@@ -40,6 +40,6 @@ RUSTFLAGS+=" -L $(cd "$LIBSECCOMP_LIB_PATH" && pwd)"
 (cd "$work" && "${cargo[@]}" build --quiet --target "$triple" --target-dir "$work/target")
 program=$work/target/$triple/debug/small
 if [[ $(rustc -vV) == *"host: $triple"* ]]; then
-    [[ $("$program") -ge 1 ]] || { echo "the program says nothing" >&2; exit 1; }
+    [[ $("$program") -ge 1 ]] || { echo "the test binary reported no seccomp API level" >&2; exit 1; }
 fi
 echo "$purpose: links"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Run cargo with test binaries started as root: containers, cgroups and namespaces need it.
-# The build itself stays the user's.
+# The build itself runs as the current user.
 set -euo pipefail
 if [[ $(id -u) -ne 0 ]]; then
     command -v sudo >/dev/null || {

@@ -12,8 +12,8 @@ begun=$SECONDS
 mkdir -p "$logs"
 
 cross/prerequisites.sh test
-# Before anything runs as root, so that what is installed belongs to who builds. A machine without a
-# network is told by the tests themselves.
+# Install the clients before anything runs as root, so that the current user owns them. If there is no
+# network, the tests report it.
 for client in python npm; do
     tests/conformance/install.sh "$client" "$target/conformance" || true
 done
@@ -21,7 +21,7 @@ tests/build.sh
 BRAMBLE_PREVIOUS=$(cross/previous.sh)
 export BRAMBLE_PREVIOUS
 
-# Built first: cargo builds one thing at a time, and the tests would wait for what waits for them.
+# Build this first: at idle priority it would hold cargo's build lock and block the other tests.
 cargo test --locked -j "$JOBS" --workspace --test simulation --no-run
 simulate() {
     cargo test --locked -j "$JOBS" --workspace --test simulation
@@ -42,5 +42,5 @@ passed=$(sed -n 's/^test result: ok\. \([0-9]*\) passed.*/\1/p' "$logs/tests.log
 more=$(grep -c '^test .* \.\.\. ok (' "$logs/tests.log" || true)
 printf '\nAll passed: %s tests and the simulation, in %s min.\n' \
     "$((passed + more))" "$(((SECONDS - begun + 59) / 60))"
-# What was left out, and why.
+# List the skipped tests with their reasons.
 grep -h SKIPPED "$logs/tests.log" || true

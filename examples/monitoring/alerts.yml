@@ -1,8 +1,8 @@
-# Alerts for a cluster of bramble, for Prometheus 2.42 or newer.
+# Alerting rules for a bramble cluster. Requires Prometheus 2.42 or newer.
 #
-# The scrape job is called `bramble`, as in prometheus.yml. Two clusters are two jobs: put both names into
-# job=~"...". The leader alone counts apps and machines: such alerts look at all nodes, and continue for the moment in
-# which the lead changes.
+# The scrape job is named `bramble`, as in prometheus.yml. For two clusters, use two jobs and match both
+# with job=~"...". Only the leader reports app and node counts, so those alerts aggregate over all nodes and
+# keep firing during a leader change.
 groups:
   - name: bramble-cluster
     rules:
@@ -12,12 +12,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
           description: >-
-            Prometheus has had no answer from {{ $labels.instance }} for 5 minutes. Check its power and its network.
-            If it is on, read `journalctl -u bramble` there. If Prometheus' list of targets shows status 401 or 403 for
-            it, make a new token: `bramble user token prometheus scrape`. If it is gone for good, remove it from the
-            cluster (`bramble rm-node NAME`) and from prometheus.yml.
+            Prometheus has been unable to scrape {{ $labels.instance }} for 5 minutes. Check its power and network. If
+            the host is up, run `journalctl -u bramble` on it. If the Prometheus target shows status 401 or 403, create
+            a new token with `bramble user token prometheus scrape`. If the node is permanently gone, remove it from
+            the cluster (`bramble rm-node NAME`) and from prometheus.yml.
 
       # An election takes seconds.
       - alert: BrambleNoLeader
@@ -28,11 +28,11 @@ groups:
         annotations:
           summary: The cluster has no leader
           description: >-
-            Apps continue, but nothing can be changed, and what fails is not moved to other machines. More than half of
-            the masters have to run and to reach each other: `bramble masters` lists them. Start those that are
-            missing. Only if they are lost for good: `bramble recover`.
+            Apps keep running, but changes are rejected and failed tasks are not rescheduled to other nodes. A
+            majority of the masters must be running and connected; `bramble masters` lists them. Start the missing
+            masters. Use `bramble recover` only if they are permanently lost.
 
-      # Only machines for which BrambleNodeDown does not fire already.
+      # Excludes nodes for which BrambleNodeDown already fires.
       - alert: BrambleMachineAway
         expr: >-
           max by (job) (bramble_machines{job="bramble", state="away"})
@@ -42,27 +42,27 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The cluster does not reach a machine
+          summary: A node is unreachable
           description: >-
-            The masters cannot reach {{ $value }} of the machines. Their tasks run elsewhere if there is room.
-            `bramble status` names them. Check their power and their network; UDP port 7443 must be open between nodes.
-            Remove a machine that will not come back: `bramble rm-node NAME`.
+            The masters cannot reach {{ $value }} of the nodes. Their tasks are rescheduled if there is capacity.
+            `bramble status` lists the nodes. Check their power and network; UDP port 7443 must be open between nodes.
+            Remove a node that will not return with `bramble rm-node NAME`.
 
-      # Updates restart it once or twice.
+      # An update causes one or two restarts.
       - alert: BrambleRestartsOften
         expr: changes(process_start_time_seconds{job="bramble"}[30m]) > 3
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: bramble restarts again and again on {{ $labels.instance }}
+          summary: bramble is restarting repeatedly on {{ $labels.instance }}
           description: >-
-            It started {{ $value }} times in 30 minutes. `journalctl -u bramble` on {{ $labels.instance }} shows why it
-            ended, and `journalctl -k` whether the machine was short of memory.
+            bramble started {{ $value }} times in 30 minutes. `journalctl -u bramble` on {{ $labels.instance }} shows
+            why it exited, and `journalctl -k` shows whether the host ran out of memory.
 
   - name: bramble-machines
     rules:
-      # Too little voltage comes for moments, under load. One is enough to damage files.
+      # Undervoltage occurs briefly under load, and a single event can corrupt files.
       - alert: BrambleLowVoltage
         expr: max_over_time(bramble_machine_undervoltage{job="bramble"}[30m]) > 0
         for: 1m
@@ -71,9 +71,9 @@ groups:
         annotations:
           summary: The power supply of {{ $labels.instance }} is too weak
           description: >-
-            The voltage of {{ $labels.instance }} was too low within the last 30 minutes. That can damage files. Use a
-            stronger power supply and a short, thick cable, and give USB disks a supply of their own. `bramble doctor`
-            shows whether it is still so.
+            {{ $labels.instance }} detected undervoltage in the last 30 minutes, which can corrupt files. Use a
+            stronger power supply and a short, thick cable, and power USB disks separately. `bramble doctor` shows
+            whether the problem persists.
 
       - alert: BrambleTooHot
         expr: avg_over_time(bramble_machine_temperature_celsius{job="bramble"}[15m]) > 80
@@ -84,8 +84,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is too hot"
           description: >-
-            {{ $labels.instance }} has been at {{ $value | printf "%.0f" }} °C for 15 minutes. Cool it better, or move
-            some of its apps: `bramble drain` empties it. `bramble doctor` names all hot machines.
+            {{ $labels.instance }} has been at {{ $value | printf "%.0f" }} °C for 15 minutes. Improve its cooling or
+            move some of its apps; `bramble drain` moves all of them. `bramble doctor` lists all overheating nodes.
 
       - alert: BrambleSlowedDown
         expr: avg_over_time(bramble_machine_throttled{job="bramble"}[15m]) > 0.5
@@ -94,10 +94,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} runs slower than it could"
+          summary: "{{ $labels.instance }} is throttled"
           description: >-
-            {{ $labels.instance }} protects itself from heat or from low voltage. Cool it better, or give it a stronger
-            power supply: `bramble doctor` tells which of them it needs.
+            {{ $labels.instance }} is throttling its CPU because of heat or undervoltage. Improve its cooling or use a
+            stronger power supply; `bramble doctor` shows the cause.
 
       - alert: BrambleMemoryLow
         expr: >-
@@ -107,13 +107,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is short of memory"
+          summary: "{{ $labels.instance }} is low on memory"
           description: >-
-            {{ $value | humanizePercentage }} of the memory of {{ $labels.instance }} is left. The kernel will end
-            programs there. `bramble ps` lists what runs on it, and the dashboard shows the memory of each app. Lower
-            the `mem` of an app that needs less, or add a machine.
+            {{ $labels.instance }} has {{ $value | humanizePercentage }} of its memory available, and the kernel may
+            kill processes. `bramble ps` lists its tasks, and the dashboard shows memory use by app. Lower the `mem`
+            of an app that needs less, or add a node.
 
-      # The limits of `bramble doctor`.
+      # These thresholds match `bramble doctor`.
       - alert: BrambleDiskNearlyFull
         expr: >-
           bramble_machine_disk_free_bytes{job="bramble"} < 0.05 * bramble_machine_disk_bytes{job="bramble"}
@@ -125,15 +125,15 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is nearly full
           description: >-
-            {{ $value | humanize1024 }}B are left on {{ $labels.instance }}. `bramble images prune` removes images that
-            no app uses, `bramble volume ls` lists data of removed apps. For the rest, on the machine itself:
-            `du -xh -d1 /var/lib/bramble | sort -h`.
+            {{ $labels.instance }} has {{ $value | humanize1024 }}B free. `bramble images prune` removes unused images,
+            and `bramble volume ls` lists the data of removed apps. To find other data, run
+            `du -xh -d1 /var/lib/bramble | sort -h` on the node.
 
-  # These look back over days, so they are computed less often.
+  # These rules query days of data, so they are evaluated less often.
   - name: bramble-disks
     interval: 5m
     rules:
-      # An image that is loaded is a step, not a trend: 3 hours later, the last 2 hours are level again.
+      # Loading an image is a step, not a trend: after 3 hours, the 2-hour window is flat again.
       - alert: BrambleDiskFillsUp
         expr: >-
           predict_linear(bramble_machine_disk_free_bytes{job="bramble"}[1d], 2 * 86400) < 0
@@ -145,10 +145,10 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} will be full within two days
           description: >-
-            Something writes to the disk of {{ $labels.instance }} all the time. Find out what, on the machine itself:
-            `du -xh -d1 /var/lib/bramble | sort -h`. `bramble volume ls` shows the size of each volume.
+            Disk usage on {{ $labels.instance }} is growing steadily. To find the cause, run
+            `du -xh -d1 /var/lib/bramble | sort -h` on the node. `bramble volume ls` shows the size of each volume.
 
-      # A cheap SSD is made for about 0.3 times its size a day, for five years. A memory card bears less.
+      # A cheap SSD is rated for about 0.3 drive writes per day for five years. An SD card endures less.
       - alert: BrambleDiskWearsOut
         expr: >-
           increase(bramble_machine_disk_written_bytes_total{job="bramble"}[7d]) / 7
@@ -158,12 +158,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The disk of {{ $labels.instance }} wears out
+          summary: The disk of {{ $labels.instance }} is wearing out
           description: >-
-            In the last 7 days, {{ $value | humanizePercentage }} of its size was written to the disk of
-            {{ $labels.instance }} each day. No memory card bears that for long. See in the dashboard how much of it is
-            from bramble, and on the machine with `iotop -ao` which program writes the rest. Let that program write
-            less, or move it to a machine with a better disk. `bramble doctor` names cards that report to be worn.
+            Over the last 7 days, daily writes on {{ $labels.instance }} averaged {{ $value | humanizePercentage }} of
+            the disk's size. No SD card endures that for long. The dashboard shows bramble's share, and `iotop -ao` on
+            the node shows other writers. Reduce their writes or move them to a node with a better disk.
+            `bramble doctor` lists cards that report wear.
 
   - name: bramble-apps
     rules:
@@ -176,10 +176,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.app }} does not run"
+          summary: "{{ $labels.app }} is not running"
           description: >-
-            No instance of {{ $labels.app }} has run for 10 minutes. `bramble why {{ $labels.app }}` tells the reason
-            and what would help.
+            {{ $labels.app }} has had no running instances for 10 minutes. `bramble why {{ $labels.app }}` shows the
+            cause and suggests a fix.
 
       - alert: BrambleAppIncomplete
         expr: >-
@@ -191,10 +191,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.app }} has fewer instances than it should"
+          summary: "{{ $labels.app }} has fewer instances than desired"
           description: >-
-            {{ $labels.app }} has lacked {{ $value }} of its instances for 15 minutes.
-            `bramble why {{ $labels.app }}` tells the reason and what would help.
+            {{ $labels.app }} has been missing {{ $value }} of its instances for 15 minutes.
+            `bramble why {{ $labels.app }}` shows the cause and suggests a fix.
 
       - alert: BrambleAppFails
         expr: max by (job) (max_over_time(bramble_problems{job="bramble", kind="app-fails"}[5m])) > 0
@@ -202,13 +202,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: An app fails again and again
+          summary: An app is failing repeatedly
           description: >-
             {{ with query "max by (subject) (max_over_time(bramble_problem{kind='app-fails'}[5m]))" -}}
-            It is about{{ range . }} {{ .Labels.subject }}{{ end }}.
+            Affected:{{ range . }} {{ .Labels.subject }}{{ end }}.
             {{ end -}}
-            `bramble ps --all` lists tasks that ended though they should not have. `bramble why APP` tells the reason,
-            `bramble logs APP --stderr` what the app wrote. `bramble rollback APP` goes back to the version that worked.
+            `bramble ps --all` lists failed tasks. `bramble why APP` shows the cause, and `bramble logs APP --stderr`
+            shows the app's output. `bramble rollback APP` rolls back to the last working version.
 
       - alert: BrambleAppWaits
         expr: max by (job) (bramble_problems{job="bramble", kind="app-waits"}) > 0
@@ -217,12 +217,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: An app waits for a machine with room
+          summary: An app is waiting for a node with capacity
           description: >-
             {{ with query "max by (subject) (bramble_problem{kind='app-waits'})" -}}
-            It is about{{ range . }} {{ .Labels.subject }}{{ end }}.
+            Affected:{{ range . }} {{ .Labels.subject }}{{ end }}.
             {{ end -}}
-            `bramble why APP` tells for each machine what is missing there, and which change would make the app fit.
+            `bramble why APP` shows what each node lacks and which change would make the app fit.
 
       - alert: BrambleVersionWaits
         expr: max by (job) (bramble_problems{job="bramble", kind="waits-for-you"}) > 0
@@ -231,9 +231,9 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: A new version of an app waits for you
+          summary: A new version of an app is awaiting promotion
           description: >-
-            `bramble status` shows which. `bramble promote APP` lets the new version take over, `bramble withdraw APP`
+            `bramble status` shows the app. `bramble promote APP` promotes the new version, and `bramble withdraw APP`
             keeps the old one.
 
       - alert: BrambleJobFailed
@@ -244,9 +244,9 @@ groups:
           summary: The last run of a job failed
           description: >-
             {{ with query "max by (subject) (bramble_problem{kind='job-failed'})" -}}
-            It is about{{ range . }} {{ .Labels.subject }}{{ end }}.
+            Affected:{{ range . }} {{ .Labels.subject }}{{ end }}.
             {{ end -}}
-            `bramble job history JOB` lists its runs, `bramble job logs JOB` what the last one wrote.
+            `bramble job history JOB` lists the runs, and `bramble job logs JOB` shows the output of the last one.
 
   - name: bramble-http
     rules:
@@ -260,13 +260,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Requests to {{ $labels.app }} fail
+          summary: Requests to {{ $labels.app }} are failing
           description: >-
             {{ $value | humanizePercentage }} of the requests to {{ $labels.app }} got a status of 500 or more.
-            `bramble why {{ $labels.app }}` tells whether it runs, `bramble logs {{ $labels.app }} --stderr` what it
-            wrote. `bramble traffic --log` lists the last requests at a node.
+            `bramble why {{ $labels.app }}` shows whether it is running, and `bramble logs {{ $labels.app }} --stderr`
+            shows its output. `bramble traffic --log` lists a node's recent requests.
 
-      # Apps that let clients wait on purpose (long polling) are slow by this measure: leave them out with app!="...".
+      # Apps that use long polling look slow by this measure. Exclude them with app!="...".
       - alert: BrambleAnswersSlow
         expr: >-
           histogram_quantile(0.95,
@@ -277,8 +277,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.app }} answers slowly"
+          summary: "{{ $labels.app }} is responding slowly"
           description: >-
-            One of 20 requests to {{ $labels.app }} waits {{ $value | humanizeDuration }} or longer for its answer. See
-            in the dashboard whether the app uses all the processor time or memory that it may have. If so, give it
-            more `cpus` or `mem`, or more instances: `bramble scale`.
+            The 95th percentile latency of {{ $labels.app }} is {{ $value | humanizeDuration }}. Check in the dashboard
+            whether the app is at its CPU or memory limit. If so, raise `cpus` or `mem`, or add instances with
+            `bramble scale`.

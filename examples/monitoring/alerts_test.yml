@@ -347,12 +347,12 @@ tests:
               severity: warning
               job: bramble
             exp_annotations:
-              summary: An app fails again and again
+              summary: An app is failing repeatedly
               description: >-
-                It is about /crash.
-                `bramble ps --all` lists tasks that ended though they should not have. `bramble why APP` tells the
-                reason, `bramble logs APP --stderr` what the app wrote. `bramble rollback APP` goes back to the version
-                that worked.
+                Affected: /crash.
+                `bramble ps --all` lists failed tasks. `bramble why APP` shows the cause, and
+                `bramble logs APP --stderr` shows the app's output. `bramble rollback APP` rolls back to the last
+                working version.
 
   - name: requests fail at two nodes together, and a few of a quiet app
     interval: 1m

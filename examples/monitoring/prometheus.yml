@@ -1,10 +1,10 @@
-# Prometheus for a cluster of bramble. On a node, as root:
+# Prometheus configuration for a bramble cluster. Run as root on a node:
 #
 #   bramble user add prometheus --no-password
 #   bramble user token prometheus scrape > bramble.token
 #   bramble ca > bramble-ca.pem
 #
-# Put both files and alerts.yml beside this one, and let only Prometheus read the token. To check it all:
+# Put both files and alerts.yml next to this file, and make the token readable only by Prometheus. Then run:
 #
 #   promtool check config prometheus.yml
 global:
@@ -14,14 +14,14 @@ global:
 rule_files:
   - alerts.yml
 
-# Where alerts go:
+# To send alerts to Alertmanager:
 # alerting:
 #   alertmanagers:
 #     - static_configs:
 #         - targets: [localhost:9093]
 
 scrape_configs:
-  # The alerts look for this name.
+  # The alerting rules match this job name.
   - job_name: bramble
     metrics_path: /metrics/prometheus
     scheme: https
@@ -36,7 +36,7 @@ scrape_configs:
           - pi-2:8080
           - pi-3:8080
     relabel_configs:
-      # "pi-1" in alerts and in the dashboard, without the port.
+      # Strip the port, so that alerts and the dashboard show "pi-1".
       - source_labels: [__address__]
         regex: (.+):\d+
         target_label: instance

@@ -65,5 +65,5 @@ def restart_pi_3_without_card(card):
     """A Pi whose init exits must reboot by itself, as it does after a bad update."""
     with Pi(card, inserted=False) as pi:
         pi.process.wait(PI_SECONDS_MAX)
-        assert "no disk with a bramble's partitions" in pi.tail() and pi.process.returncode == 0, pi.tail()
+        assert "no disk with bramble partitions found" in pi.tail() and pi.process.returncode == 0, pi.tail()
     step("the Pi 3 reboots when its card is missing")

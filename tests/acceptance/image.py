@@ -97,7 +97,7 @@ def boot_cluster(lan):
         (lan.work / name).mkdir()
         usb[name] = stick.Port(lan.work / name)
         nodes[name] = Node(lan, disk, [*x86(256), "-rtc", f"base={clock}", *usb[name].options()])
-    # The first card founds the cluster, but power returns in any order.
+    # The first card bootstraps the cluster, but power returns in any order.
     for node in reversed(nodes.values()):
         node.power_on()
     step("three cards are flashed and booting")
@@ -106,7 +106,7 @@ def boot_cluster(lan):
 
 def create_first_user(node):
     """Uses the one-time code on the node's screen."""
-    code = until("the one-time code", lambda: re.search(r"type (\w{4}-\w{4}) there", node.vm.tail()))[1]
+    code = until("the one-time code", lambda: re.search(r"setup code (\w{4}-\w{4}) ", node.vm.tail()))[1]
     assert fetch(f"{node.vm.url}/v2/apps") is None, "the API is open"
     form = f"code={code}&user={workload.USER}&password={workload.PASSWORD}"
     status = execute("curl", "-sS", "-w", "%{http_code}", "-d", form, f"{node.vm.url}/ui/first-user")

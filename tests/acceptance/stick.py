@@ -1,9 +1,9 @@
-"""A USB port of an emulated machine, and a stick with a serial line for it."""
+"""A USB port of a VM, and a USB serial adapter to plug into it."""
 
 import json
 import socket
 
-# What QEMU's usb-serial says it is.
+# The vendor and product ID of QEMU's usb-serial device.
 ID = "usb:0403:6001"
 ANSWER_SECONDS_MAX = 60
 
@@ -23,11 +23,11 @@ class Port:
         self.order("device_del", id="stick")
 
     def written(self):
-        """What was written to the stick while it was in this port, since the machine's power-on."""
+        """Returns the data written to the adapter in this port since power-on."""
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def order(self, command, **arguments):
-        """Tell QEMU, which may tell of other events before it answers."""
+        """Sends a QMP command. QEMU may emit events before the response."""
         with socket.socket(socket.AF_UNIX) as monitor:
             monitor.settimeout(ANSWER_SECONDS_MAX)
             monitor.connect(str(self.monitor))

@@ -40,7 +40,8 @@ def check_full_disk(host, client):
     app = {"id": "/spare", "cmd": "exec sleep 10000", "cpus": 0.1, "mem": 16}
     client.deploy(app)
     # Root may use the blocks that ext4 reserves, so these are filled too.
-    host.ssh("for size in 64M 1M 4K; do while fallocate -l $size $(mktemp /srv/fill.XXXXXX); do :; done; done")
+    host.ssh("for size in 64M 1M 4K; do while fallocate -l $size $(mktemp /srv/fill.XXXXXX);"
+             " do :; done; done")
     refused = client.attempt("deploy", "-", stdin=json.dumps({**app, "id": "/refused"}))
     assert refused.returncode != 0 and "free" in refused.stderr, refused
     until("the alert", lambda: client.attempt("doctor"),

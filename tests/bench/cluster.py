@@ -1,4 +1,4 @@
-"""What is measured on three masters and three agents."""
+"""Benchmarks for a cluster of three masters and three agents."""
 
 import json
 import random
@@ -52,12 +52,12 @@ def leader_kills(lab, rows, rounds):
         times.append(kill_and_write(leader.kill, others, round_number))
         lab.start(leader)
         lab.wait("all in one cluster again", lab.is_formed)
-        # What the return of a master sets off is not what is measured.
+        # Keep the effects of the master's restart out of the next measurement.
         time.sleep(1)
     rows.append((f"leader kill to write accepted, median of {rounds}",
                  f"{statistics.median(times):.2f} s",
                  "<= 1.0 s (etcd 1.54, ZooKeeper 1.07, Swarm 11.4)"))
-    rows.append(("  the slowest of them", f"{max(times):.2f} s", ""))
+    rows.append(("  slowest", f"{max(times):.2f} s", ""))
 
 
 def kill_and_write(kill, others, round_number):
@@ -96,7 +96,7 @@ def places(master, app):
 
 
 def spread(lab, app):
-    """Start two tasks on each host; gives their number."""
+    """Start two tasks on each host; returns their number."""
     count = 2 * len(lab.hosts)
     definition = {**APP, "id": app, "instances": count, "constraints": [["hostname", "GROUP_BY"]]}
     lab.masters[0].call("POST", "/v2/apps", definition)
@@ -156,7 +156,7 @@ def power_offs(lab, rows, rounds):
     count = spread(lab, "moved")
     times = []
     for _ in range(rounds):
-        # One that holds some: after a first death, who comes back is empty until it is given work.
+        # Pick an agent with tasks: a restarted agent is empty until it gets new work.
         held = places(master, "moved")
         victim = max(lab.agents, key=lambda host: held.count(host.address))
         begin = time.monotonic()
@@ -173,17 +173,17 @@ def power_offs(lab, rows, rounds):
 
 
 def secret_write(client, value):
-    """The smallest write that there is: one command, as a put of etcd is."""
+    """The smallest possible write: one command, like an etcd put."""
     return b"/v1/bramble/secrets/w%d" % client, b'{"value":"%d"}' % value
 
 
 def app_write(client, value):
-    """What users write most: an app changes, and with it comes and goes a deployment."""
+    """The most common write: an app update, which also creates and completes a deployment."""
     return b"/v2/apps/w%d?force=true" % client, b'{"env":{"VALUE":"%d"}}' % value
 
 
 class Connection:
-    """A client that writes one value after the other into something of its own."""
+    """A client that writes sequentially to its own key."""
 
     def __init__(self, host, number, write):
         self.number, self.write, self.writes = number, write, 0
@@ -199,7 +199,7 @@ class Connection:
             b"Content-Length: %d\r\n\r\n%s" % (path, len(body), body))
 
     def receive(self):
-        """Take what has come; whether the answer is whole."""
+        """Reads available data and returns whether the response is complete."""
         part = self.socket.recv(65536)
         if not part:
             raise ConnectionError(f"{self.host.name} closed a connection")
@@ -219,7 +219,7 @@ class Connection:
 
 
 def writes_per_second(hosts, write, seconds):
-    """Let the clients write to these hosts; gives accepted writes a second and the median wait."""
+    """Runs the clients against these hosts. Returns accepted writes per second and the median latency."""
     clients = [Connection(hosts[n % len(hosts)], n, write) for n in range(CLIENTS)]
     events = select.epoll()
     by_file, sent, waits = {}, {}, []
@@ -272,7 +272,7 @@ def idle_writes(lab, rows, seconds):
     lab.masters[0].call("POST", "/v2/apps", {**APP, "id": "idle", "instances": 6})
     lab.wait("idle tasks", lambda: json.dumps(
         lab.masters[0].call("GET", "/v2/apps/idle/tasks")[1]).count("TASK_RUNNING") == 6)
-    # The end of what went before: deployments, a snapshot that was due.
+    # Let earlier deployments and any pending snapshot finish.
     time.sleep(min(20, seconds))
     before = [written_bytes(host) for host in lab.hosts]
     time.sleep(seconds)

@@ -1,6 +1,6 @@
-"""The gateway of a node, beside HAProxy on the same machine.
+"""Compares a node's gateway with HAProxy on the same host.
 
-The app answers from another machine's memory; the client is a third one.
+The app responds from memory on a second host, and the client runs on a third.
 """
 
 import os
@@ -53,7 +53,7 @@ def measure(binary, root, rows, quick):
     try:
         lab.form()
         node, server = lab.masters[0], start_app(lab)
-        # A proxy has only so many ports for its own connections; HAProxy would run out of them.
+        # Without port reuse, HAProxy would run out of ephemeral ports.
         node.inside("sysctl", "-qw", "net.ipv4.tcp_tw_reuse=1")
         config = f"{root}/haproxy.cfg"
         with open(config, "w", encoding="utf-8") as file:
@@ -74,7 +74,7 @@ def measure(binary, root, rows, quick):
 
 
 def start_app(lab):
-    """Start the app; gives the address of its task."""
+    """Start the app; returns the address of its task."""
     command = f"cat > /tmp/web.cfg <<END\n{SERVER}END\nexec haproxy -f /tmp/web.cfg"
     agent = lab.agents[0]
     status, _ = lab.masters[0].call("POST", "/v2/apps", {
@@ -120,7 +120,7 @@ def rates(at, server, rows, quick):
     seconds, rounds = (1, 1) if quick else (5, 5)
     for name, (own, other, headers) in ways.items():
         found = [[], [], []]
-        # In turns, as the machine may have other work at times.
+        # Interleave the runs, because other load on the host varies.
         for _ in range(rounds):
             for place, port in enumerate((own, other)):
                 found[place].append(per_second(f"http://{at}:{port}/", seconds, *headers))
@@ -133,7 +133,7 @@ def rates(at, server, rows, quick):
 def paced(place, port, seconds):
     """Median and 99th percentile in ms of a client that sends a fixed number of requests per second.
 
-    It has one connection: several would send theirs at the same moment, and wait for each other.
+    It has one connection: several would send at the same moment and queue behind each other.
     """
     with tempfile.NamedTemporaryFile() as log:
         subprocess.run(
@@ -160,7 +160,7 @@ def latencies(at, server, rows, quick):
 
 
 def memory(node, at, rows):
-    """Of the gateway, with its share of what other processes use as well."""
+    """Measures the gateway's proportional set size (PSS)."""
     run_dir = f"{node.root}/run".encode()
 
     def own():

@@ -1,4 +1,4 @@
-"""What jobs cost while nothing is due, and what happens when many are due at once."""
+"""Benchmarks the idle cost of jobs, and many jobs that are due at once."""
 
 import os
 import statistics
@@ -10,9 +10,9 @@ from lab import Lab
 
 CLIENTS = 32
 DEPLOYS = 5
-# A gateway writes what it knows to disk at most once a minute.
+# A gateway persists its state at most once a minute.
 SETTLE_S = 75
-# Until then, all that become due at once are there.
+# Lead time for creating all jobs before they are due.
 AHEAD_S = 15
 ROOM = ["--resources", "cpus:640;mem:160000;disk:160000;ports:[20000-32000]"]
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -29,13 +29,13 @@ def measure(binary, root, rows, quick):
         add(lab, [f"waits{number}" for number in range(waiting)], "0 0 1 1 *")
         time.sleep(SETTLE_S)
         after = idle(lab, idle_s)
-        rows.append((f"jobs: processor time of a leader with {waiting:,} jobs that wait",
+        rows.append((f"jobs: CPU time of a leader with {waiting:,} jobs that wait",
                      f"{after[0] - before[0]:.2f} % more of a core", "<= 0.5 %"))
         rows.append((f"  written by it in {idle_s} s", f"{after[1]:,} bytes", "0"))
         rows.extend(burst(lab, due, "six nodes"))
     finally:
         lab.close()
-    # Each machine of a cluster has its own processors; here the nodes share them.
+    # In a real cluster each node has its own CPUs, but here they share them.
     lab = Lab(binary, f"{root}/alone", masters=1, agents=0)
     lab.resources = ROOM
     try:
@@ -51,9 +51,9 @@ def burst(lab, due, where):
     at = time.time() + max(AHEAD_S, due / 40)
     start = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))
     add(lab, [f"due{number}" for number in range(due)], f"R1/{start}/P1D")
-    assert time.time() < at - 1, "they are due before all are there"
+    assert time.time() < at - 1, "the jobs became due before all were created"
     time.sleep(max(0, int(at) - time.time()))
-    # Nothing else is asked meanwhile: a list of all jobs keeps a processor busy, too.
+    # Send no other requests meanwhile, because listing all jobs also uses CPU.
     meanwhile = deploys(lab, "meanwhile")
     lab.wait("the end of all runs", lambda: len(ends(lab)) >= due, pause=2)
     took = max(ends(lab)) - int(at)

@@ -1,7 +1,7 @@
-"""Hosts on a bridge for the measurements: each a network namespace with a bramble of its own.
+"""Hosts on a bridge for the measurements: each is a network namespace that runs bramble.
 
-The process that uses it must be in a network namespace of its own already: the bridge is made
-there, so that measuring reaches every host and nothing else.
+The caller must already be in a private network namespace. The bridge is created there, so that the
+benchmark reaches every host and nothing else.
 """
 
 import http.client
@@ -68,7 +68,7 @@ class Host:
             [*self.enter(), self.binary, self.verb, "--name", self.name, *self.dirs,
              "--cgroup-parent", self.cgroup, *extra],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=open(self.log, "ab"),
-            # As services of different machines have.
+            # Separate sessions, as services on different machines would have.
             start_new_session=True)
 
     def verb_output(self, *words):
@@ -78,7 +78,7 @@ class Host:
         return done.stdout.decode().strip() if done.returncode == 0 else ""
 
     def kill(self):
-        """End bramble alone, without a word."""
+        """Kills only the bramble process."""
         self.process.send_signal(signal.SIGKILL)
         self.process.wait()
 
@@ -86,14 +86,14 @@ class Host:
         run("ip", "link", "set", f"p{self.number}", "down")
 
     def power_off(self):
-        """End everything on the host; not even a goodbye leaves it."""
+        """Kills everything on the host without letting a packet out."""
         self.unplug()
         if self.process:
             self.kill()
         self.end_tasks()
         self.anchor.kill()
         self.anchor.wait()
-        # The kernel removes a network some time after its last process, or has done so.
+        # The kernel removes the namespace asynchronously, so the link may already be gone.
         subprocess.run(["ip", "link", "del", f"p{self.number}"], check=False,
                        stderr=subprocess.DEVNULL)
         shutil.rmtree(f"{self.root}/run", ignore_errors=True)
@@ -158,7 +158,7 @@ class Lab:
         run("ip", "addr", "add", f"{NETWORK}.254/24", "brd", "+", "dev", "br0")
         run("ip", "link", "set", "br0", "up")
         verbs = ["up"] * masters + ["agent"] * agents
-        # Beside the directories, so that a failed run can be read.
+        # Logs are outside the host directories, so that they survive a failed run.
         self.hosts = [Host(binary, root, n + 1, verb, f"{root}/n{n + 1}.log")
                       for n, verb in enumerate(verbs)]
         self.masters = self.hosts[:masters]
@@ -170,7 +170,7 @@ class Lab:
         host.start(*self.resources, *http_flags, *extra)
 
     def form(self):
-        """Start all hosts; gives the seconds until all are in one cluster with all its voters."""
+        """Start all hosts; returns the seconds until all are in one cluster with all its voters."""
         begin = time.monotonic()
         first = self.masters[0]
         self.start(first)
@@ -185,7 +185,7 @@ class Lab:
             self.connected() == len(self.hosts)
 
     def leader(self):
-        """The host that leads, if all masters say the same."""
+        """The leader, if all masters agree on it."""
         named = {self.said_leader(host) for host in self.masters if host.process.poll() is None}
         if len(named) != 1:
             return None
@@ -201,7 +201,7 @@ class Lab:
         return f"n{place.rsplit('.', 1)[1]}" if place.startswith(NETWORK) else place
 
     def voters(self):
-        """How many masters vote, as whoever led when that changed last has logged."""
+        """The number of voters in the most recently logged membership change."""
         changes = [line for host in self.masters for line in open(host.log, errors="replace")
                    if "change=SetVoters(" in line]
         # A line begins with its time.
@@ -217,7 +217,7 @@ class Lab:
             if found := seen():
                 return found
             time.sleep(pause)
-        raise TimeoutError(f"not seen in {PATIENCE_S} s: {what}")
+        raise TimeoutError(f"timed out after {PATIENCE_S} s waiting for {what}")
 
     def close(self):
         for host in self.hosts:

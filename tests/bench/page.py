@@ -1,4 +1,4 @@
-"""What the page costs a browser and a master, in a cluster with many tasks."""
+"""Benchmarks the web UI's cost to a browser and a master, in a cluster with many tasks."""
 
 import gzip
 import http.client
@@ -22,7 +22,7 @@ def measure(lab, rows, change):
     host = lab.leader()
     url = f"http://{host.address}:8080/ui/"
     paints, heap = paint(url)
-    rows.append(("page: first useful paint with all these apps", f"{paints:.0f} ms", "<= 500 ms"))
+    rows.append(("web UI: first useful paint with all these apps", f"{paints:.0f} ms", "<= 500 ms"))
     rows.append(("  memory of its script and texts", f"{heap / 1e6:.1f} MB", ""))
     _, whole, digest = ask(host, "")
     change()
@@ -53,7 +53,7 @@ def measure(lab, rows, change):
     grown = memory(host) - before
     busy = share(host, lambda: repeat(change))
     stop.set()
-    rows.append((f"  {PAGES} open pages: processor of the master that answers",
+    rows.append((f"  {PAGES} open pages: CPU of the serving master",
                  f"{max(idle, 0) * 100:.1f} % of a core", "<= 5 %"))
     rows.append(("    the same while apps change all the time, with the changes", f"{busy * 100:.0f} %", ""))
     rows.append(("    memory", f"{grown / 1e6:.1f} MB", "<= 10 MB"))
@@ -77,7 +77,7 @@ def paint(url):
         for _ in range(PAINTS):
             page = browser.new_context().new_page()
             page.goto(url)
-            # `wait_for_function` would need what the page's policy forbids.
+            # `wait_for_function` needs eval, which the content security policy forbids.
             while (painted := page.evaluate(script)) is None:
                 page.wait_for_timeout(20)
             paints.append(painted)
@@ -88,7 +88,7 @@ def paint(url):
 
 
 def ask(host, digest):
-    """An answer's text, its bytes on the way, and what stands for the view."""
+    """Returns the response text, its size on the wire, and the hash of the view."""
     link = http.client.HTTPConnection(host.address, 8080, timeout=60)
     try:
         wants = {"Accept": "text/html", "Accept-Encoding": "gzip"}
@@ -111,7 +111,7 @@ def watch(host, stop):
 
 
 def share(host, work):
-    """The part of a core that a host's bramble uses meanwhile."""
+    """The fraction of a core that a host's bramble uses during `work`."""
     def ticks():
         with open(f"/proc/{host.process.pid}/stat") as stat:
             fields = stat.read().rsplit(")", 1)[1].split()

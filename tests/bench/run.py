@@ -4,10 +4,10 @@
 usage: run.py BINARY [--quick] [--only one|many|gateway|services|jobs|scaling] [--idle SECONDS]
 
 First one node (`one`), then six (`many`: three masters, three agents), then the gateway beside
-HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`), and an app
-that follows its load (`scaling`).
-`--quick` is for trying the measures out, not for numbers. `--idle` is how long six nodes are
-watched writing nothing to disk.
+HAProxy (`gateway`), a change in a cluster with 5,000 tasks (`services`), many jobs (`jobs`), and
+autoscaling (`scaling`).
+`--quick` is a smoke test whose numbers are not meaningful. `--idle` sets how long the disk writes of six
+idle nodes are measured.
 
 Everything happens in a network namespace and temporary directories of its own, removed at the end.
 Targets are printed beside what was measured; nothing passes or fails here.
@@ -28,7 +28,7 @@ import tarfile
 import tempfile
 import time
 
-# What is measured leaves nothing in the source tree.
+# Keep bytecode out of the source tree.
 sys.dont_write_bytecode = True
 import cluster  # noqa: E402
 import gateway  # noqa: E402
@@ -99,7 +99,7 @@ class Node:
             except OSError:
                 pass
             if self.process.poll() is not None:
-                sys.exit(f"bramble up ended:\n{open(self.root + '/log').read()}")
+                sys.exit(f"bramble up exited:\n{open(self.root + '/log').read()}")
             time.sleep(0.005)
 
     def kill(self):
@@ -144,7 +144,7 @@ class Node:
         return self.processes("executor")
 
     def processes(self, verb):
-        """Those that the node has started with this verb."""
+        """PIDs of the node's processes that run this subcommand."""
         found = []
         for pid in filter(str.isdigit, os.listdir("/proc")):
             try:
@@ -192,7 +192,7 @@ def measure(node, rows):
     rows.append(("start to answering API, median", f"{statistics.median(starts):.2f} s", "<= 2 s"))
     node.up()
     time.sleep(3)
-    # With its gateway: what both share counts half for each.
+    # Include the gateway. PSS counts each shared page half for each process.
     own = [node.process.pid, *node.processes("gateway")]
     pss = sum(memory_kb(pid, "Pss") for pid in own) / 1024
     rows.append(("idle memory of bramble up (PSS)", f"{pss:.1f} MB", "<= 20 MB"))
@@ -244,7 +244,7 @@ def measure(node, rows):
                                        "cpus": 0.1, "mem": 16, "instances": 1})
     for number in range(10):
         node.running(f"idle{number}", 1)
-    # The table of services is written at most once a minute: this is the last change of it.
+    # The service table is written at most once a minute, so wait for its last write.
     time.sleep(3 if QUICK else 63)
     pids = [node.process.pid, *node.executors(), *node.processes("gateway")]
     ticks, written = sum(map(cpu_ticks, pids)), written_bytes(node.process.pid)
@@ -272,7 +272,7 @@ def five_hundred_starts(node, rows):
 
 
 def thousand_apps(node, rows):
-    """Apps that find no place: only what the master does with them is measured."""
+    """Uses unschedulable apps, so that only the master's work is measured."""
     apps = [{"id": f"a{n}", "cmd": "sleep 1000", "cpus": 10000} for n in range(1000)]
     start = time.monotonic()
     node.must("PUT", "/v2/groups/thousand", {"apps": apps})
@@ -328,7 +328,7 @@ def on_one_node(binary, rows):
 def on_many_nodes(binary, rows):
     root = tempfile.mkdtemp(prefix="bramble-bench-")
     try:
-        # Ten minutes unless told otherwise: an hourly or minutely write must not hide between.
+        # Default to ten minutes, so that infrequent writes are not missed.
         idle = OPTIONS.idle or (20 if QUICK else 600)
         cluster.measure(binary, root, rows, QUICK, idle)
     finally:

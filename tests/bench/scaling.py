@@ -1,4 +1,4 @@
-"""An app that follows its load: from no instance, through a step, and on a slow wave."""
+"""Benchmarks autoscaling: from zero instances, under a load step, and under a slow wave."""
 
 import http.client
 import itertools
@@ -24,10 +24,10 @@ def measure(binary, root, rows, quick):
         for name, checks in (("without checks", []), ("with a health check", [{"path": "/"}])):
             deploy(lab, checks)
             took = statistics.median(first_answer(lab) for _ in range(3 if quick else 11))
-            rows.append((f"scaling: first answer from zero, {name}", f"{took * 1000:.0f} ms", "<= 300 ms"))
+            rows.append((f"scaling: first response from zero, {name}", f"{took * 1000:.0f} ms", "<= 300 ms"))
         answers, followed = [], []
         for _ in range(1 if quick else 5):
-            # A new app, which does not remember the step before.
+            # Use a new app, without the load history of the previous step.
             deploy(lab, checks)
             counts = load(lab, STEP_S, lambda _: PEAK, answers)
             followed.append(next((at for at, healthy in counts if healthy >= PEAK / OF_ONE), math.inf))
@@ -77,7 +77,7 @@ def ask(host):
 
 
 def first_answer(lab):
-    """Seconds, at a node that does not lead."""
+    """Seconds until the first response from a follower node."""
     until_zero(lab)
     host = next(host for host in lab.hosts if host is not lab.leader())
     begin = time.monotonic()
@@ -86,7 +86,7 @@ def first_answer(lab):
 
 
 def load(lab, seconds, rate, answers):
-    """Send requests to all gateways, also while earlier ones wait. Gives healthy tasks by time."""
+    """Sends open-loop requests to all gateways. Returns the healthy task count over time."""
     until_zero(lab)
     begin, due, asked = time.monotonic(), 0, []
 

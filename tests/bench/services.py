@@ -1,4 +1,4 @@
-"""How soon all gateways follow a change, in a cluster with many tasks."""
+"""Benchmarks how quickly a change reaches all gateways, in a cluster with many tasks."""
 
 import itertools
 import socket
@@ -11,9 +11,9 @@ from lab import Lab
 
 TASKS_OF_ONE = 5
 CHANGES = 15
-# Until then, new tasks prove themselves.
+# Time for new tasks to become stable.
 SETTLE_S = 8
-# To start that many tasks on one machine takes a while.
+# Starting this many tasks on one host is slow.
 PATIENCE_S = 600
 SRV = 33
 
@@ -37,7 +37,7 @@ def measure(binary, root, rows, quick):
                 waiting = [host for host in waiting if tasks(host, number) != TASKS_OF_ONE - 1]
             followed.append((time.monotonic() - begin) * 1000 - answered[-1])
             lab.wait("the end of the change", lambda: lab.leader().call("GET", "/v2/deployments")[1] == [])
-        rows.append((f"services: request for one of {apps:,} apps x {TASKS_OF_ONE}, until its answer",
+        rows.append((f"services: request for one of {apps:,} apps x {TASKS_OF_ONE}, until its response",
                      f"{statistics.median(answered):.0f} ms", ""))
         rows.append(("  from there until all 6 gateways follow",
                      f"{statistics.median(followed):.0f} ms", "<= 100 ms"))
@@ -66,7 +66,7 @@ def start(lab, apps):
 
 
 def tasks(host, number):
-    """How many tasks of an app a node's gateway names."""
+    """The number of an app's tasks in the DNS response of a node's gateway."""
     labels = (f"_a{number}", "_tcp", "marathon", "mesos")
     name = b"".join(bytes([len(label)]) + label.encode() for label in labels) + b"\0"
     question = struct.pack(">6H", 1, 0x0100, 1, 0, 0, 0) + name + struct.pack(">2H", SRV, 1)

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Fuzz every target, or those named, for so many seconds each: run.sh SECONDS [TARGET...]
-# What cargo-fuzz would do, on a stable compiler: coverage by LLVM's own pass, no sanitizer.
+# Fuzz all targets, or the named ones, for SECONDS each: run.sh SECONDS [TARGET...]
+# Equivalent to cargo-fuzz on a stable compiler: LLVM's coverage pass, without a sanitizer.
 set -euo pipefail
 cd "$(dirname "$0")"
 seconds=${1:?seconds per target}
@@ -11,7 +11,7 @@ targets=("${@:-app_json}")
 host=$(rustc -vV | sed -n 's/^host: //p')
 root=${CARGO_TARGET_DIR:-$(cd ../.. && pwd)/target}
 export CARGO_TARGET_DIR=$root/fuzz
-# With --target these reach neither build scripts nor macros.
+# With --target, these flags do not apply to build scripts or procedural macros.
 RUSTFLAGS="--cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module"
 for option in level=4 inline-8bit-counters pc-table trace-compares; do
     RUSTFLAGS+=" -Cllvm-args=-sanitizer-coverage-$option"
@@ -31,7 +31,7 @@ for target in "${targets[@]}"; do
         -artifact_prefix="$CARGO_TARGET_DIR/$target-" -print_final_stats=1 \
         > "$CARGO_TARGET_DIR/$target.log" 2>&1; then
         tail -n 40 "$CARGO_TARGET_DIR/$target.log"
-        echo "$target found something; the input is beside $CARGO_TARGET_DIR/$target.log"
+        echo "$target failed; the input is next to $CARGO_TARGET_DIR/$target.log"
         exit 1
     fi
     grep -E "^stat::(number_of_executed_units|new_units_added)" "$CARGO_TARGET_DIR/$target.log"

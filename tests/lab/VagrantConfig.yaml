@@ -5,14 +5,13 @@
 #                    master         votes only
 #                    agent-private  runs apps
 #                    agent-public   runs apps that accept the role slave_public
-#                    boot           accepted and left out: nothing has to be installed from elsewhere
-#   ip               address; all are in one network of 256 (VirtualBox allows 192.168.56.0/21
-#                    without being told more). Without one: the next free from .200 on
+#                    boot           accepted and ignored: the lab needs no bootstrap machine
+#   ip               address; all must be in one /24 (by default, VirtualBox allows only
+#                    192.168.56.0/21). Default: the next free address from .200
 #   cpus             1
 #   memory           256, in MiB
 #   memory-reserved  memory that is not offered to apps, in MiB; 0
-#   aliases          names under which the machine's apps shall be reached one day: kept as an
-#                    attribute
+#   aliases          hostnames for the machine's apps; currently only stored as an attribute
 m1: {ip: 192.168.57.90, type: master}
 m2: {ip: 192.168.57.95, type: master}
 m3: {ip: 192.168.57.101, type: master}

@@ -1,8 +1,7 @@
-# What the lab's machines are: read from VagrantConfig.yaml, completed with defaults, and written
-# for the node in the form it is given: a disk or CD that holds a tar archive with `bramble.toml`
-# and, for machines that vote, `founding.bramble`.
+# Reads the lab's machines from VagrantConfig.yaml, applies defaults, and writes each node's settings
+# medium: a disk or CD with a tar archive of `bramble.toml` and, for voters, `founding.bramble`.
 #
-# Asks no hypervisor and starts nothing but `bramble cluster new`.
+# Does not call a hypervisor, and runs only `bramble cluster new`.
 
 require 'digest'
 require 'fileutils'
@@ -15,32 +14,31 @@ require 'stringio'
 require 'yaml'
 
 module Lab
-  # Something in the file that cannot be meant.
+  # An error in the configuration file.
   class Mistake < StandardError; end
 
-  # A machine's type, and in which role its node runs. `boot` was the machine that installed the
-  # others.
+  # Maps machine types to node roles. `boot` was the machine that installed the others.
   ROLES = {
     'full' => 'auto', 'master' => 'master', 'agent-private' => 'agent', 'agent-public' => 'agent'
   }.freeze
   UNNECESSARY = 'boot'
   KEYS = %w[ip cpus memory memory-reserved type aliases].freeze
-  # Keys of older files: all machines here have the one box.
+  # Obsolete keys: all machines use the same box.
   OLD_KEYS = %w[box box-url box-version].freeze
-  # Whom agent-public machines take apps of: Mesos' word for it.
+  # The Mesos role of apps that run on agent-public machines.
   PUBLIC_ROLE = 'slave_public'
   CLUSTER = 'lab'
   CPUS = 1
   MEMORY_MIB = 256
-  # Less, and the kernel has no room to unpack itself.
+  # With less memory, the kernel cannot decompress itself.
   MEMORY_MIB_MIN = 128
   PREFIX_BITS = 24
-  # Where addresses that nobody gave are taken from, and the network where nobody gave any.
+  # The default network, and the first host number for automatic addresses.
   NETWORK = '192.168.57'
   FREE_FROM = 200
-  # The first card is the hypervisor's own; this one leads to the other machines.
+  # The first interface is the hypervisor's; this one connects to the other machines.
   CARD = 'eth1'
-  # VirtualBox takes smaller ones for none, and others for damaged. Bytes.
+  # In bytes. VirtualBox ignores a smaller CD image, and treats a partial sector as corruption.
   CD_SIZE_MIN = 65_536
   CD_SECTOR = 2048
 
@@ -49,7 +47,7 @@ module Lab
       ROLES.fetch(type)
     end
 
-    # A master may found the cluster; of several that stand, they agree on one.
+    # Any master may bootstrap the cluster. Several candidates agree on one.
     def founds?
       role != 'agent'
     end
@@ -68,7 +66,7 @@ module Lab
       lines << "attributes = { #{pairs.join(', ')} }"
       lines += ['', '[network]', "interface = #{Lab.quoted(CARD)}",
                 "address = #{Lab.quoted("#{ip}/#{PREFIX_BITS}")}"]
-      # A lab on a network of its own, for plain curl.
+      # The lab's network is private, so the API is open for plain curl.
       lines += ['', '[bramble]', 'open-api = true']
       lines << "resources = \"mem:#{memory - reserved}\"" if reserved.positive? && role != 'master'
       "#{lines.join("\n")}\n"
@@ -77,7 +75,7 @@ module Lab
 
   module_function
 
-  # Text as TOML writes it; nothing in a lab's settings has control characters.
+  # Quotes a TOML string. Lab settings contain no control characters.
   def quoted(text)
     "\"#{text.gsub(/["\\]/) { |c| "\\#{c}" }}\""
   end
@@ -86,12 +84,12 @@ module Lab
   def read(path)
     parse(File.read(path), path)
   rescue SystemCallError => e
-    raise Mistake, "the lab's machines: #{e.message}"
+    raise Mistake, "cannot read the lab's config file: #{e.message}"
   end
 
   def parse(text, path)
     data = YAML.safe_load(text)
-    raise Mistake, "#{path}: write one machine a line, for example `m1: {type: master}`" unless
+    raise Mistake, "#{path}: define one machine per line, for example `m1: {type: master}`" unless
       data.is_a?(Hash) && !data.empty?
 
     machines = data.map { |name, given| machine(name.to_s, given || {}, path) }
@@ -101,34 +99,34 @@ module Lab
     raise Mistake, "#{path}: #{e.message}"
   end
 
-  # See to it that every machine has an address, and that all can hear each other.
+  # Assigns missing addresses and checks that all machines are in one network.
   def give_addresses(machines, path)
     given = machines.map(&:ip).compact
     twice = given.tally.find { |_, times| times > 1 }
-    raise Mistake, "#{path}: ip #{twice[0]} is given to two machines" if twice
+    raise Mistake, "#{path}: ip #{twice[0]} is assigned to two machines" if twice
 
     networks = given.map { |ip| ip[/\A.*(?=\.)/] }.uniq
-    raise Mistake, "#{path}: the machines find each other in one network only, and these are in " \
+    raise Mistake, "#{path}: all machines must be in one /24 network, but they are in " \
                    "#{networks.map { |one| "#{one}.0" }.join(' and ')}" if networks.size > 1
 
     network = networks[0] || NETWORK
     free = (FREE_FROM..254).map { |n| "#{network}.#{n}" } - given
     machines.each do |one|
-      one.ip ||= free.shift || raise(Mistake, "#{path}: no address is left for #{one.name}")
+      one.ip ||= free.shift || raise(Mistake, "#{path}: no free address for #{one.name}")
     end
   end
 
   def machine(name, given, path)
     place = "#{path}: #{name}"
     wrong = ->(key, form) { raise Mistake, "#{place}: #{key} is #{given[key].inspect}; #{form}" }
-    raise Mistake, "#{place}: a name has letters, digits and '-', 63 at most" unless
+    raise Mistake, "#{place}: a name must be at most 63 letters, digits and '-'" unless
       name.match?(/\A[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\z/i)
     raise Mistake, "#{place}: write {key: value, ...}" unless given.is_a?(Hash)
 
     keys = given.keys.map(&:to_s)
-    warn "#{place}: #{OLD_KEYS.join(', ')} mean nothing here" if (keys & OLD_KEYS).any?
+    warn "#{place}: #{OLD_KEYS.join(', ')} are ignored" if (keys & OLD_KEYS).any?
     unknown = keys - KEYS - OLD_KEYS
-    raise Mistake, "#{place}: unknown key #{unknown[0]}; there are #{KEYS.join(', ')}" unless
+    raise Mistake, "#{place}: unknown key #{unknown[0]}; valid keys: #{KEYS.join(', ')}" unless
       unknown.empty?
 
     count = lambda do |key, default, least|
@@ -146,7 +144,7 @@ module Lab
     wrong.call('aliases', 'write a list of host names') unless names
     memory = count.call('memory', MEMORY_MIB, MEMORY_MIB_MIN)
     reserved = count.call('memory-reserved', 0, 0)
-    wrong.call('memory-reserved', "it must leave some of the #{memory} MiB") if reserved >= memory
+    wrong.call('memory-reserved', "it must be less than #{memory} MiB") if reserved >= memory
     Machine.new(name: name, ip: given['ip'], cpus: count.call('cpus', CPUS, 1), memory: memory,
                 reserved: reserved, type: type, aliases: aliases.map(&:to_s))
   end
@@ -157,13 +155,13 @@ module Lab
     false
   end
 
-  # Where the machines' settings lie for a lab whose state is in `dir`: out of homes, which the user
-  # as whom libvirt starts QEMU cannot enter.
+  # The directory of settings media for the lab whose state is in `dir`. It is outside home directories,
+  # which libvirt's QEMU user cannot enter.
   def media(dir)
     File.join('/var/tmp', "bramble-lab-#{Digest::SHA256.hexdigest(dir)[0, 16]}")
   end
 
-  # Where a machine's settings lie; written by `prepare`.
+  # The path of a machine's settings medium, which `prepare` writes.
   def medium(dir, name)
     File.join(media(dir), "#{name}.iso")
   end
@@ -176,7 +174,7 @@ module Lab
     end
   end
 
-  # Machines start side by side, and the first makes the keys.
+  # Machines start concurrently, and the first one creates the keys.
   ALONE = Mutex.new
 
   # Make the cluster's keys, once for the lab, and the settings of a machine.
@@ -190,17 +188,17 @@ module Lab
     token = File.join(dir, "#{CLUSTER}.token")
     unless File.exist?(founding) && File.exist?(token)
       said, status = Open3.capture2e(bramble, 'cluster', 'new', CLUSTER, '--out', dir)
-      raise Mistake, "making the lab's keys: #{said}" unless status.success?
+      raise Mistake, "failed to create the lab's keys: #{said}" unless status.success?
     end
     files = { 'bramble.toml' => machine.settings(File.read(token).strip) }
     files['founding.bramble'] = File.read(founding) if machine.founds?
     write_medium(media(dir), medium(dir, machine.name), archive(files))
   end
 
-  # libvirt gives the file itself to that user. A new one takes the place of one it did not give back.
+  # libvirt changes the file's owner to its QEMU user and may not restore it, so replace the file.
   def write_medium(directory, path, bytes)
     FileUtils.mkdir_p(directory)
-    raise Mistake, "#{directory} belongs to somebody else; remove it" unless
+    raise Mistake, "#{directory} belongs to another user; remove it" unless
       File.lstat(directory).directory? && File.lstat(directory).owned?
 
     File.chmod(0o711, directory)
@@ -213,7 +211,7 @@ module Lab
     path
   end
 
-  # A tar archive as long as a CD is.
+  # A tar archive padded to a valid CD size.
   def archive(files)
     out = StringIO.new(String.new(encoding: Encoding::BINARY))
     Gem::Package::TarWriter.new(out) do |tar|
@@ -225,7 +223,7 @@ module Lab
     out.string.ljust(size + (-size % CD_SECTOR), "\0")
   end
 
-  # The program that makes the keys: $BRAMBLE, else what `make build` made, else the one in PATH.
+  # The binary that creates the keys: $BRAMBLE, the output of `make build`, or the one in PATH.
   def bramble
     given = ENV.fetch('BRAMBLE', '')
     return given unless given.empty?
@@ -236,12 +234,12 @@ module Lab
 
     found = ENV.fetch('PATH', '').split(':').map { |dir| File.join(dir, 'bramble') }
     found.find { |file| File.executable?(file) } ||
-      raise(Mistake, "bramble is not here: run `make build`, or name it with BRAMBLE=FILE; " \
-                     "it makes the lab's keys")
+      raise(Mistake, "cannot create the lab's keys: bramble binary not found. " \
+                     'Run `make build` or set BRAMBLE=FILE')
   end
 
-  # Give the role to those agent-public machines that the cluster knows; says which. With no
-  # cluster that answers yet, none.
+  # Assigns the public role to registered agent-public machines and returns their names. Returns none if the
+  # cluster does not respond yet.
   def give_roles(machines, port: 8080, seconds: 2)
     api = machines.find { |one| agents(one.ip, port, seconds) }
     return [] unless api
@@ -266,7 +264,7 @@ module Lab
     nil
   end
 
-  # The answer, if it is a success.
+  # Returns the response if it is successful.
   def ask(ip, port, seconds, &request)
     answer = Net::HTTP.start(ip, port, open_timeout: seconds, read_timeout: seconds, &request)
     answer if answer.is_a?(Net::HTTPSuccess)

@@ -1,4 +1,4 @@
-# What lab.rb makes of a file, and of bad ones. With BRAMBLE set also what it asks that program for.
+# Tests lab.rb with valid and invalid files. With BRAMBLE set, also tests key creation.
 
 require_relative 'lab'
 require 'tmpdir'
@@ -25,12 +25,12 @@ check 'no address given', read('m1: {}')[0].ip == '192.168.57.200'
 # Every mistake is named with its place and what to write.
 {
   '' => 'f.yaml', '[1]' => 'm1: {type: master}', 'm1: [1]' => 'm1: write {key',
-  'm_1: {}' => 'm_1: a name', 'm1: {colour: red}' => 'unknown key colour; there are ip',
+  'm_1: {}' => 'm_1: a name', 'm1: {colour: red}' => 'unknown key colour; valid keys: ip',
   'm1: {ip: 1.2.3}' => 'ip is "1.2.3"', 'm1: {ip: 7}' => 'ip is 7', 'm1: {ip: 1.2.3.0/24}' => 'ip',
   'm1: {cpus: 0}' => 'cpus is 0; write a number', 'm1: {cpus: many}' => 'cpus',
-  'm1: {memory: 64}' => 'at least 128', 'm1: {memory-reserved: 256}' => 'leave some of the 256',
+  'm1: {memory: 64}' => 'at least 128', 'm1: {memory-reserved: 256}' => 'less than 256',
   'm1: {type: slave}' => 'one of full, master', 'm1: {aliases: x}' => 'aliases',
-  "a: {ip: 10.0.0.2}\nb: {ip: 10.0.0.2}" => '10.0.0.2 is given to two',
+  "a: {ip: 10.0.0.2}\nb: {ip: 10.0.0.2}" => '10.0.0.2 is assigned to two',
   "a: {ip: 10.0.0.2}\nb: {ip: 10.0.1.2}" => '10.0.0.0 and 10.0.1.0', "a: {\n" => 'f.yaml'
 }.each do |text, want|
   said = begin

@@ -1,6 +1,5 @@
-# A communicator for machines that nobody logs in to: the first process of a node's image is
-# bramble's own, and there is no ssh in it. Vagrant starts, stops and removes them; what they are
-# told lies on the settings medium.
+# A communicator for machines without a login: PID 1 of a node image is bramble's init, and there is no SSH.
+# Vagrant starts, stops and removes the machines; their configuration is on the settings medium.
 
 module Lab
   class NoCommunicator < Vagrant.plugin('2', :communicator)
@@ -12,8 +11,8 @@ module Lab
       true
     end
 
-    # Vagrant watches the machine's state meanwhile, on a thread that notes a result as it begins.
-    # Who is ready before that is taken for a machine in no state at all.
+    # Vagrant watches the machine's state on a thread that records a result when it starts. If this method
+    # returns before then, Vagrant reports an invalid state.
     def wait_for_ready(timeout)
       give_up = Time.now + timeout
       watched = -> { Thread.list.any? { |other| other != Thread.current && other[:result] } }
@@ -29,7 +28,7 @@ module Lab
       0
     end
 
-    # Nothing is found out about the guest this way.
+    # Guest detection is not possible with this communicator.
     def test(_command, _options = nil)
       false
     end

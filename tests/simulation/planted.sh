@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Proves that every planted bug is caught where it would really be: applies each patch beside this
-# to a copy of the tree, builds the simulation there, and wants it to fail for the right reason.
-# tests/tidy only checks that the patches still apply; a build for each takes minutes.
+# Check that the simulation catches every planted bug: apply each patch in planted/ to a copy of the tree,
+# build the simulation there, and expect it to fail for the right reason. tests/tidy only checks that the
+# patches still apply, because each build takes minutes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 patches=$PWD/tests/simulation/planted
@@ -12,7 +12,7 @@ for patch in "$patches"/*.patch; do
     name=$(basename "$patch" .patch)
     echo "== $name"
     rm -rf "$tree" && mkdir "$tree"
-    # As if written now (-m): cargo must not take a file without the last patch for an old one.
+    # Reset modification times (-m) so that cargo rebuilds the files that the previous patch changed.
     git ls-files -z | tar --null -T - -c | tar -x -m -C "$tree"
     (cd "$tree" && GIT_CEILING_DIRECTORIES=$CARGO_TARGET_DIR git apply -C1 "$patch")
     (cd "$tree" && cargo test --locked -j "${JOBS:-2}" -p bramble-simulation --test simulation -- \

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Whether the distribution's packages of today have all that ARM boards need, by name: builds their
-# images, with stand-ins for bramble's own programs. They start nothing; `make acceptance` boots real
-# ones.
+# Check that the distribution's current packages contain every file that ARM boards need, by building their
+# images with stub binaries. These images cannot boot; `make acceptance` boots real ones.
 #
 #   tests/vm/boards.sh
 set -euo pipefail
@@ -9,7 +8,7 @@ cd "$(dirname "$0")/../.."
 target=${CARGO_TARGET_DIR:-target}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-# The head of a program for 64-bit ARM that needs no library, and nothing behind it.
+# The stub is only the ELF header of a static AArch64 executable.
 python3 - "$work/program" <<'PYTHON'
 import struct
 import sys

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Build for ARM with Debian's packages and run what can be run of it here, under qemu-user: the
-# unit tests of the crates that need no kernel of their own, and one node that answers its API.
+# Cross-compile for ARM with Debian's packages and test under qemu-user: run the unit tests that need no
+# real kernel, and start one node to check its API.
 #
-#   tests/vm/cross.sh [TARGET [build]]     aarch64 | armv7; without: aarch64; `build`: nothing else
+#   tests/vm/cross.sh [TARGET [build]]     aarch64 | armv7; default: aarch64; `build`: only build
 #
-# Builds with little optimisation, which takes a part of the time and gives larger programs.
+# The build uses little optimisation, which is faster but produces larger binaries.
 #
-# qemu-user translates system calls, it is no machine: clone3 with namespaces, seccomp filters and
-# most of netlink are not there, so that no container runs. What needs those is tested for
-# x86-64 only.
+# qemu-user only translates system calls. It lacks clone3 with namespaces, seccomp filters and most of
+# netlink, so containers cannot run. Features that need them are tested only on x86-64.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH="$HOME/.cargo/bin:$PATH"
@@ -16,17 +15,17 @@ target=${CARGO_TARGET_DIR:-target}
 profile=cross-check
 cpu=${1:-aarch64}
 declare -A emulators=([aarch64]=qemu-aarch64-static [armv7]=qemu-arm-static)
-qemu=${emulators[$cpu]:?there are aarch64 and armv7}
+qemu=${emulators[$cpu]:?use aarch64 or armv7}
 work=$target/vm/cross/$cpu
 cgroup=/bramble-emulated-$$
 as_root=()
 [[ $(id -u) -eq 0 ]] || as_root=(sudo)
 tests_of=(--lib --test cluster)
-# Tests that need nothing which qemu lacks; there are more.
+# A lower bound on the number of tests that work under qemu-user.
 tests_min=150
-# For the tests of a crate; minutes beside other work.
+# Timeout for one crate's tests, which take minutes on a busy host.
 tests_seconds_max=900
-# For each of the waits below; a node is up in seconds.
+# Timeout for each wait below. A node normally starts in seconds.
 seconds_max=120
 
 fail() {
@@ -34,9 +33,9 @@ fail() {
     exit 1
 }
 
-# One choice of packages, and a test each time, so that others' crates are compiled once (see
-# tests/build.sh). Ours are compiled for programs alone, too: with what tests need of them, they would
-# be too large for a card's slot.
+# Always select the same packages and include a test, so that dependencies compile once (see
+# tests/build.sh). Workspace crates are compiled again for the binaries, because their test builds would not
+# fit in an update slot.
 build() {
     # shellcheck source=cross/toolchain.sh
     source cross/toolchain.sh
@@ -52,17 +51,16 @@ build() {
 
 unit_tests() {
     local upper=${triple^^} log=$work/tests.log passed
-    # One test after the other, in one thread: an emulated process that has several may stand still
-    # for ever when it starts another (seen, rarely).
+    # Run tests in one thread: a multi-threaded emulated process occasionally hangs when it spawns a child.
     export RUST_TEST_THREADS=1 "CARGO_TARGET_${upper//-/_}_RUNNER=timeout $tests_seconds_max $qemu"
-    # What only chance finds is looked for where a processor is real.
+    # The full set of property test cases runs on real CPUs.
     export PROPTEST_CASES=20
     mkdir -p "$work"
-    # Not for all to read: there are tests in it that fail and may.
+    # The output goes to a log because it contains expected failures.
     "${cargo[@]}" test "${options[@]}" "${tests_of[@]}" --no-fail-fast > "$log" 2>&1 ||
         excuse_missing_calls "$log"
     passed=$(sed -n 's/^test result: .* \([0-9]*\) passed.*/\1/p' "$log" | awk "{ sum += \$1 } END { print sum + 0 }")
-    # Fewer would mean that something else kept them from running.
+    # A lower count means that something else prevented tests from running.
     [[ $passed -ge $tests_min ]] || fail "only $passed tests passed; see $log"
     tests="$passed passed"
 }
@@ -80,7 +78,7 @@ excused=(
 )
 excuse_missing_calls() {
     local log=$1 name missing=0
-    # What cargo itself says of an error that is no test's.
+    # Without a failed test result, the error came from cargo itself.
     grep -q '^test result: FAILED' "$log" || fail "the tests were not built; see $log"
     while read -r name; do
         missing=$((missing + 1))
@@ -91,27 +89,27 @@ excuse_missing_calls() {
             inside && /Function not implemented|Protocol not supported/ { found = 1 }
             END { exit !found }' "$log" || fail "$name failed; see $log"
     done < <(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log")
-    echo "tests/vm/cross: $missing tests need what $qemu does not have; for this machine's own" \
-        "architecture make test runs them" >&2
+    echo "tests/vm/cross: $missing tests need features that $qemu lacks; make test runs them on the" \
+        "host architecture" >&2
 }
 
 api() {
     "${as_root[@]}" curl -sS -m 10 --unix-socket "$work/run/bramble.sock" "$@"
 }
 
-# Wait until the program after the words succeeds.
+# until_seen DESCRIPTION COMMAND...: wait until the command succeeds.
 until_seen() {
     local what=$1 waited
     shift
     for ((waited = 0; waited < seconds_max * 5; waited++)); do
         "$@" >/dev/null 2>&1 && return
-        kill -0 "$node" 2>/dev/null || fail "the node ended before $what; see $work/log"
+        kill -0 "$node" 2>/dev/null || fail "the node exited while waiting for $what; see $work/log"
         sleep 0.2
     done
-    fail "no $what within $seconds_max s; see $work/log"
+    fail "timed out after $seconds_max s waiting for $what; see $work/log"
 }
 
-# However this ends, nothing stays: no process, no cgroup.
+# Remove the process and its cgroups on any exit.
 leave() {
     "${as_root[@]}" kill -KILL "$node" 2>/dev/null || true
     wait "$node" 2>/dev/null || true
@@ -125,7 +123,7 @@ known() { api http://localhost/v1/bramble/status | grep -q '"agents":\[{'; }
 one_node() {
     local bramble=$1 app
     "${as_root[@]}" rm -rf "$work/data" "$work/run"
-    # In a network of its own: nothing of it may meet another node, nor stay.
+    # A private network namespace isolates the node from other nodes and leaves nothing behind.
     "${as_root[@]}" setpriv --pdeathsig KILL unshare --net --mount -- \
         sh -c 'ip link set lo up; exec "$@"' node \
         "$qemu" "$bramble" up --data-dir "$work/data" --run-dir "$work/run" --name emulated \
@@ -138,13 +136,13 @@ one_node() {
     app='{"id":"hello","cmd":"sleep 1000","cpus":0.1,"mem":16,"instances":0}'
     api -f -H 'Content-Type: application/json' -d "$app" http://localhost/v2/apps > "$work/app" ||
         fail "the app was refused: $(api -d "$app" http://localhost/v2/apps)"
-    api -f http://localhost/v2/apps//hello | grep -q '"cmd":"sleep 1000"' || fail "the app is not there"
+    api -f http://localhost/v2/apps//hello | grep -q '"cmd":"sleep 1000"' || fail "the app is missing"
     "${as_root[@]}" kill -TERM "$node"
-    wait "$node" || fail "the node ended with $?; see $work/log"
-    [[ ! -e $work/run/bramble.sock ]] || fail "the node left its socket"
+    wait "$node" || fail "the node exited with $?; see $work/log"
+    [[ ! -e $work/run/bramble.sock ]] || fail "the node did not remove its socket"
 }
 
-[[ $(uname -m) != "$cpu" ]] || { echo "this machine is $cpu itself: make test says more" && exit; }
+[[ $(uname -m) != "$cpu" ]] || { echo "this host is $cpu; run make test instead" && exit; }
 begun=$SECONDS
 build
 echo "$cpu: built in $((SECONDS - begun)) s"
@@ -154,4 +152,4 @@ unit_tests
 echo "$cpu: $tests, in $((SECONDS - begun)) s"
 begun=$SECONDS
 one_node "$target/$triple/$profile/bramble"
-echo "$cpu: a node answered and stopped in $((SECONDS - begun)) s"
+echo "$cpu: a node responded and stopped in $((SECONDS - begun)) s"

@@ -26,7 +26,7 @@ def bios(directory, netdev):
 
 
 def uefi(directory, netdev):
-    """On other hardware, too: AHCI and an e1000e. Its lasting slot holds nothing that starts."""
+    """Also uses different hardware (AHCI and an e1000e). The default slot is not bootable."""
     disk = fresh(directory / "x86.img", directory / "uefi.disk", DISK_BYTES)
     with open(disk, "r+b") as image:
         choose(partition(image, 1), {"slot": "b"})
@@ -51,11 +51,11 @@ def check(node):
     status, seconds = node.wait(STATUS, connected, SECONDS_MAX)
     name = "node-x86"
     assert name in json.dumps(status), f"{node.name} is not called {name}: {status}"
-    # Also where the other one was to be started and could not be.
+    # Slot a must run even if the unbootable slot b was the default.
     now = slots(node, SECONDS_MAX)
     assert (now["slot"], now["lasting"], now["trialSecondsLeft"]) == ("a", "a", None), now
     node.cut()
-    print(f"images: {node.name}: a cluster of one after {seconds:.1f} s", flush=True)
+    print(f"images: {node.name}: single-node cluster ready after {seconds:.1f} s", flush=True)
 
 
 def main(directory):

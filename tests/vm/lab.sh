@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Run a small lab under plain QEMU (bramble-image lab): two machines, a third while they run, apps
-# by curl, an interruption, and that nothing is left, however it ends.
+# Test a small QEMU lab (bramble-image lab): start two machines, add a third, deploy apps with curl,
+# interrupt a start, and check that nothing is left behind.
 #
-#   tests/vm/lab.sh [short]      `short`: two machines and an app, no more
+#   tests/vm/lab.sh [short]      `short`: only two machines and one app
 #
-# IMAGE=FILE names an x86 image; without, it is the one that tests/vm/images.sh made.
+# IMAGE=FILE selects an x86 image; the default is the one built by tests/vm/images.sh.
 #
-# Programs: bramble-image as built here, or BRAMBLE_IMAGE=FILE; bramble, which makes the lab's keys,
-# or BRAMBLE=FILE. BRAMBLE_LAB_ACCEL=tcg|kvm|auto: tcg without, which works everywhere.
+# BRAMBLE_IMAGE=FILE and BRAMBLE=FILE override the debug builds of bramble-image and bramble (which creates
+# the lab's keys). BRAMBLE_LAB_ACCEL is tcg, kvm or auto; the default, tcg, works everywhere.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=${CARGO_TARGET_DIR:-target}
@@ -22,7 +22,7 @@ seen_seconds_max=300
 work=$(mktemp -d)
 lab=$work/lab
 api=http://192.168.157.11:8080
-# The process that starts machines beside this script, if one does.
+# PID of the background `lab up`, if any.
 starting=
 
 fail() {
@@ -35,7 +35,7 @@ cleanup() {
     if [[ $code -ne 0 ]]; then
         tail -n 20 "$lab"/machines/*/console.log 2>/dev/null || true
     fi
-    # It takes back what it has begun, and nobody else changes the lab meanwhile.
+    # Wait for `lab up` to roll back, so that it does not change the lab during the cleanup.
     [[ -z $starting ]] || { kill "$starting" && wait "$starting"; } 2>/dev/null || true
     [[ ! -e $lab ]] ||
         "$tool" lab destroy --config "$work/machines.yaml" --dir "$lab" || true
@@ -43,11 +43,11 @@ cleanup() {
     exit "$code"
 }
 
-# Machines get a network of their own.
+# The lab needs root to create its network.
 [[ $(id -u) -eq 0 ]] || exec sudo \
     --preserve-env=PATH,IMAGE,CARGO_TARGET_DIR,BRAMBLE,BRAMBLE_IMAGE,BRAMBLE_LAB_ACCEL tests/vm/lab.sh "$@"
 for file in "$image" "$tool" "$BRAMBLE"; do
-    [[ -e $file ]] || fail "$file is not there; see the head of this script"
+    [[ -e $file ]] || fail "$file does not exist; see the comment at the top of this script"
 done
 trap cleanup EXIT
 trap 'exit 130' INT TERM
@@ -64,7 +64,7 @@ lab() {
     "$tool" lab "$verb" --config "$work/machines.yaml" --dir "$lab" "$@"
 }
 
-# No shell in between that would be interrupted in its place; `timeout` passes signals on.
+# Avoid a subshell, which would receive the interrupt instead. `timeout` forwards signals.
 begin_up() {
     timeout $((up_seconds_max + 60)) "$tool" lab up --config "$work/machines.yaml" --dir "$lab" \
         --wait "$up_seconds_max" "$@" &
@@ -83,18 +83,18 @@ up() {
     end_up
 }
 
-# Ctrl-C once a machine was started.
+# Send Ctrl-C once a machine has started.
 interrupt_up() {
     local began=$SECONDS
     until grep -qs started "$work/interrupted"; do
-        [[ $((SECONDS - began)) -lt 120 ]] || fail "no machine starts: $(cat "$work/interrupted")"
+        [[ $((SECONDS - began)) -lt 120 ]] || fail "no machine started: $(cat "$work/interrupted")"
         sleep 0.2
     done
     kill -INT "$starting"
-    if end_up; then fail "an interrupted start says that all is well"; fi
+    if end_up; then fail "an interrupted start reported success"; fi
 }
 
-# What of the lab is on this machine, besides its files.
+# List the lab's network namespaces, links and processes on this host.
 left() {
     ip netns list | grep -o 'bramble-lab-[0-9a-f]*' || true
     ip -o link show type veth | grep -o 'blab-[0-9a-f]*' || true
@@ -103,15 +103,15 @@ left() {
 
 deploy() {
     curl -sf -m "$seen_seconds_max" -o /dev/null -H 'Content-Type: application/json' -d "$1" "$api/v2/apps" ||
-        fail "m1 did not take $1"
+        fail "m1 rejected $1"
 }
 
-# Wait until what follows the words succeeds. A busy machine may leave a question without an answer.
+# until_seen DESCRIPTION COMMAND...: retry until the command succeeds. A busy VM may not respond.
 until_seen() {
     local what=$1 began=$SECONDS
     shift
     until "$@"; do
-        [[ $((SECONDS - began)) -lt $seen_seconds_max ]] || fail "not seen: $what"
+        [[ $((SECONDS - began)) -lt $seen_seconds_max ]] || fail "timed out waiting until $what"
         sleep 1
     done
     echo "lab: $what, after $((SECONDS - began)) s"
@@ -136,12 +136,12 @@ agents = json.loads(sys.stdin.read() or "[]")
 sys.exit((sys.argv[1], int(sys.argv[2])) not in [(a["name"], int(a["total"]["mem"])) for a in agents])' "$@"
 }
 
-# Whether the lab says of three machines that they answer, and of the fourth that it is not there.
+# Whether `lab status` reports three machines as up and the fourth as not created.
 three_answer() {
     local status
     status=$(lab status)
     echo "$status"
-    [[ $(grep -c 'running.*answers, led by m1' <<< "$status") -eq 3 && $status == *"not created"* ]]
+    [[ $(grep -c 'running.*up, leader m1' <<< "$status") -eq 3 && $status == *"not created"* ]]
 }
 
 before=$(left)
@@ -154,51 +154,51 @@ if [[ ${1:-} == short ]]; then
         found=$(tests/vm/named.py "${machine%:*}" "$own")
         [[ $found == 192.168.157.${machine#*:} ]] || fail "${machine%:*}.local is at $found"
     done
-    echo "lab: both answer for their names"
+    echo "lab: both mDNS names resolve"
     lab destroy
-    [[ ! -e $lab && $(left) == "$before" ]] || fail "a lab that was removed left: $(left)"
+    [[ ! -e $lab && $(left) == "$before" ]] || fail "lab destroy left behind: $(left)"
     exit
 fi
-# An order that cannot be meant makes nothing.
-if said=$(lab up m9 --image "$image" 2>&1); then fail "a machine that is not there was started"; fi
-[[ $said == *"there is no machine m9"*"m1, a1, p1, x1"* ]] || fail "an unknown machine says: $said"
-[[ ! -e $lab ]] || fail "an order that cannot be meant left files"
+# An invalid command creates nothing.
+if said=$(lab up m9 --image "$image" 2>&1); then fail "an unknown machine was started"; fi
+[[ $said == *"unknown machine m9"*"m1, a1, p1, x1"* ]] || fail "wrong error for an unknown machine: $said"
+[[ ! -e $lab ]] || fail "an invalid command left files"
 
-# Interrupted while machines start, nothing of it stays.
+# An interrupted start leaves nothing behind.
 begin_up x1 m1 --image "$image" > "$work/interrupted" 2>&1
 interrupt_up
 [[ ! -e $lab && $(left) == "$before" ]] ||
     fail "an interrupted start left: $(left) $(ls -A "$lab" 2>/dev/null)"
 
-# The agent first: it has to look for a cluster.
+# Start the agent first, so that it has to wait for a master.
 lab up a1 --image "$image" --wait 0
 up m1
 deploy '{"id": "hello", "cmd": "sleep 1000", "mem": 16, "cpus": 0.1}'
 until_seen "hello runs on a1" runs_on hello a1
-# As after a node was put out: those who come later need the new token.
+# Rotate the token, as after removing a node. Machines that join later need the new token.
 lab ssh m1 bramble token rotate > "$work/token"
-# A master that is too busy to answer for a while is waited for: nobody else knows the token.
+# `lab up` must wait for an unresponsive master, because only the master knows the token.
 master=$(cat "$lab/machines/m1/pid")
 kill -STOP "$master"
 begin_up p1 > "$work/interrupted" 2>&1
-# Twice as long as a question to a node's API may take.
+# This is twice the timeout of an API request.
 sleep 10
-[[ ! -e $lab/machines/p1 ]] || fail "p1 was made without the cluster's token"
+[[ ! -e $lab/machines/p1 ]] || fail "p1 was created without the cluster's token"
 kill -CONT "$master"
-# Interrupted while it joins others, a machine stays: it may be a master by then that they cannot lose.
+# A machine that is interrupted while joining is kept, because the quorum may already depend on it.
 interrupt_up
-[[ -e $lab/machines/p1 ]] || fail "an interrupted start took a machine from its cluster"
+[[ -e $lab/machines/p1 ]] || fail "an interrupted start removed a machine from its cluster"
 up p1
 deploy '{"id": "shop", "cmd": "sleep 1000", "mem": 16, "cpus": 0.1,
     "acceptedResourceRoles": ["slave_public"]}'
 until_seen "shop runs on p1" runs_on shop p1
 until_seen "a1 keeps its memory-reserved" offers a1 288
-until_seen "three machines answer" three_answer
+until_seen "three machines respond" three_answer
 if said=$(lab destroy m1 2>&1); then fail "the only master was removed"; fi
-[[ $said == *"no majority"*--force* ]] || fail "removing the only master says: $said"
+[[ $said == *"loses quorum"*--force* ]] || fail "wrong error for removing the only master: $said"
 lab destroy a1
-if lab status | grep -q 'a1.*running'; then fail "a1 was removed and runs"; fi
-# As after this host's restart: new machines need a token that only a master knows, which starts first.
+if lab status | grep -q 'a1.*running'; then fail "a1 is still running after its removal"; fi
+# As after a host reboot, the master must start first, because new machines need its token.
 lab ssh m1 bramble token rotate > "$work/token"
 master=$(cat "$lab/machines/m1/pid")
 kill -KILL "$master"
@@ -207,5 +207,5 @@ while [[ -n $(tr -d '\0' 2>/dev/null < "/proc/$master/cmdline") ]]; do sleep 0.1
 up a1 m1
 lab ssh a1 bramble ps
 lab destroy
-[[ ! -e $lab && $(left) == "$before" ]] || fail "a lab that was removed left: $(left)"
-echo "lab: three machines came, worked and went"
+[[ ! -e $lab && $(left) == "$before" ]] || fail "lab destroy left behind: $(left)"
+echo "lab: three machines were created, tested and destroyed"

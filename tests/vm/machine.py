@@ -1,7 +1,7 @@
-"""A machine that runs a node's image: QEMU, and us as its boot loader.
+"""Runs a node image in QEMU, with this module acting as the boot loader.
 
-The kernel is started directly and unpacked, so that a boot takes seconds; which slot it is of is read from
-the image as GRUB would read it, and a one-shot choice is cleared before the boot, as GRUB does.
+The kernel is decompressed and started directly, so that a boot takes seconds. Like GRUB, this module reads
+the slot from the image and clears a one-shot choice before the boot.
 """
 
 import base64
@@ -22,26 +22,25 @@ import time
 SECTOR = 512
 GRUB_BLOCK = 1024
 GRUB_HEADER = b"# GRUB Environment Block\n"
-# A machine without KVM on two busy cores. These and others are for what will never come; how long
-# it takes is measured where nothing else runs.
+# Timeouts detect a hang without KVM on two busy cores. Boot time is measured separately on an idle host.
 BOOT_SECONDS_MAX = 300
 SSH_SECONDS_MAX = 180
-# What is asked before the machine's network is up is lost, though the connection is made: ask anew.
+# A request sent before the VM's network is up is lost even though it connects, so retry quickly.
 ASK_SECONDS = 1
-# Emulated, it copies and clears memory byte by byte where it says that it does so fast.
+# Disable fast string instructions, which QEMU emulates byte by byte.
 PROCESSOR = "max,-erms,-fsrm"
-# Without a disk controller and sensors that nothing hangs on.
+# Omit the unused SATA and SMBus controllers.
 MACHINE = "q35,sata=off,smbus=off"
-# As in images (image-tools/src/disk/board.rs), but for one console.
+# The kernel arguments of images (image-tools/disk/src/board.rs), but with a single console.
 ARGUMENTS = "console=ttyS0 quiet panic=10 cryptomgr.notests noreplace-smp"
-# In front of a command that ends with this program, however that ends.
+# Command prefix that kills the child when this process exits for any reason.
 WITH_US = ("setpriv", "--pdeathsig", "KILL")
 STATUS = "/v1/bramble/status"
 OS = "/v1/bramble/os"
 
 
 def connected(status):
-    """Whether a node's status names an agent that is there."""
+    """Whether a node's status lists a connected agent."""
     return status is not None and any(agent["connected"] for agent in status["agents"])
 
 
@@ -74,7 +73,7 @@ class Fat:
         return b"".join(self.read(self.place(c), self.cluster_bytes) for c in self.chain(cluster))
 
     def entries(self, cluster):
-        """Name, first cluster and size of what is in a directory."""
+        """Yields the name, first cluster and size of each directory entry."""
         raw, long_name = self.content(cluster), {}
         for at in range(0, len(raw), 32):
             entry = raw[at:at + 32]
@@ -108,7 +107,7 @@ class Fat:
         return self.content(cluster)[:size]
 
     def put(self, path, content):
-        """Overwrite a file with as many bytes."""
+        """Overwrites a file with content of the same size."""
         cluster, size = self.find(path)
         assert len(content) == size, (path, size, len(content))
         for n, place in enumerate(map(self.place, self.chain(cluster))):
@@ -119,7 +118,7 @@ class Fat:
 
 
 def lies(image, number):
-    """First sector of a partition of an open image, and how many it has."""
+    """Returns the first sector and the sector count of a partition."""
     image.seek(446 + 16 * (number - 1) + 8)
     return struct.unpack("<II", image.read(8))
 
@@ -142,8 +141,8 @@ def choose(config, values):
 
 
 def unpacked(kernel):
-    """The kernel inside a bzImage: ours to unpack, which an emulated processor does for seconds.
-    QEMU starts it by its PVH entry."""
+    """Extracts the kernel from a bzImage, which would take an emulated CPU seconds. QEMU starts the result
+    at its PVH entry point."""
     setup_sectors = kernel[0x1F1] or 4
     offset, length = struct.unpack_from("<II", kernel, 0x248)
     start = (setup_sectors + 1) * SECTOR + offset
@@ -153,7 +152,7 @@ def unpacked(kernel):
 
 
 def load(path, into):
-    """Be the boot loader: gives the slot, its kernel and its initramfs."""
+    """Acts as the boot loader: returns the slot, its kernel and its initramfs."""
     with open(path, "r+b") as image:
         config = partition(image, 1)
         values = environment(config.get("boot/grub/grubenv"))
@@ -186,8 +185,8 @@ def free_port():
 
 
 class Forwarded:
-    """A network of the machine's own, of which ports of ours reach its API and its ssh: where DHCP puts
-    it, or at an address that it was told."""
+    """A private VM network with host ports forwarded to the API and SSH, at the DHCP address or at a static
+    one."""
 
     def __init__(self, address=""):
         self.address, self.port, self.ssh = address, free_port(), free_port()
@@ -202,14 +201,14 @@ class Forwarded:
 
 
 class Emulator:
-    """A QEMU whose node's API is reached by `network` (as `Forwarded`). Ends with `cut`, or by
-    itself; with this program in any case. A restart is its end, unless `again`."""
+    """A QEMU process whose API is reachable through `network` (see `Forwarded`). It exits on `cut`, on
+    power-off, with this process, and on reboot unless `again` is set."""
 
     def __init__(self, command, network, console, again=False):
         self.network, self.console = network, console
-        # Name and password of a user, where the API is closed.
+        # user:password, if the API requires authentication.
         self.login = ""
-        # What QEMU says itself, which it may say a thousand times.
+        # QEMU's stderr goes to a file because it can be very repetitive.
         self.said = console.with_suffix(".qemu")
         self.started = time.monotonic()
         with open(self.said, "wb") as said:
@@ -223,7 +222,7 @@ class Emulator:
         return f"http://{host}:{port}"
 
     def get(self, path, seconds=5):
-        """An answer's JSON, or None."""
+        """Returns the JSON response, or None."""
         connection = None
         try:
             connection = http.client.HTTPConnection(*self.network.api(), timeout=seconds)
@@ -239,25 +238,25 @@ class Emulator:
                 connection.close()
 
     def post(self, path, body):
-        """As a user does."""
+        """Posts with curl, as a user would."""
         command = ["curl", "-sS", "--fail-with-body", "-m", "60", *(["-u", self.login] if self.login else []),
                    "-H", "Content-Type: application/json", "-d", json.dumps(body), self.url + path]
         done = subprocess.run(command, capture_output=True, text=True)
         assert done.returncode == 0, f"{path}: {done.stdout} {done.stderr}"
 
     def wait(self, path, good=lambda answer: answer is not None, seconds=BOOT_SECONDS_MAX):
-        """Wait for an answer; gives it, and the seconds since power-on."""
+        """Waits for a good response, and returns it with the seconds since power-on."""
         while time.monotonic() - self.started < seconds:
             if self.process.poll() is not None:
-                raise AssertionError(f"the machine ended by itself:\n{self.tail()}")
+                raise AssertionError(f"the VM exited unexpectedly:\n{self.tail()}")
             answer = self.get(path, ASK_SECONDS)
             if good(answer):
                 return answer, time.monotonic() - self.started
             time.sleep(0.1)
-        raise AssertionError(f"no answer of {path} after {seconds} s:\n{self.tail()}")
+        raise AssertionError(f"no response from {path} after {seconds} s:\n{self.tail()}")
 
     def ssh(self, key, command):
-        """Run it on the node, as root; gives what it said."""
+        """Runs a command on the node as root and returns its output."""
         options = ["StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "IdentitiesOnly=yes",
                    "BatchMode=yes", f"ConnectTimeout={SSH_SECONDS_MAX}", "LogLevel=ERROR"]
         words = [word for option in options for word in ("-o", option)]
@@ -268,7 +267,7 @@ class Emulator:
         return done.stdout
 
     def until(self, good, look, seconds=BOOT_SECONDS_MAX):
-        """Wait until what is seen is good; gives it."""
+        """Polls `look` until its result is good, and returns that result."""
         begun = time.monotonic()
         while not good(seen := look()):
             assert time.monotonic() - begun < seconds, f"{seen}\n{self.tail()}"
@@ -280,15 +279,15 @@ class Emulator:
         return "\n".join(line for text in texts for line in text.splitlines()[-40:])
 
     def cut(self):
-        """Take its power away."""
+        """Cuts the power."""
         self.process.kill()
         self.process.wait()
 
     @contextlib.contextmanager
     def frozen(self):
-        """Let it stand still for a while: its disk is then as a power cut would leave it."""
+        """Pauses the VM, which leaves its disk in the state that a power cut would."""
         self.process.send_signal(signal.SIGSTOP)
-        # Where it has ended, too, its disk is at rest.
+        # The disk is also quiescent if the process has exited.
         with contextlib.suppress(ChildProcessError):
             os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         try:
@@ -304,8 +303,8 @@ class Emulator:
 
 
 class Machine(Emulator):
-    """One boot of an x86 image. `clock` is what it believes at power-on. A network is kept over
-    boots. `more` are options of QEMU."""
+    """One boot of an x86 image. `clock` is the RTC at power-on, `network` can be reused across boots, and
+    `more` holds extra QEMU options."""
 
     def __init__(self, image, work, memory=192, arguments="", network=None, clock="utc", more=()):
         self.work, network = pathlib.Path(work), network or Forwarded()
@@ -313,9 +312,8 @@ class Machine(Emulator):
         netdev, device = network.options()
         console = self.work / "console.log"
         words = f"{ARGUMENTS} bramble.slot={self.slot} {arguments}"
-        # In one thread: QEMU before 8.1 races with a kernel that patches its own code on another
-        # processor, which then takes the patch's int3 for ever, and both stand still. A second
-        # processor would get no time of its own then.
+        # Use one thread: QEMU before 8.1 races with a kernel that patches its own code, so that another CPU
+        # traps on the patch's int3 forever and both hang. With one thread, a second CPU adds no speed.
         command = [
             "qemu-system-x86_64",
             "-machine", MACHINE, "-accel", "tcg,thread=single", "-cpu", PROCESSOR, "-m", str(memory),
@@ -329,8 +327,8 @@ class Machine(Emulator):
 
 
 class Pi(Emulator):
-    """One boot of a Raspberry Pi 3 from its card. Its firmware is what QEMU has not: it chooses the
-    slot, and loads kernel, device tree and initramfs from there. `inserted`: Linux finds the card, too."""
+    """One boot of a Raspberry Pi 3 from its SD card. QEMU lacks the firmware, so this class selects the
+    slot and loads its kernel, device tree and initramfs. `inserted` attaches the card for Linux."""
 
     MAC = "b8:27:eb:12:34:56"
     KERNEL, INITRAMFS, TREE = "vmlinuz", "initramfs", "bcm2837-rpi-3-b.dtb"
@@ -355,20 +353,20 @@ class Pi(Emulator):
             f"{words} bramble.slot={self.slot} dwc_otg.fiq_fsm_enable=0 bramble.watchdog=off",
             *(["-drive", f"file={card},format=raw,if=sd,cache=unsafe"] if inserted else []),
             "-netdev", network.options()[0], "-device", f"usb-net,netdev=n,mac={self.MAC}",
-            # Linux's console is the second one, by the name the firmware gives it.
+            # With the firmware's naming, the Linux console is the second serial port.
             "-serial", "null", "-serial", f"file:{console}",
         ], network, console)
 
 
 def slots(node, seconds=BOOT_SECONDS_MAX):
-    """What the node says of its slots, within so many seconds of its power-on."""
+    """Returns the node's slot status, waiting until `seconds` after power-on."""
     views, _ = node.wait(OS, lambda views: bool(views) and views[0]["slots"] is not None, seconds)
     return views[0]["slots"]
 
 
 def updated(boot, bramble, update, seconds_max):
-    """Update the node that `boot(network)` starts; it is started again when it restarts. Gives how
-    long it took."""
+    """Updates the node that `boot(network)` starts, booting it again when it reboots. Returns the elapsed
+    seconds."""
     node, client = boot(None), None
     try:
         node.wait(STATUS, connected, seconds_max)
@@ -379,7 +377,7 @@ def updated(boot, bramble, update, seconds_max):
         while client.poll() is None:
             assert time.monotonic() - begun < seconds_max, f"the update takes too long:\n{node.tail()}"
             if node.process.poll() is not None:
-                # It restarts into the new slot; the client finds it where it was.
+                # The node reboots into the new slot at the same address.
                 node = boot(node.network)
             time.sleep(0.05)
         output = client.communicate()[0]
@@ -396,7 +394,7 @@ def updated(boot, bramble, update, seconds_max):
 
 
 def fresh(image, path, size, settings=""):
-    """A copy of an image on a disk of `size` bytes, with a `bramble.toml` of ours."""
+    """Copies an image to a disk of `size` bytes, optionally replacing its `bramble.toml`."""
     subprocess.run(["cp", "--sparse=always", str(image), str(path)], check=True)
     os.truncate(path, max(size, os.path.getsize(path)))
     if settings:

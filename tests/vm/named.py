@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Ask by multicast DNS for a machine's address, as a PC in its network does.
+"""Resolve a node's address with multicast DNS, as a PC on its network would.
 
-    named.py NAME OWN-ADDRESS       prints it; OWN-ADDRESS says in which network
+    named.py NAME OWN-ADDRESS       OWN-ADDRESS selects the network
 """
 
 import socket
@@ -35,7 +35,7 @@ def main(name, own):
                         return
             except socket.timeout:
                 pass
-    sys.exit(f"nobody answers for {name}.local")
+    sys.exit(f"no mDNS response for {name}.local")
 
 
 if __name__ == "__main__":

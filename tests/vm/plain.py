@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""A node on the plainest PC there is: BIOS, one processor without an instruction for random numbers,
-and the image's own boot loader.
+"""Test a node on a minimal PC: BIOS, one CPU without a random number instruction, and the image's own
+boot loader.
 
     plain.py WORK        WORK holds node.img, key and key.pub
 
-It is closed: the code on its screen adds its first user. Then it loses its power under an app, comes back
-with that, is plugged into another router, and restarts and switches itself off when its owner says so.
+The API requires authentication, and the setup code on the console creates the first user. The node then
+loses power while running an app, recovers, moves to another router, reboots and powers off.
 """
 
 import json
@@ -18,13 +18,13 @@ import sys
 from machine import STATUS, Emulator, Forwarded, connected, fresh
 
 DISK_BYTES = 1 << 30
-# Two boots and more, emulated, beside other work.
+# Covers several emulated boots on a busy host.
 SECONDS_MAX = 300
 OFF_SECONDS_MAX = 120
-# Half of a lease, when a client asks by itself, is twelve hours.
+# Far below the twelve hours (half a lease) after which the DHCP client would renew anyway.
 MOVED_SECONDS_MAX = 120
-# Where nobody has the kernel gather random numbers, it has none for minutes, and then goes on as if nothing
-# had been: only its log tells.
+# Unless init makes the kernel gather entropy, the boot stalls for minutes and then continues normally. Only
+# the kernel log shows this.
 RANDOM_SECONDS_MAX = 90
 SETTINGS = """hostname = "plain"
 [ssh]
@@ -39,7 +39,7 @@ def say(text):
 
 
 class Pc(Emulator):
-    """Its cable ends in a hub, where one router can be taken for another."""
+    """A PC connected to a hub, so that the router can be swapped."""
 
     def __init__(self, disk, network):
         self.monitor = disk.with_suffix(".monitor")
@@ -55,7 +55,7 @@ class Pc(Emulator):
         ], network, disk.with_suffix(".log"), again=True)
 
     def move(self):
-        """Pull the cable and put it into a router with other addresses."""
+        """Moves the cable to a router with a different subnet."""
         ports = ((self.network.port, 8080), (self.network.ssh, 22))
         with socket.socket(socket.AF_UNIX) as monitor:
             monitor.settimeout(10)
@@ -73,22 +73,22 @@ class Pc(Emulator):
                 assert b"rror" not in said, f"{command}: {said.decode()}"
 
     def runs_app(self, key):
-        """Wait until the app's container takes a command: what the cluster says of it may be of before."""
+        """Waits until `exec` works in the app's container, because the cluster's status may be stale."""
         ask = "bramble exec menu -- echo here 2>&1 || true"
         self.until(lambda said: said.strip() == "here", lambda: self.ssh(key, ask), SECONDS_MAX)
 
 
 def add_user(pc):
-    """As somebody does who sees the screen, and has a browser."""
-    screen = lambda: re.search(r"type ([A-Z0-9]{4}-[A-Z0-9]{4}) there", pc.tail())
+    """Creates the first user as a person with the console and a browser would."""
+    screen = lambda: re.search(r"setup code ([A-Z0-9]{4}-[A-Z0-9]{4}) ", pc.tail())
     code = pc.until(lambda found: found, screen, SECONDS_MAX)[1]
     form = ["-d", f"code={code}", "-d", f"user={USER}", "-d", f"password={PASSWORD}"]
     done = subprocess.run(
         ["curl", "-sS", "-m", "60", "-w", "%{http_code}", *form, f"{pc.url}/ui/first-user"],
         capture_output=True, text=True)
     assert done.stdout == "303", f"{done.stdout} {done.stderr}"
-    say("its first user came by the code on its screen")
-    # This processor takes longer for a password than a question may wait; a token needs no such work.
+    say("created the first user with the setup code")
+    # Password hashing on this CPU exceeds the request timeout, so use a token.
     done = subprocess.run(
         ["curl", "-sS", "-m", "100", "-X", "PUT", "-u", f"{USER}:{PASSWORD}",
          "-H", "Content-Type: application/json", "-d", "{}", f"{pc.url}/v1/bramble/whoami/tokens/test"],
@@ -102,44 +102,44 @@ def main(work):
     disk = fresh(work / "node.img", work / "plain.disk", DISK_BYTES, settings)
     network = Forwarded()
     with Pc(disk, network) as pc:
-        assert pc.get(STATUS) is None, "it answers everybody"
+        assert pc.get(STATUS) is None, "the API is open"
         login = pc.login = add_user(pc)
         status, seconds = pc.wait(STATUS, connected, SECONDS_MAX)
         assert '"plain"' in json.dumps(status), status
-        say(f"answers {seconds:.1f} s after power-on")
+        say(f"responds {seconds:.1f} s after power-on")
         pc.post("/v2/apps", APP)
         pc.runs_app(key)
     with Pc(disk, network) as pc:
         pc.login = login
         _, seconds = pc.wait(STATUS, connected, SECONDS_MAX)
         pc.runs_app(key)
-        say(f"answers {seconds:.1f} s after its power was cut, and runs its app")
+        say(f"responds {seconds:.1f} s after its power was cut, and runs its app")
         ready = re.search(r"\[ *([\d.]+)\] random: crng init done", pc.ssh(key, "dmesg"))
-        assert ready, "the kernel does not say when it had random numbers"
-        say(f"had random numbers after {ready[1]} s")
-        assert float(ready[1]) < RANDOM_SECONDS_MAX, "bramble waited for random numbers"
+        assert ready, "the kernel did not log the initialization of its RNG"
+        say(f"the RNG was ready after {ready[1]} s")
+        assert float(ready[1]) < RANDOM_SECONDS_MAX, "bramble waited for entropy"
         pc.move()
-        # Its address of before is none in this network.
+        # The previous address is not valid on this network.
         pc.until(connected, lambda: pc.get(STATUS, 1), MOVED_SECONDS_MAX)
-        assert "10.7.7." in pc.ssh(key, "ip -4 addr"), "it has no address of the other router"
-        say("has an address of another router after its cable was moved")
+        assert "10.7.7." in pc.ssh(key, "ip -4 addr"), "no lease from the new router"
+        say("got a lease from the new router")
         boots = "cat /proc/sys/kernel/random/boot_id"
         before = pc.ssh(key, boots)
         pc.ssh(key, "reboot")
 
         def boot():
-            # It may go down while it is asked.
+            # The node may go down during the command.
             try:
                 return pc.ssh(key, boots)
             except (AssertionError, subprocess.TimeoutExpired):
                 return before
 
         pc.until(lambda now: now != before, boot, SECONDS_MAX)
-        say("started anew when it was told to")
+        say("rebooted on request")
         pc.ssh(key, "poweroff")
         pc.process.wait(OFF_SECONDS_MAX)
-        assert pc.process.returncode == 0, f"QEMU ended with {pc.process.returncode}"
-        say("switched itself off when it was told to")
+        assert pc.process.returncode == 0, f"QEMU exited with {pc.process.returncode}"
+        say("powered off on request")
 
 
 if __name__ == "__main__":

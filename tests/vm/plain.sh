@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A node on the plainest PC, through a power cut, a restart and its end (plain.py). After
-# tests/vm/images.sh, whose image it takes.
+# Test a node on a minimal PC through a power cut, a reboot and a shutdown (plain.py). Uses the image built
+# by tests/vm/images.sh.
 #
 #   tests/vm/plain.sh
 set -euo pipefail

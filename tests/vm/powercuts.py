@@ -1,14 +1,12 @@
 #!/usr/bin/env python3
-"""Take a node's power away at random moments, of its first boot and of an update: it always comes
-back, by itself.
+"""Cut a node's power at random times during its first boot and an update, and check that it recovers.
 
     powercuts.py IMAGE UPDATE BRAMBLE WORK [CUTS] [SEED]
 
-UPDATE is another version for the same board, BRAMBLE the program of this machine.
-A machine boots for the first time and is updated. At random moments it stands still while its disk is
-copied: what is in the copy is what it would find had it been killed then. Another machine starts from
-each copy, two side by side: one is one thread, and two take no longer than one. Prints what was
-measured on the way as its last line.
+UPDATE is another version for the same board, and BRAMBLE is a binary for this host.
+One VM boots for the first time and is updated. At random times it is paused and its disk is copied, which
+captures the state after a power cut. Another VM boots from each copy. Two run at a time, because each uses
+one thread. The last line of output contains the measurements.
 """
 
 import concurrent.futures
@@ -25,10 +23,10 @@ from machine import STATUS, Machine, connected, fresh, lasting, slots, updated
 
 DISK_BYTES = 2 << 30
 SETTINGS = "[bramble]\nopen-api = true\n"
-# Of a first boot, until well after the API answers: data is grown and keys are made in it.
+# The first boot continues well past the first API response: it grows the data partition and creates keys.
 AFTER_ANSWER_SECONDS = 6
 UPDATE_SECONDS_MAX = 1500
-# Between two moments that may be a cut's, on average.
+# Mean seconds between candidate times for a cut.
 FIRST_BOOT_PAUSE, UPDATE_PAUSE = 0.3, 1.0
 
 
@@ -37,13 +35,13 @@ def say(text):
 
 
 class Victim:
-    """A machine on one disk, over its boots, and copies of that at `count` moments. Each moment is as
-    likely as any other, however long it takes: a later one takes an earlier one's place by chance."""
+    """A VM whose disk is copied at `count` random times. Reservoir sampling makes all times equally likely,
+    however long the run takes."""
 
     def __init__(self, disk, work, draw):
         self.disk, self.work, self.draw = disk, work, draw
         self.node, self.still = None, 0.0
-        # Held while the disk is copied, or written to by who starts the machine.
+        # Held while the disk is copied or the boot loader writes to it.
         self.disk_is_mine = threading.Lock()
 
     def boot(self, network=None):
@@ -52,7 +50,7 @@ class Victim:
         return self.node
 
     def copies(self, name, count, pause, work):
-        """Do `work` and give (what it gave, [(seconds since its beginning, copy)])."""
+        """Runs `work` and returns (its result, [(seconds since its start, copy)])."""
         kept, over = [None] * count, threading.Event()
 
         def copy():
@@ -78,18 +76,18 @@ class Victim:
             finally:
                 over.set()
             copying.result()
-        assert None not in kept, f"{name} was over before its power was cut {count} times"
+        assert None not in kept, f"{name} finished before its power was cut {count} times"
         return result, kept
 
 
 class Trial:
-    """All of a run: what is cut, and what was measured."""
+    """The cuts and measurements of one run."""
 
     def __init__(self, image, update, bramble, work, cuts, seed):
         self.image, self.update, self.bramble = image, update, bramble
         self.work, self.draw = pathlib.Path(work), random.Random(seed)
         self.first_boots, self.updates = cuts // 2, cuts - cuts // 2
-        # (what was cut, after how many seconds, its disk); None: there are no more.
+        # Items are (phase, seconds into it, disk). None marks the end.
         self.cuts, self.failed = queue.SimpleQueue(), False
         self.measured = {}
 
@@ -99,7 +97,7 @@ class Trial:
         return path
 
     def end(self):
-        """Let both threads come to their ends."""
+        """Signals both threads to finish."""
         for _ in range(2):
             self.cuts.put(None)
 
@@ -107,7 +105,7 @@ class Trial:
         return fresh(self.image, work / "disk.img", DISK_BYTES, SETTINGS)
 
     def cut(self):
-        """Boot, update, and give what a cut would have left."""
+        """Boots and updates a node, and queues the copies of its disk."""
         work = self.directory("one")
         victim = Victim(self.new_disk(work), work, self.draw)
 
@@ -132,7 +130,7 @@ class Trial:
         self.check_all(work)
 
     def measure(self):
-        """Boot without a cut, then see what comes back."""
+        """Measures uninterrupted boots, then checks queued disks."""
         work = self.directory("other")
         disk = self.new_disk(work)
         with Machine(disk, work) as node:
@@ -150,27 +148,27 @@ class Trial:
             self.check(*cut, work)
 
     def check(self, what, seconds, disk, work):
-        """A node comes back from this disk."""
+        """Checks that a node recovers from this disk."""
         before = lasting(disk)
         with Machine(disk, work) as node:
             node.wait(STATUS, connected)
             now = slots(node)
-            # Whatever runs is whole; what is on trial is not lasting, and goes by itself.
+            # The running slot is intact. A slot on trial is not the default and rolls back automatically.
             assert now["lasting"] == before, (before, now)
             trial = now["trialSecondsLeft"] is not None
             assert trial == (now["slot"] != now["lasting"]), now
-            text = f"{what} cut after {seconds:.1f} s: it came back on slot {now['slot']}"
+            text = f"{what} cut after {seconds:.1f} s: recovered on slot {now['slot']}"
         if trial:
             with Machine(disk, work) as node:
                 node.wait(STATUS, connected)
                 assert slots(node)["slot"] == before
-            text += ", on trial, and without a word went back"
+            text += ", on trial, then rolled back automatically"
         say(text)
         disk.unlink()
 
 
 def side_by_side(trial, *threads):
-    """Run both to their ends, or to the first's failure."""
+    """Runs both threads until they finish or one fails."""
     with concurrent.futures.ThreadPoolExecutor() as both:
         running = [both.submit(thread) for thread in threads]
         try:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Take the power of a node that runs from an image, twenty times, at random moments of its first
-# boot and of an update. After tests/vm/images.sh, whose x86 image it takes.
+# Cut a node's power twenty times at random during its first boot and an update. Uses the x86 image built by
+# tests/vm/images.sh.
 #
 #   tests/vm/powercuts.sh [CUTS] [SEED]
 set -euo pipefail
@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 target=${CARGO_TARGET_DIR:-target}
 work=$target/images
 [[ $(uname -m) == x86_64 ]] || {
-    echo "tests/vm/powercuts: updates the node with this machine's binary; this is $(uname -m)" >&2
+    echo "tests/vm/powercuts: needs an x86_64 host to run the node's binary; this host is $(uname -m)" >&2
     exit 1
 }
 [[ -e $work/x86.img ]] || tests/vm/images.sh

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# Boot a guest that has cgroup v2 only (QEMU without KVM, the distribution's own kernel) and run
-# the container tests inside it: the scenarios and the agent's own suite, the very files that were
-# built for this machine, over the real binary. Needs no root, no network in the guest and no disk
-# image; the guest powers itself off.
+# Boot a guest that has only cgroup v2 (QEMU without KVM, the distribution's kernel) and run the container
+# tests in it: the scenarios and the agent's suite, as built for this host, against the real binary. Needs
+# no root, guest network or disk image. The guest powers itself off.
 #
 #   tests/vm/run.sh [FILTER]     with a filter: only the scenarios whose names contain it
 #
-# The binary is the debug one, or BRAMBLE_X86: a static one, as images have it, is started in a fifth
-# of the time, and each container starts it several times.
+# Uses the debug binary unless BRAMBLE_X86 is set. A static binary, as in images, starts five times faster,
+# and each container starts it several times.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 filter=${1:-}
@@ -15,7 +14,7 @@ target=${CARGO_TARGET_DIR:-target}
 work=$target/vm
 root=$work/root
 log=$work/console.log
-# A slow machine needs ten minutes, twice that beside much other work; one that hangs is given up here.
+# Detects a hang. A slow host needs ten minutes, or twenty under load.
 seconds_max=2400
 mkdir -p "$work"
 
@@ -24,7 +23,7 @@ fail() {
     exit 1
 }
 
-# Name the newest kernel's package: a meta package depends on it.
+# Print the newest kernel package, which is a dependency of a metapackage.
 newest_kernel() {
     local meta package
     # Debian's and Ubuntu's small kernels for virtual machines, then any.
@@ -41,7 +40,7 @@ refresh_package_lists() {
     "${as_root[@]}" apt-get update -q
 }
 
-# Download a kernel and, where they come apart (Ubuntu), its modules.
+# Download a kernel and, if they are packaged separately (Ubuntu), its modules.
 download_kernel() {
     local image=$1 modules=${1/linux-image-/linux-modules-}
     (cd "$work/kernel" && apt-get download -q "$image") || return
@@ -58,9 +57,9 @@ kernel() {
         refresh_package_lists
         image=$(newest_kernel)
     fi
-    [[ -n $image ]] || fail "apt knows no kernel package for x86-64"
+    [[ -n $image ]] || fail "apt has no kernel package for x86-64"
     rm -rf "$work/kernel" && mkdir -p "$work/kernel/tree"
-    # Lists that name a kernel which was replaced since are the usual reason for a failure.
+    # The usual cause of a failure is a stale package list that names a superseded kernel.
     if ! download_kernel "$image"; then
         refresh_package_lists
         image=$(newest_kernel)
@@ -72,7 +71,7 @@ kernel() {
     version=$(ls "$work/kernel/tree/lib/modules")
     /sbin/depmod -b "$work/kernel/tree" "$version"
     echo "$version" > "$work/version"
-    # Last and at once: its presence says that all the rest is there.
+    # Install this last and atomically, because it marks the download as complete.
     install -m 644 "$work/kernel/tree/boot/vmlinuz-$version" "$work/vmlinuz.new"
     mv "$work/vmlinuz.new" "$work/vmlinuz"
 }
@@ -98,7 +97,7 @@ module() {
     done
 }
 
-# Path of a test's executable, in cargo's words.
+# Print the path of a test executable from cargo's JSON output.
 executable() {
     sed -n "s/.*\"kind\":\[\"test\"\].*\"name\":\"$1\".*\"executable\":\"\([^\"]*\)\".*/\1/p" \
         <<< "$listing"
@@ -146,15 +145,14 @@ tree() {
         gzip -1 > "$work/initramfs.gz"
 }
 
-# Run the machine until it is off, its console on our output.
+# Run the VM until it powers off, copying its console to stdout.
 boot() {
     local machine watched=0
     : > "$log"
     local words="console=ttyS0 quiet panic=-1 cgroup_no_v1=all random.trust_cpu=on cryptomgr.notests"
-    # There are tests that need two processors: of one thread, they have one clock, which the kernel
-    # would not believe.
+    # Some tests need two CPUs. Both run in one thread and share a clock, which the kernel would distrust.
     words+=" tsc=reliable"
-    # The machine is as in tests/vm/machine.py, which says why. Both die with this script, however that ends.
+    # tests/vm/machine.py explains these options. QEMU and tail are killed when this script exits.
     setpriv --pdeathsig KILL qemu-system-x86_64 \
         -machine q35,sata=off,smbus=off -accel tcg,thread=single -cpu max,-erms,-fsrm -smp 2 -m 1536 \
         -nographic -no-reboot -nic none \
@@ -167,17 +165,17 @@ boot() {
     if [[ $watched -ne 0 ]]; then
         kill -KILL "$machine" 2>/dev/null || true
         wait "$machine" 2>/dev/null || true
-        fail "the guest was not done after $seconds_max s; see $log"
+        fail "the guest timed out after $seconds_max s; see $log"
     fi
-    wait "$machine" || fail "QEMU ended with $?; see $log"
+    wait "$machine" || fail "QEMU exited with $?; see $log"
 }
 
-# A guest that ran nothing, or not all, proves nothing.
+# Fail unless the guest ran all of the tests.
 judge() {
     local console result ran
     console=$(tr -d '\r' < "$log")
     result=$(sed -n 's/^GUEST-RESULT: //p' <<< "$console" | tail -n 1)
-    [[ -n $result ]] || fail "the guest ended before its tests did; see $log"
+    [[ -n $result ]] || fail "the guest exited before its tests finished; see $log"
     [[ $result == 0 ]] || fail "tests failed in the guest; see $log"
     grep -Eq '^test result: ok\. [1-9][0-9]* passed' <<< "$console" ||
         fail "no scenario ran in the guest${filter:+ (filter $filter)}"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a node makes of a bramble.toml that a person wrote, and of an image on its card.
+"""Test how a node handles a bramble.toml with mistakes and a preloaded container image.
 
     settings.py archive FILE     write the image of an app, as `docker save` does
     settings.py boot WORK        WORK holds node.img, flashed with that image, and key, key.pub
@@ -16,7 +16,7 @@ import tarfile
 from machine import STATUS, Forwarded, Machine, connected, fresh, partition
 
 DISK_BYTES = 1 << 30
-# Not what DHCP would give there.
+# Differs from the address that DHCP would assign.
 ADDRESS = "10.0.2.77"
 IMAGE, WORDS = "kitchen/menu:7", "soup of the day"
 APP = {
@@ -73,7 +73,7 @@ def archive(path):
 
 
 def told(card):
-    """What the node wrote on its card for its owner."""
+    """Returns the status file that the node wrote to its SD card."""
     with open(card, "rb") as image:
         return partition(image, 1).get("status.txt").decode()
 
@@ -85,18 +85,18 @@ def boot(work):
     with Machine(card, work, network=Forwarded(ADDRESS)) as node:
         status, seconds = node.wait(STATUS, connected)
         assert status["agents"][0]["name"] == "pi-kitchen", status
-        say(f"answers at its address after {seconds:.1f} s, by its name")
+        say(f"responds with its configured address and name after {seconds:.1f} s")
         node.post("/v2/apps", APP)
         runs = lambda app: app is not None and app["app"]["tasksRunning"] == 1
         node.until(runs, lambda: node.get("/v2/apps//menu"))
-        # It runs a moment before it has said anything.
+        # The task is running shortly before it prints anything.
         node.until(lambda said: said.strip() == WORDS, lambda: node.ssh(key, "bramble logs menu"))
-        say("the image it was flashed with runs; ssh lets its owner in")
-        # What some drivers ask for by themselves, and what shows apps their devices.
+        say("the preloaded image runs, and SSH login works")
+        # Some drivers call modprobe, and i2c-dev exposes devices to apps.
         node.ssh(key, "test -x /sbin/modprobe && test -d /sys/class/i2c-dev")
         images = node.ssh(key, "bramble images")
         assert IMAGE in images, images
-        # It is written when it has been the same for a while.
+        # The status is written once it has been stable for a while.
         text = node.until(lambda text: ": running" in text, lambda: told(card))
     for words in ("pi-kitchen: running", ADDRESS, "line 3: ", "hostnmae", "dns-port"):
         assert words in text, f"{words!r} is not in status.txt:\n{text}"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# A node whose bramble.toml was written by hand, with mistakes in it, and whose card was flashed
-# with an image of an app: what it makes of each, seen from outside, by ssh and on its card.
+# Boot a node with mistakes in its bramble.toml and a preloaded container image, and check the result
+# through the API, SSH and the SD card.
 #
 #   tests/vm/settings.sh
 #
-# After tests/vm/images.sh, whose programs it takes.
+# Uses the same binaries as tests/vm/images.sh.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/vm/programs.sh
