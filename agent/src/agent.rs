@@ -3,28 +3,28 @@
 use crate::clock::{self, ClockError};
 use crate::config::AgentConfig;
 use crate::fetch::{Fetcher, OpenError};
-use crate::gateway::{Gateway, Surroundings};
-use crate::hardware::{Claims, Hardware, Watcher};
+use crate::gateway::{Gateway, HostState};
+use crate::hardware::{Claims, Hardware, HardwareWatcher};
 use crate::host_monitor::HostMonitor;
 use crate::images::{ImageError, Images, ImagesConfig};
 use crate::inventory::{self, ATTRIBUTE_NO_MEMORY_CGROUP, InventoryError};
 use crate::ledger::{DAMAGED_DIR, Ledger, LedgerError};
-use crate::machine::Machine;
+use crate::machine::ContainerDriver;
 use crate::network::{Network, NetworkConfig, NetworkError};
 use crate::offers::Withheld;
-use crate::peers::Peers;
-use crate::reconciler::{OwnTask, ReconcileError, Reconciler, Reconciling};
+use crate::peers::PeerServer;
+use crate::reconciler::{LocalTask, ReconcileError, Reconciler, ReconcilerHandle};
 use crate::runtime::{Runtime, RuntimeConfig, RuntimeError, tasks_in};
 use crate::sandboxes::{SandboxError, Sandboxes};
-use crate::secrets::Safe;
-use crate::session::{self, Speaker};
-use crate::streams::{Streams, System};
-use crate::usage::Meter;
+use crate::secrets::SecretStore;
+use crate::session::{self, SessionContext};
+use crate::streams::{InitClient, Streams};
+use crate::usage::UsageMeter;
 use crate::volumes::{VolumeError, Volumes};
-use bramble_core::model::{Agent as AgentRecord, NodeId, Permission, Reach};
+use bramble_core::model::{AdvertisedAddress, Agent as AgentRecord, NodeId, Permission};
 use bramble_net::{DurableError, Endpoint, Link, Links, NodeKey, write_private};
 use bramble_protocol::secret::Secret;
-use bramble_protocol::usage::Measured;
+use bramble_protocol::usage::UsageReport;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 const OWNER_FILE: &str = "node";
 
 /// Maximum interval between garbage collections of unused image content.
-const TIDY_EVERY: Duration = Duration::from_secs(15 * 60);
+const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Error)]
 pub enum AgentError {
@@ -81,15 +81,15 @@ pub enum AgentError {
 /// An agent that has recovered its node's tasks. Dropping it leaves containers running.
 pub struct Agent {
     record: AgentRecord,
-    reconciler: Reconciler<Machine>,
-    reconciling: Reconciling,
+    reconciler: Reconciler<ContainerDriver>,
+    reconciling: ReconcilerHandle,
     streams: Arc<Streams>,
     network: Arc<Network>,
-    peers: Arc<Peers>,
-    watcher: Watcher,
+    peers: Arc<PeerServer>,
+    watcher: HardwareWatcher,
     advertised: Option<String>,
     withheld: Withheld,
-    reach: watch::Sender<Reach>,
+    reach: watch::Sender<AdvertisedAddress>,
     gateway: Gateway,
     /// The binary that runs the gateway.
     executable: PathBuf,
@@ -98,17 +98,17 @@ pub struct Agent {
 /// Handle to a running agent, used to stop its tasks and to hand it peer connections.
 #[derive(Clone)]
 pub struct AgentHandle {
-    reconciling: Reconciling,
+    reconciling: ReconcilerHandle,
     network: Arc<Network>,
-    peers: Arc<Peers>,
-    reach: watch::Receiver<Reach>,
+    peers: Arc<PeerServer>,
+    reach: watch::Receiver<AdvertisedAddress>,
     gateway: Gateway,
-    meter: Meter,
+    meter: UsageMeter,
 }
 
 impl AgentHandle {
     /// Returns the resource usage of this node and its tasks so far.
-    pub async fn measure(&self) -> Measured {
+    pub async fn measure(&self) -> UsageReport {
         self.meter.measure().await
     }
 
@@ -142,18 +142,18 @@ impl AgentHandle {
     ///
     /// # Errors
     /// When the agent no longer runs.
-    pub async fn tasks(&self) -> Result<Vec<OwnTask>, AgentError> {
+    pub async fn tasks(&self) -> Result<Vec<LocalTask>, AgentError> {
         Ok(self.reconciling.tasks().await?)
     }
 
     /// The addresses of this node's tasks, as last reported to a leader.
-    pub fn reach(&self) -> Reach {
+    pub fn reach(&self) -> AdvertisedAddress {
         self.reach.borrow().clone()
     }
 
     /// Counts the tasks that have not ended.
     pub fn running(&self) -> usize {
-        self.reconciling.roster.living()
+        self.reconciling.roster.active_count()
     }
 
     /// Returns whether one of these tasks may run only while a master can be reached.
@@ -178,7 +178,7 @@ impl Agent {
         let advertised = config.advertise_host.clone();
         let withheld = withheld(&config);
         let gateway = Gateway::open(&config, &data, key);
-        let watcher = Watcher::new(&config.sysfs, &config.data_dir, memory_limits);
+        let watcher = HardwareWatcher::new(&config.sysfs, &config.data_dir, memory_limits);
         let (ledger, contents) = Ledger::open(&data, &config.run_dir)?;
         let sandboxes = Sandboxes::open(&config.data_dir, &config.run_dir)?;
         let volumes = Volumes::open(&config.data_dir)?;
@@ -203,14 +203,14 @@ impl Agent {
             run_dir: config.run_dir.clone(),
         };
         let network = Arc::new(Network::open(network).map_err(AgentError::Network)?);
-        let machine = Arc::new(Machine {
+        let machine = Arc::new(ContainerDriver {
             gateway: gateway.clone(),
             runtime: runtime.clone(),
             network: Arc::clone(&network),
             images: Arc::clone(&images),
             fetcher: Fetcher::open(&config.data_dir.join("fetch"), config.allow_host_volumes)?,
             sandboxes: sandboxes.clone(),
-            safe: Safe::new(key),
+            secret_store: SecretStore::new(key),
             volumes: volumes.clone(),
             hardware: watcher.watch(),
             claims: Claims::default(),
@@ -225,8 +225,8 @@ impl Agent {
             gateway.serve_bridge(subnet.gateway(), subnet.prefix());
         }
         let roster = Arc::clone(&reconciling.roster);
-        let peers = Peers::new(Arc::clone(&images), record.name.clone());
-        let meter = Meter {
+        let peers = PeerServer::new(Arc::clone(&images), record.name.clone());
+        let meter = UsageMeter {
             runtime: runtime.clone(),
             reconciling: reconciling.clone(),
             data_dir: config.data_dir.clone(),
@@ -243,10 +243,10 @@ impl Agent {
             sandboxes,
             volumes,
             roster,
-            system: System::new(&config.data_dir),
+            system: InitClient::new(&config.data_dir),
             endpoint: OnceLock::new(),
         });
-        let peers = Arc::new(peers.answering_itself(node_id.clone(), Arc::clone(&streams)));
+        let peers = Arc::new(peers.with_local_requests(node_id.clone(), Arc::clone(&streams)));
         let reach = watch::Sender::default();
         Ok(Agent {
             record,
@@ -292,9 +292,9 @@ impl Agent {
             executable,
             ..
         } = self;
-        let leading = gateway.clone().keep(
+        let leading = gateway.clone().supervise(
             executable,
-            Surroundings {
+            HostState {
                 reach: reach.subscribe(),
                 held: reconciling.held.clone(),
                 published: network.published(),
@@ -317,13 +317,14 @@ impl Agent {
         };
         let monitoring = tokio::spawn(monitor.run());
         let watching = tokio::spawn(watcher.run());
-        let metering = tokio::spawn(streams.meter.clone().keep());
-        let tidying = tokio::spawn(tidy_images(streams.images.clone(), streams.runtime.clone()));
+        let metering = tokio::spawn(streams.meter.clone().record_history());
+        let tidying =
+            tokio::spawn(garbage_collect_images(streams.images.clone(), streams.runtime.clone()));
         let directory = Arc::clone(links.directory());
-        streams.images.meet(links, NodeId::new(agent.id.as_str()));
+        streams.images.enable_peer_fetch(links, NodeId::new(agent.id.as_str()));
         // Set once: an agent serves once.
         let _ = streams.endpoint.set(endpoint.clone());
-        let speaker = Speaker {
+        let speaker = SessionContext {
             agent,
             hardware,
             reconciling,
@@ -336,7 +337,7 @@ impl Agent {
         };
         // The session runs in a task of its own: its end must not delay the reconciler, nor the
         // reverse.
-        let session = tokio::spawn(session::keep(endpoint, speaker, leave.clone()));
+        let session = tokio::spawn(session::maintain(endpoint, speaker, leave.clone()));
         self.reconciler.run(leave).await;
         if let Err(error) = session.await {
             tracing::error!(%error, "session task exited unexpectedly");
@@ -357,7 +358,7 @@ impl Agent {
     /// As [`Agent::open`] and [`AgentHandle::stop_all`].
     pub async fn stop_all(config: AgentConfig, key: &NodeKey) -> Result<usize, AgentError> {
         let mut agent = Agent::open(config, key).await?;
-        agent.reconciler.start_nothing();
+        agent.reconciler.disable_starts();
         let handle = agent.handle();
         let runtime = agent.streams.runtime.clone();
         let living = handle.running();
@@ -376,7 +377,7 @@ impl Agent {
 
 /// Garbage-collects unreferenced layers. Runs when the set of images changes, and also
 /// periodically, because a layer is only released when its last container exits.
-async fn tidy_images(images: Arc<Images>, runtime: Runtime) {
+async fn garbage_collect_images(images: Arc<Images>, runtime: Runtime) {
     let mut held = images.exchange().held();
     loop {
         held.mark_unchanged();
@@ -387,13 +388,16 @@ async fn tidy_images(images: Arc<Images>, runtime: Runtime) {
         }
         tokio::select! {
             changed = held.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(TIDY_EVERY) => {}
+            () = tokio::time::sleep(IMAGE_GC_INTERVAL) => {}
         }
     }
 }
 
 /// Stops tasks whose devices were unplugged, also while the agent was not running.
-async fn follow_devices(mut hardware: watch::Receiver<Arc<Hardware>>, reconciling: Reconciling) {
+async fn follow_devices(
+    mut hardware: watch::Receiver<Arc<Hardware>>,
+    reconciling: ReconcilerHandle,
+) {
     loop {
         let here = hardware.borrow_and_update().clone();
         let keys = here.devices.iter().map(|device| device.offered.key.clone()).collect();

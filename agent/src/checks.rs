@@ -15,7 +15,7 @@ use bramble_core::model::{
     Assignment, HealthCheck, HealthReport, ProbeReport, ReadinessResult, TaskSpec,
 };
 use probe::Outcome;
-use prober::{Finding, Prober};
+use prober::{ProbeResult, Prober};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -25,7 +25,7 @@ const RESULTS_MAX: usize = 4;
 
 /// Check state to resume from when a task's checks start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resumed {
+pub struct InitialCheckState {
     /// Result of its health checks before the agent was restarted.
     pub healthy: Option<bool>,
     /// State of all its probes at that time.
@@ -36,9 +36,9 @@ pub struct Resumed {
 
 /// Result of the checks of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CheckEvent {
     /// A result changed: the state of all probes, and the task's health (`None`: not known yet).
-    Turned { healthy: Option<bool>, probes: ProbeReport },
+    Changed { healthy: Option<bool>, probes: ProbeReport },
     /// A check has failed more often in a row than its definition allows.
     Kill,
 }
@@ -48,14 +48,14 @@ pub struct Checks {
     definitions: Vec<HealthCheck>,
     healths: Vec<CheckHealth>,
     /// The state reported last.
-    told: ProbeReport,
+    reported: ProbeReport,
     running_since_ms: u64,
-    results: mpsc::Receiver<Finding>,
+    results: mpsc::Receiver<ProbeResult>,
     probing: JoinSet<()>,
 }
 
 /// Runs commands in a task, for COMMAND checks.
-pub trait RunsCommands: Send + Sync + 'static {
+pub trait CommandRunner: Send + Sync + 'static {
     /// Runs a shell line inside the task; returns its exit code, or why the line could not be run.
     fn run_inside(
         &self,
@@ -66,22 +66,26 @@ pub trait RunsCommands: Send + Sync + 'static {
 
 impl Checks {
     /// Begins to probe every check of a running task.
-    pub fn begin<P: RunsCommands>(
+    pub fn begin<P: CommandRunner>(
         performer: Arc<P>,
         assignment: Arc<Assignment>,
         ip: Option<String>,
-        resumed: Resumed,
+        resumed: InitialCheckState,
         gate: Arc<Semaphore>,
     ) -> Self {
         let (found, results) = mpsc::channel(RESULTS_MAX);
         let mut checks = Self::resume(&assignment.spec, resumed, results);
-        let ready: Vec<bool> = checks.told.readiness.iter().map(|r| r.ready).collect();
-        let prober = Prober { performer, assignment, ip, gate, found };
+        let ready: Vec<bool> = checks.reported.readiness.iter().map(|r| r.ready).collect();
+        let prober = Prober { driver: performer, assignment, ip, gate, found };
         prober.spawn_all(&ready, &mut checks.probing);
         checks
     }
 
-    fn resume(spec: &TaskSpec, resumed: Resumed, results: mpsc::Receiver<Finding>) -> Self {
+    fn resume(
+        spec: &TaskSpec,
+        resumed: InitialCheckState,
+        results: mpsc::Receiver<ProbeResult>,
+    ) -> Self {
         let definitions = spec.health_checks.clone();
         let told = match resumed.probes {
             Some(told)
@@ -96,12 +100,19 @@ impl Checks {
             |h: &HealthReport| CheckHealth::resumed(h.alive, h.consecutive_failures);
         let healths = told.health.iter().map(resumed_health).collect();
         let running_since_ms = resumed.running_since_ms;
-        Self { definitions, healths, told, running_since_ms, results, probing: JoinSet::new() }
+        Self {
+            definitions,
+            healths,
+            reported: told,
+            running_since_ms,
+            results,
+            probing: JoinSet::new(),
+        }
     }
 
     /// State of the probes at the last change.
-    pub fn told(&self) -> &ProbeReport {
-        &self.told
+    pub fn reported(&self) -> &ProbeReport {
+        &self.reported
     }
 
     /// Stops probing; `next` gives nothing more.
@@ -113,7 +124,7 @@ impl Checks {
 
     /// Waits for the next verdict; without checks, forever. The future may be dropped and called
     /// again.
-    pub async fn next(&mut self) -> Verdict {
+    pub async fn next(&mut self) -> CheckEvent {
         loop {
             let Some(found) = self.results.recv().await else {
                 return std::future::pending().await;
@@ -125,26 +136,26 @@ impl Checks {
         }
     }
 
-    fn count(&mut self, found: Finding, running_ms: u64) -> Option<Verdict> {
+    fn count(&mut self, found: ProbeResult, running_ms: u64) -> Option<CheckEvent> {
         let turned = match found {
-            Finding::Health(index, outcome) => {
+            ProbeResult::Health(index, outcome) => {
                 match self.count_health(index, outcome, running_ms) {
-                    None => return Some(Verdict::Kill),
+                    None => return Some(CheckEvent::Kill),
                     Some(turned) => turned,
                 }
             }
-            Finding::Readiness(index, result) => {
-                let told = &mut self.told.readiness[index];
-                let turned = is_news(told, &result);
+            ProbeResult::Readiness(index, result) => {
+                let told = &mut self.reported.readiness[index];
+                let turned = readiness_changed(told, &result);
                 if turned {
                     *told = result;
                 }
                 turned
             }
-            Finding::Check(result) => self.told.check.replace(result) != Some(result),
+            ProbeResult::Check(result) => self.reported.check.replace(result) != Some(result),
         };
         let healthy = overall(&self.healths);
-        turned.then(|| Verdict::Turned { healthy, probes: self.told.clone() })
+        turned.then(|| CheckEvent::Changed { healthy, probes: self.reported.clone() })
     }
 
     /// Whether the state of a health check changed; `None` when its task is to be killed.
@@ -156,11 +167,11 @@ impl Checks {
             return None;
         }
         let alive = observed.health.alive;
-        if self.told.health[index].alive == alive {
+        if self.reported.health[index].alive == alive {
             return Some(false);
         }
         let consecutive_failures = observed.health.consecutive_failures;
-        self.told.health[index] =
+        self.reported.health[index] =
             HealthReport { alive, consecutive_failures, cause: outcome.cause };
         Some(true)
     }
@@ -179,7 +190,7 @@ fn fresh(spec: &TaskSpec, healthy: Option<bool>) -> ProbeReport {
 }
 
 /// A changed body alone is not reported: it may contain the time of day.
-fn is_news(told: &ReadinessResult, found: &ReadinessResult) -> bool {
+fn readiness_changed(told: &ReadinessResult, found: &ReadinessResult) -> bool {
     let status = |result: &ReadinessResult| result.last_response.as_ref().map(|r| r.status);
     told.ready != found.ready || status(told) != status(found)
 }

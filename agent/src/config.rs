@@ -2,7 +2,7 @@
 
 use crate::inventory::ResourceOverrides;
 use crate::network::Subnet;
-use bramble_core::services::OpenTo;
+use bramble_core::services::PortExposure;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -12,23 +12,23 @@ pub const LOG_BYTES_MAX: u64 = 10 * 1024 * 1024;
 
 /// Clients that may query the node's DNS server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NamesFor {
+pub enum DnsAccess {
     /// Other machines, too.
     #[default]
     Network,
     /// This host and its containers.
-    Machine,
-    Nobody,
+    Local,
+    Off,
 }
 
-impl FromStr for NamesFor {
+impl FromStr for DnsAccess {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
         match text {
-            "network" => Ok(NamesFor::Network),
-            "machine" => Ok(NamesFor::Machine),
-            "off" => Ok(NamesFor::Nobody),
+            "network" => Ok(DnsAccess::Network),
+            "machine" => Ok(DnsAccess::Local),
+            "off" => Ok(DnsAccess::Off),
             _ => Err(()),
         }
     }
@@ -63,9 +63,9 @@ pub struct AgentConfig {
     pub insecure_registries: Vec<String>,
     /// Registry credentials in Docker's format.
     pub docker_config: Option<PathBuf>,
-    pub names: NamesFor,
+    pub names: DnsAccess,
     /// Clients that may connect to this node's service ports.
-    pub service_ports: OpenTo,
+    pub service_ports: PortExposure,
     /// Each log file is rotated at this size in bytes.
     pub log_bytes_max: u64,
     /// The sysfs mount point, normally `/sys`.

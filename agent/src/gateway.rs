@@ -6,20 +6,21 @@
 
 mod kept;
 
-use crate::config::{AgentConfig, NamesFor};
+use crate::config::{AgentConfig, DnsAccess};
 use crate::network::{PortMaps, Transport};
-use crate::reconciler::Held;
+use crate::reconciler::Allocated;
 use crate::runtime::Runtime;
-use bramble_core::model::{HostAlert, Reach};
-use bramble_core::services::{OpenTo, ServiceTable};
+use bramble_core::model::{AdvertisedAddress, HostAlert};
+use bramble_core::services::{PortExposure, ServiceTable};
 use bramble_net::{NodeKey, read_frame, remove_table, write_frame};
 use bramble_protocol::API_HOST;
 use bramble_protocol::gateway::{
-    Clients, DNS_PORT, FromGateway, GATEWAY_SOCKET, Machine, NamesAt, Published, ToGateway,
+    DNS_PORT, DnsClients, DnsListener, FromGateway, GATEWAY_SOCKET, NodeNetwork, PortForward,
+    ToGateway,
 };
-use bramble_protocol::message::{CertificateNews, FollowedServices, ServiceNews};
+use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ServiceUpdateAssembler};
 use bramble_protocol::secret::Secret;
-use kept::Kept;
+use kept::GatewayCache;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io;
@@ -37,33 +38,33 @@ use tokio::time::{Instant, sleep, timeout};
 /// All addresses of 127.0.0.0/8 are this node.
 const LOOPBACK_PREFIX: u8 = 8;
 /// Minimum interval between writes of the on-disk cache.
-const KEEP_EVERY: Duration = Duration::from_secs(60);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum wait for a new gateway.
-const START_MAX: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between attempts to start the gateway.
-const AGAIN: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time a container start waits for the gateway to listen on the bridge.
-const READY_MAX: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The gateway's desired configuration and reported status. Clones share the same state.
 #[derive(Clone)]
 pub struct Gateway {
     run_dir: PathBuf,
-    names: NamesFor,
-    services: OpenTo,
+    names: DnsAccess,
+    services: PortExposure,
     /// Name of the kernel's table with the rules for service ports.
     rules: String,
-    table: watch::Sender<Numbered>,
+    table: watch::Sender<NumberedTable>,
     certificates: watch::Sender<BTreeMap<String, Secret>>,
-    kept: Arc<Kept>,
-    followed: Arc<Mutex<FollowedServices>>,
+    cache: Arc<GatewayCache>,
+    followed: Arc<Mutex<ServiceUpdateAssembler>>,
     /// The bridge address, which containers use as their DNS server, and the subnet's prefix
     /// length.
     bridge: watch::Sender<Option<(Ipv4Addr, u8)>>,
     /// Whether a task holds the DNS port. If so, the gateway releases that port on all addresses.
-    yields: watch::Sender<bool>,
-    listens: watch::Sender<Listens>,
+    yields_dns_port: watch::Sender<bool>,
+    listens: watch::Sender<DnsListeners>,
     /// Service ports in use by other processes on this host.
     occupied: watch::Sender<Vec<u16>>,
     /// Sequence number of the service table that the gateway currently routes by.
@@ -76,17 +77,17 @@ pub struct Gateway {
 
 /// A service table and the sequence number that the leader assigned to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Numbered {
+struct NumberedTable {
     table: ServiceTable,
     number: u64,
 }
 
 /// Host state that the agent passes on to the gateway.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct HostState {
     /// The address at which other nodes reach this node.
-    pub reach: watch::Receiver<Reach>,
-    pub held: watch::Receiver<Held>,
+    pub reach: watch::Receiver<AdvertisedAddress>,
+    pub held: watch::Receiver<Allocated>,
     pub published: watch::Receiver<PortMaps>,
     pub runtime: Runtime,
 }
@@ -94,7 +95,7 @@ pub struct Surroundings {
 /// The addresses on which the gateway serves DNS, and those on which another process holds the
 /// port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Listens {
+struct DnsListeners {
     at: BTreeSet<IpAddr>,
     taken: BTreeSet<IpAddr>,
 }
@@ -102,28 +103,28 @@ struct Listens {
 impl Gateway {
     /// The gateway of a node; `data` is the agent's directory.
     pub fn open(config: &AgentConfig, data: &Path, node: &NodeKey) -> Gateway {
-        let rules = format!("inet bramble_services_{}", word(&config.bridge));
+        let rules = format!("inet bramble_services_{}", nft_identifier(&config.bridge));
         let (names, services) = (config.names, config.service_ports);
-        Self::new(config.run_dir.clone(), (names, services), rules, Kept::new(data, node))
+        Self::new(config.run_dir.clone(), (names, services), rules, GatewayCache::new(data, node))
     }
 
     fn new(
         run_dir: PathBuf,
-        (names, services): (NamesFor, OpenTo),
+        (names, services): (DnsAccess, PortExposure),
         rules: String,
-        kept: Kept,
+        kept: GatewayCache,
     ) -> Gateway {
         Gateway {
             run_dir,
             names,
             services,
             rules,
-            table: watch::Sender::new(Numbered { table: kept.table(), number: 0 }),
+            table: watch::Sender::new(NumberedTable { table: kept.table(), number: 0 }),
             certificates: watch::Sender::new(kept.certificates()),
-            kept: Arc::new(kept),
+            cache: Arc::new(kept),
             followed: Arc::default(),
             bridge: watch::Sender::default(),
-            yields: watch::Sender::default(),
+            yields_dns_port: watch::Sender::default(),
             listens: watch::Sender::default(),
             occupied: watch::Sender::default(),
             serves: watch::Sender::default(),
@@ -133,15 +134,15 @@ impl Gateway {
     }
 
     /// Applies a service table update from the leader.
-    pub fn learn(&self, news: ServiceNews) {
+    pub fn update_services(&self, news: ServiceUpdate) {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         self.numbered.send_replace(news.number != 0);
         // Number 0 is reserved for the cached table, which is older than a running gateway's table.
         let number = news.number.max(1);
-        let now = followed.take(&self.table.borrow().table, news);
+        let now = followed.push(&self.table.borrow().table, news);
         self.table.send_if_modified(|known| match now {
             Some(table) if table != known.table || number != known.number => {
-                *known = Numbered { table, number };
+                *known = NumberedTable { table, number };
                 true
             }
             _ => false,
@@ -149,7 +150,7 @@ impl Gateway {
     }
 
     /// Applies an HTTPS certificate update from the leader.
-    pub fn certify(&self, news: CertificateNews) {
+    pub fn update_certificates(&self, news: CertificateUpdate) {
         self.certificates.send_modify(|known| news.apply(known));
     }
 
@@ -159,18 +160,18 @@ impl Gateway {
     }
 
     /// Returns whether the gateway routes connections to service ports.
-    pub fn leads(&self) -> bool {
-        self.services != OpenTo::Nobody
+    pub fn routes_services(&self) -> bool {
+        self.services != PortExposure::Nobody
     }
 
     /// Resets per-leader state at the start of a session.
-    pub fn meet_leader(&self) {
+    pub fn begin_session(&self) {
         self.numbered.send_replace(false);
     }
 
     /// Returns the number of the table that the gateway routes by, and whether the leader expects
     /// it to be reported.
-    pub fn serves(&self) -> (watch::Receiver<u64>, watch::Receiver<bool>) {
+    pub fn applied_table(&self) -> (watch::Receiver<u64>, watch::Receiver<bool>) {
         (self.serves.subscribe(), self.numbered.subscribe())
     }
 
@@ -182,15 +183,15 @@ impl Gateway {
 
     /// Returns the DNS server for containers on a bridge with this address, or `None` if the
     /// gateway does not listen there, for example because another process holds the port.
-    pub async fn name_server(&self, address: Ipv4Addr, prefix: u8) -> Option<Ipv4Addr> {
-        if self.names == NamesFor::Nobody || *self.yields.borrow() {
+    pub async fn dns_server(&self, address: Ipv4Addr, prefix: u8) -> Option<Ipv4Addr> {
+        if self.names == DnsAccess::Off || *self.yields_dns_port.borrow() {
             return None;
         }
         self.serve_bridge(address, prefix);
         let (mut listens, ip) = (self.listens.subscribe(), IpAddr::from(address));
         let known =
             listens.wait_for(|listens| listens.at.contains(&ip) || listens.taken.contains(&ip));
-        let known = timeout(READY_MAX, known).await;
+        let known = timeout(READY_TIMEOUT, known).await;
         let answers = known.is_ok_and(|known| known.is_ok_and(|listens| listens.at.contains(&ip)));
         answers.then_some(address)
     }
@@ -206,25 +207,25 @@ impl Gateway {
     }
 
     /// Keeps the gateway running from `executable`, and saves the service table to disk.
-    pub async fn keep(self, executable: PathBuf, around: Surroundings) {
-        if self.names == NamesFor::Nobody && self.services == OpenTo::Nobody {
+    pub async fn supervise(self, executable: PathBuf, around: HostState) {
+        if self.names == DnsAccess::Off && self.services == PortExposure::Nobody {
             // Stop a gateway that was started under a previous configuration.
             return self.stop().await;
         }
-        tokio::join!(self.keep_running(&executable, around), self.keep_table());
+        tokio::join!(self.keep_running(&executable, around), self.save_periodically());
     }
 
-    async fn keep_running(&self, executable: &Path, mut around: Surroundings) {
+    async fn keep_running(&self, executable: &Path, mut around: HostState) {
         loop {
             let ended = match self.connect(executable).await {
-                Ok(stream) => self.inform(stream, &mut around).await,
+                Ok(stream) => self.send_updates(stream, &mut around).await,
                 Err(error) => Err(error),
             };
-            self.listens.send_replace(Listens::default());
+            self.listens.send_replace(DnsListeners::default());
             if let Err(error) = ended {
                 tracing::warn!(%error, "gateway exited or is not responding, restarting it");
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -233,7 +234,7 @@ impl Gateway {
     async fn connect(&self, executable: &Path) -> io::Result<UnixStream> {
         let socket = self.run_dir.join(GATEWAY_SOCKET);
         if let Ok(stream) = UnixStream::connect(&socket).await
-            && runs(&stream, executable)
+            && peer_runs_binary(&stream, executable)
         {
             return Ok(stream);
         }
@@ -251,7 +252,7 @@ impl Gateway {
         let started = Instant::now();
         loop {
             if let Ok(stream) = UnixStream::connect(&socket).await
-                && runs(&stream, executable)
+                && peer_runs_binary(&stream, executable)
             {
                 // Reap the child. Its exit is detected when the connection closes.
                 tokio::spawn(async move { child.wait().await });
@@ -260,16 +261,16 @@ impl Gateway {
             if let Some(status) = child.try_wait()? {
                 return Err(io::Error::other(format!("the gateway failed to start: {status}")));
             }
-            if started.elapsed() > START_MAX {
+            if started.elapsed() > START_TIMEOUT {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Sends every change to the gateway until it ends.
-    async fn inform(&self, stream: UnixStream, around: &mut Surroundings) -> io::Result<()> {
-        let Surroundings { reach, held, published, runtime } = around;
+    async fn send_updates(&self, stream: UnixStream, around: &mut HostState) -> io::Result<()> {
+        let HostState { reach, held, published, runtime } = around;
         if let Some(pid) = stream.peer_cred()?.pid() {
             runtime.detach_from_service(pid);
         }
@@ -301,7 +302,7 @@ impl Gateway {
                 };
                 let taken_now = taken.iter().copied().collect();
                 self.listens
-                    .send_replace(Listens { at: at.into_iter().collect(), taken: taken_now });
+                    .send_replace(DnsListeners { at: at.into_iter().collect(), taken: taken_now });
                 if taken != known && !taken.is_empty() {
                     tracing::info!(addresses = ?taken, "port 53 is in use by another process, not serving DNS on these \
                          addresses");
@@ -311,10 +312,10 @@ impl Gateway {
         };
         tokio::pin!(hear);
         loop {
-            let Numbered { table: now, number } = table.borrow_and_update().clone();
-            let mut news = ServiceNews::between(told_table.as_ref(), &now);
+            let NumberedTable { table: now, number } = table.borrow_and_update().clone();
+            let mut news = ServiceUpdate::between(told_table.as_ref(), &now);
             if news.is_empty() && told_number != number {
-                news.push(ServiceNews::default());
+                news.push(ServiceUpdate::default());
             }
             news.iter_mut().for_each(|one| one.number = number);
             told_number = number;
@@ -324,7 +325,7 @@ impl Gateway {
                     .map_err(io::Error::other)?;
             }
             told_table = Some(now);
-            let machine = self.machine(
+            let machine = self.host_config(
                 &reach.borrow_and_update(),
                 &held.borrow_and_update(),
                 &published.borrow_and_update(),
@@ -341,10 +342,10 @@ impl Gateway {
                 write_frame(&mut send, &said).await.map_err(io::Error::other)?;
             }
             let yields = held.borrow_and_update().ports.contains(&DNS_PORT);
-            self.yields.send_replace(yields);
+            self.yields_dns_port.send_replace(yields);
             let (subnet, own) = (*bridge.borrow_and_update(), reach.borrow_and_update().ip.clone());
-            let silent = yields || self.names == NamesFor::Nobody;
-            let names = if silent { Vec::new() } else { names_at(self.names, subnet, &own) };
+            let silent = yields || self.names == DnsAccess::Off;
+            let names = if silent { Vec::new() } else { dns_addresses(self.names, subnet, &own) };
             if told_names.as_ref() != Some(&names) {
                 let said = ToGateway::Names(names.clone());
                 write_frame(&mut send, &said).await.map_err(io::Error::other)?;
@@ -362,16 +363,21 @@ impl Gateway {
         }
     }
 
-    fn machine(&self, reach: &Reach, held: &Held, published: &PortMaps) -> Machine {
-        let published = published.iter().map(|(&(transport, port), &to)| Published {
+    fn host_config(
+        &self,
+        reach: &AdvertisedAddress,
+        held: &Allocated,
+        published: &PortMaps,
+    ) -> NodeNetwork {
+        let published = published.iter().map(|(&(transport, port), &to)| PortForward {
             udp: transport == Transport::Udp,
             port,
             to,
         });
         let mut held = held.ports.clone();
         held.sort_unstable();
-        Machine {
-            services: (self.services != OpenTo::Nobody).then(|| self.rules.clone()),
+        NodeNetwork {
+            services: (self.services != PortExposure::Nobody).then(|| self.rules.clone()),
             open_to: self.services,
             reach: reach.ip.parse().ok(),
             bridge: *self.bridge.borrow(),
@@ -380,7 +386,7 @@ impl Gateway {
         }
     }
 
-    async fn keep_table(&self) {
+    async fn save_periodically(&self) {
         let (mut table, mut certificates) = (self.table.subscribe(), self.certificates.subscribe());
         loop {
             tokio::select! {
@@ -388,51 +394,52 @@ impl Gateway {
                 Ok(()) = certificates.changed() => {}
             }
             self.save();
-            sleep(KEEP_EVERY).await;
+            sleep(SAVE_INTERVAL).await;
         }
     }
 
     /// Saves the state needed to start without a master.
     pub fn save(&self) {
-        self.kept.save(&self.table.borrow().table, &self.certificates.borrow());
+        self.cache.save(&self.table.borrow().table, &self.certificates.borrow());
     }
 
     /// Stops the gateway, if one runs, and removes the rules of one that was killed.
     pub async fn stop(&self) {
-        self.end().await;
+        self.request_stop().await;
         remove_table(&self.rules).await;
     }
 
-    async fn end(&self) {
+    async fn request_stop(&self) {
         let Ok(mut stream) = UnixStream::connect(self.run_dir.join(GATEWAY_SOCKET)).await else {
             return;
         };
         if write_frame(&mut stream, &ToGateway::Stop).await.is_ok() {
             // It closes the connection when it ends.
-            let _ = timeout(START_MAX, read_frame::<FromGateway>(&mut stream)).await;
+            let _ = timeout(START_TIMEOUT, read_frame::<FromGateway>(&mut stream)).await;
         }
     }
 }
 
 /// Converts a name into a valid nftables identifier.
-fn word(name: &str) -> String {
+fn nft_identifier(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
 /// Returns the DNS listen addresses. Containers and this host can resolve any name; other hosts, if
 /// allowed, can resolve only cluster names.
-fn names_at(whom: NamesFor, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<NamesAt> {
-    let near = |ip: Ipv4Addr, prefix| NamesAt { ip: ip.into(), clients: Clients::Near(prefix) };
+fn dns_addresses(whom: DnsAccess, bridge: Option<(Ipv4Addr, u8)>, reach: &str) -> Vec<DnsListener> {
+    let near =
+        |ip: Ipv4Addr, prefix| DnsListener { ip: ip.into(), clients: DnsClients::Near(prefix) };
     let mut names = vec![near(Ipv4Addr::LOCALHOST, LOOPBACK_PREFIX)];
     names.extend(bridge.map(|(ip, prefix)| near(ip, prefix)));
     let own = reach.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback());
-    let own = own.filter(|_| whom == NamesFor::Network);
-    names.extend(own.map(|ip| NamesAt { ip, clients: Clients::Anyone }));
+    let own = own.filter(|_| whom == DnsAccess::Network);
+    names.extend(own.map(|ip| DnsListener { ip, clients: DnsClients::Anyone }));
     names
 }
 
 /// Returns whether the peer process runs `executable`.
-fn runs(stream: &UnixStream, executable: &Path) -> bool {
+fn peer_runs_binary(stream: &UnixStream, executable: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).ok().map(|file: Metadata| (file.dev(), file.ino()));
     let Some(pid) = stream.peer_cred().ok().and_then(|peer| peer.pid()) else { return false };
     let theirs = file(&PathBuf::from(format!("/proc/{pid}/exe")));
@@ -444,34 +451,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leaders_of_the_last_version_get_no_answer_to_their_tables() {
+    fn tables_from_older_leaders_are_not_acknowledged() {
         let directory = tempfile::tempdir().expect("a directory");
-        let kept = Kept::new(directory.path(), &NodeKey::generate().expect("a key"));
-        let whom = (NamesFor::Network, OpenTo::Network);
+        let kept = GatewayCache::new(directory.path(), &NodeKey::generate().expect("a key"));
+        let whom = (DnsAccess::Network, PortExposure::Network);
         let gateway = Gateway::new(directory.path().into(), whom, String::new(), kept);
-        let (_, wanted) = gateway.serves();
+        let (_, wanted) = gateway.applied_table();
         for (number, answers) in [(5, true), (0, false), (6, true)] {
-            gateway.learn(ServiceNews { number, ..ServiceNews::default() });
+            gateway.update_services(ServiceUpdate { number, ..ServiceUpdate::default() });
             assert_eq!(*wanted.borrow(), answers, "{number}");
             assert_ne!(gateway.table.borrow().number, 0, "it is newer than that on the disk");
         }
-        gateway.meet_leader();
+        gateway.begin_session();
         assert!(!*wanted.borrow());
     }
 
     #[test]
-    fn other_machines_may_ask_where_the_owner_lets_them() {
+    fn other_hosts_can_query_dns_only_when_allowed() {
         let bridge = Some((Ipv4Addr::new(10, 228, 0, 1), 22));
         let asked = |whom, reach| -> Vec<(String, bool)> {
-            let names = names_at(whom, bridge, reach).into_iter();
-            names.map(|at| (at.ip.to_string(), at.clients != Clients::Anyone)).collect()
+            let names = dns_addresses(whom, bridge, reach).into_iter();
+            names.map(|at| (at.ip.to_string(), at.clients != DnsClients::Anyone)).collect()
         };
         let own = [("127.0.0.1".to_string(), true), ("10.228.0.1".to_string(), true)];
         let lan = [&own[..], &[("192.168.1.5".to_string(), false)]].concat();
-        assert_eq!(asked(NamesFor::Network, "192.168.1.5"), lan);
-        assert_eq!(asked(NamesFor::Machine, "192.168.1.5"), own);
+        assert_eq!(asked(DnsAccess::Network, "192.168.1.5"), lan);
+        assert_eq!(asked(DnsAccess::Local, "192.168.1.5"), own);
         for reach in ["", "127.0.0.1", "pi.lan"] {
-            assert_eq!(asked(NamesFor::Network, reach), own, "{reach}");
+            assert_eq!(asked(DnsAccess::Network, reach), own, "{reach}");
         }
     }
 }

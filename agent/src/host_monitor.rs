@@ -3,7 +3,7 @@
 
 use crate::gateway::Gateway;
 use crate::network::Network;
-use crate::reconciler::Held;
+use crate::reconciler::Allocated;
 use crate::runtime::Runtime;
 use crate::volumes::Volumes;
 use bramble_core::model::{HostAlert, HostAlertKind};
@@ -26,7 +26,7 @@ pub(crate) struct HostMonitor {
     pub gateway: Gateway,
     pub runtime: Runtime,
     pub volumes: Volumes,
-    pub held: watch::Receiver<Held>,
+    pub held: watch::Receiver<Allocated>,
     /// The directory to which a damaged ledger is moved.
     pub damaged_ledger: PathBuf,
     pub sysfs: PathBuf,

@@ -55,11 +55,11 @@ pub struct Inventory {
 pub fn measure(data_dir: &Path, said: &ResourceOverrides) -> Result<Inventory, InventoryError> {
     let mem_bytes = match said.mem_bytes {
         Some(bytes) => bytes,
-        None => lent(total_memory(Path::new("/proc/meminfo"))?, SYSTEM_MEM_BYTES_MAX),
+        None => allocatable(total_memory(Path::new("/proc/meminfo"))?, SYSTEM_MEM_BYTES_MAX),
     };
     let disk_bytes = match said.disk_bytes {
         Some(bytes) => bytes,
-        None => lent(total_disk(data_dir)?, SYSTEM_DISK_BYTES_MAX),
+        None => allocatable(total_disk(data_dir)?, SYSTEM_DISK_BYTES_MAX),
     };
     Ok(Inventory {
         total: Resources {
@@ -74,7 +74,7 @@ pub fn measure(data_dir: &Path, said: &ResourceOverrides) -> Result<Inventory, I
 }
 
 /// `total` without the part kept for the system: a quarter, at most `kept_max`.
-fn lent(total: u64, kept_max: u64) -> u64 {
+fn allocatable(total: u64, kept_max: u64) -> u64 {
     total - (total / 4).min(kept_max)
 }
 
@@ -124,15 +124,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quarter_is_kept_back_up_to_a_bound() {
+    fn reserves_a_quarter_up_to_a_limit() {
         let mib = BYTES_PER_MIB;
-        assert_eq!(lent(1024 * mib, SYSTEM_MEM_BYTES_MAX), 768 * mib);
-        assert_eq!(lent(8192 * mib, SYSTEM_MEM_BYTES_MAX), 7680 * mib);
-        assert_eq!(lent(0, SYSTEM_MEM_BYTES_MAX), 0);
+        assert_eq!(allocatable(1024 * mib, SYSTEM_MEM_BYTES_MAX), 768 * mib);
+        assert_eq!(allocatable(8192 * mib, SYSTEM_MEM_BYTES_MAX), 7680 * mib);
+        assert_eq!(allocatable(0, SYSTEM_MEM_BYTES_MAX), 0);
     }
 
     #[test]
-    fn measures_this_machine_and_obeys_the_user() {
+    fn measures_the_host_and_applies_overrides() {
         let directory = tempfile::tempdir().unwrap();
         let found = measure(directory.path(), &ResourceOverrides::default()).unwrap();
         assert!(found.total.cpus_milli >= 1000);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_whether_memory_can_be_limited() {
+    fn detects_the_memory_cgroup() {
         let head = "#subsys_name\thierarchy\tnum_cgroups\tenabled\n";
         let cases = [
             ("v2", Some("cpu memory pids\n"), "", true),

@@ -11,7 +11,7 @@ mod stop_reason;
 mod store;
 mod writer;
 
-pub use record::{Change, Contents, TaskFacts};
+pub use record::{Change, Contents, TaskRecord};
 pub use stop_reason::{CUT_OFF, StopReason, WENT_DOWN};
 
 use std::path::{Path, PathBuf};
@@ -111,7 +111,7 @@ impl Ledger {
 
     /// Writes changes that must not be lost, retrying for as long as the disk fails. `durable` runs
     /// on the ledger thread once they are on disk, in call order.
-    pub fn keep(
+    pub fn write_with_retry(
         &self,
         changes: Vec<Change>,
         durable: impl FnOnce() + Send + 'static,

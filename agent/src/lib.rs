@@ -31,8 +31,8 @@ pub mod usage;
 mod volumes;
 
 pub use agent::{Agent, AgentError, AgentHandle, check_run_dir};
-pub use config::{AgentConfig, NamesFor};
-pub use reconciler::OwnTask;
+pub use config::{AgentConfig, DnsAccess};
+pub use reconciler::LocalTask;
 
 #[cfg(test)]
 mod samples;

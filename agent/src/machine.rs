@@ -1,4 +1,4 @@
-//! The container driver: implements [`Performer`] on top of images, sandboxes, the container
+//! The container driver: implements [`Driver`] on top of images, sandboxes, the container
 //! runtime and the network.
 //!
 //! Owns the order of the steps that create and remove a task. The reconciler decides which tasks
@@ -8,20 +8,23 @@ mod image_check;
 mod pod;
 mod recover;
 
-use crate::checks::RunsCommands;
+use crate::checks::CommandRunner;
 use crate::fetch::Fetcher;
 use crate::gateway::Gateway;
 use crate::hardware::{Claims, Hardware};
 use crate::images::{ImageOnDisk, Images, Login};
-use crate::network::{Network, last_requests};
-use crate::reconciler::{Container, Ending, Found, Performer, Progress, TaskEnd, UNPLUGGED, Whole};
+use crate::network::{Network, drain_connections};
+use crate::reconciler::{
+    Container, ContainerExit, Driver, Progress, RecoveredTask, TaskContainers, TerminalStatus,
+    UNPLUGGED,
+};
 use crate::runtime::config::ConfigError;
 use crate::runtime::{
-    Ended, ExecRequest, ExecStreams, Launch, LaunchDevice, LaunchImage, PodPlace, Runtime,
+    ExecRequest, ExecStreams, ExecutorExit, Launch, LaunchDevice, LaunchImage, PodContext, Runtime,
     RuntimeError, TaskHandle,
 };
 use crate::sandboxes::{LogError, LogReader, Sandboxes};
-use crate::secrets::{Safe, SecretsError};
+use crate::secrets::{SecretStore, SecretsError};
 use crate::volumes::Volumes;
 use bramble_core::docker::HOST_GATEWAY;
 use bramble_core::model::{
@@ -46,13 +49,13 @@ const LAST_LINES: u32 = 5;
 const LAST_BYTES_MAX: usize = 500;
 
 /// Creates and removes tasks as containers on this node.
-pub struct Machine {
+pub struct ContainerDriver {
     pub runtime: Runtime,
     pub network: Arc<Network>,
     pub images: Arc<Images>,
     pub fetcher: Fetcher,
     pub sandboxes: Sandboxes,
-    pub safe: Safe,
+    pub secret_store: SecretStore,
     pub volumes: Volumes,
     pub hardware: watch::Receiver<Arc<Hardware>>,
     pub claims: Claims,
@@ -65,7 +68,7 @@ pub struct Machine {
 }
 
 /// A container with its executor and, on the bridge, its address.
-pub struct Made {
+pub struct ManagedContainer {
     task_id: TaskId,
     runtime: Runtime,
     handle: TaskHandle,
@@ -76,14 +79,14 @@ pub struct Made {
     host_ports: Vec<u16>,
 }
 
-impl Container for Made {
-    async fn start(&self) -> Result<(), TaskEnd> {
-        self.handle.start().await.map_err(|error| refusal(&error))
+impl Container for ManagedContainer {
+    async fn start(&self) -> Result<(), TerminalStatus> {
+        self.handle.start().await.map_err(|error| runtime_failure(&error))
     }
 
-    async fn resize(&self, spec: &TaskSpec) -> Result<(), TaskEnd> {
+    async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         let resized = self.runtime.resize(self.task_id.as_str(), spec).await;
-        resized.map_err(|error| refusal(&error))
+        resized.map_err(|error| runtime_failure(&error))
     }
 
     async fn renew(&self, until_ms: u64) {
@@ -101,7 +104,7 @@ impl Container for Made {
         }
         if grace_ms > 0 && !self.host_ports.is_empty() {
             let ports = self.ip.is_none().then_some(&self.host_ports[..]);
-            last_requests(self.handle.init().pid, ports).await;
+            drain_connections(self.handle.init().pid, ports).await;
         }
         if let Err(error) = self.handle.stop(grace_ms).await {
             // An executor that rejects a request is already exiting; `wait` reports the exit.
@@ -110,13 +113,13 @@ impl Container for Made {
         }
     }
 
-    async fn wait(&self) -> Ending {
+    async fn wait(&self) -> ContainerExit {
         match self.handle.wait().await {
-            Ended::Exited(record) => Ending::Exited(record),
-            Ended::ExecutorDied => {
+            ExecutorExit::Exited(record) => ContainerExit::Exited(record),
+            ExecutorExit::ExecutorDied => {
                 // No process may continue after its task was reported as ended.
                 clean_runtime(&self.runtime, &self.task_id).await;
-                Ending::ExecutorDied
+                ContainerExit::ExecutorDied
             }
         }
     }
@@ -130,12 +133,12 @@ impl Container for Made {
     }
 }
 
-impl RunsCommands for Machine {
+impl CommandRunner for ContainerDriver {
     async fn run_inside(&self, task_id: &TaskId, line: &str) -> Result<i32, String> {
         let command = ["/bin/sh", "-c", line].map(str::to_string).to_vec();
         let request = ExecRequest { command, tty: false, rows: 0, columns: 0 };
         let session = self.runtime.exec(task_id.as_str(), request).await;
-        let mut session = session.map_err(|error| refusal(&error).message)?;
+        let mut session = session.map_err(|error| runtime_failure(&error).message)?;
         let Some(ExecStreams::Pipes { mut stdin, mut stdout, mut stderr }) = session.take_streams()
         else {
             return Err("the command has no stdio pipes".into());
@@ -150,28 +153,28 @@ impl RunsCommands for Machine {
             tokio::io::copy(&mut stdout, &mut nowhere),
             tokio::io::copy(&mut stderr, &mut neither),
         );
-        ended.map_err(|error| refusal(&error).message)
+        ended.map_err(|error| runtime_failure(&error).message)
     }
 }
 
-impl Performer for Machine {
+impl Driver for ContainerDriver {
     /// For an app one entry, for a pod one for each container, in the order of their definition.
     type Image = Vec<Option<ImageOnDisk>>;
-    type Container = Whole<Made>;
+    type Container = TaskContainers<ManagedContainer>;
 
     fn seal(
         &self,
         set: &mut AssignmentSet,
         held: &BTreeMap<TaskId, Arc<Assignment>>,
     ) -> Result<(), SealError> {
-        self.safe.take(set, held)
+        self.secret_store.seal_assignments(set, held)
     }
 
     async fn fetch(
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
-    ) -> Result<Vec<Option<ImageOnDisk>>, TaskEnd> {
+    ) -> Result<Vec<Option<ImageOnDisk>>, TerminalStatus> {
         self.volumes.wait_for(&assignment.spec, progress).await;
         if assignment.spec.pod.is_empty() {
             return Ok(vec![self.fetch_one(assignment, progress).await?]);
@@ -183,12 +186,12 @@ impl Performer for Machine {
         &self,
         assignment: &Assignment,
         images: Vec<Option<ImageOnDisk>>,
-    ) -> Result<Whole<Made>, TaskEnd> {
+    ) -> Result<TaskContainers<ManagedContainer>, TerminalStatus> {
         if !assignment.spec.pod.is_empty() {
-            return pod::create(self, assignment, images).await.map(Whole::Pod);
+            return pod::create(self, assignment, images).await.map(TaskContainers::Pod);
         }
         let image = images.into_iter().next().flatten();
-        let made = self.create_one(assignment, image, PodPlace::default()).await?;
+        let made = self.create_one(assignment, image, PodContext::default()).await?;
         let ip = match bridge_ports(assignment) {
             None => None,
             Some(ports) => match self.connect(assignment, &made.handle, ports).await {
@@ -201,9 +204,9 @@ impl Performer for Machine {
         };
         let gateway = self.network.gateway().await;
         if ip.is_some() {
-            self.give_name_server(assignment).await;
+            self.configure_dns(assignment).await;
         }
-        Ok(Whole::One(self.at_address(made, ip, gateway)))
+        Ok(TaskContainers::One(self.with_address(made, ip, gateway)))
     }
 
     async fn release(&self, task_id: &TaskId) {
@@ -222,13 +225,13 @@ impl Performer for Machine {
     async fn recover(
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
-    ) -> BTreeMap<TaskId, Found<Whole<Made>>> {
+    ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<ManagedContainer>>> {
         recover::recover(self, assignments).await
     }
 
-    async fn last_words(&self, task_id: &TaskId) -> String {
+    async fn last_output(&self, task_id: &TaskId) -> String {
         let Ok(sandbox) = self.sandboxes.sandbox(task_id) else { return String::new() };
-        let read = tokio::task::spawn_blocking(move || last_words(&sandbox)).await;
+        let read = tokio::task::spawn_blocking(move || read_last_output(&sandbox)).await;
         // If the output cannot be read, the end is reported without it.
         read.ok().and_then(Result::ok).unwrap_or_default()
     }
@@ -249,23 +252,23 @@ impl Performer for Machine {
     }
 }
 
-impl Machine {
+impl ContainerDriver {
     async fn fetch_one(
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
-    ) -> Result<Option<ImageOnDisk>, TaskEnd> {
+    ) -> Result<Option<ImageOnDisk>, TerminalStatus> {
         // Fetch files before the image, because they may contain the registry credentials.
         self.fetch_files(assignment, progress).await?;
         let Some(image) = &assignment.spec.image else { return Ok(None) };
-        let login = self.safe.login(&assignment.spec);
-        let login = login.map_err(|error| secrets_refusal(&error))?;
+        let login = self.secret_store.login(&assignment.spec);
+        let login = login.map_err(|error| secrets_failure(&error))?;
         let login = login.or_else(|| self.fetched_login(assignment));
         let TaskImage { reference, force_pull, digests, .. } = image;
         let ensuring =
             self.images.ensure(reference, digests, *force_pull, login.as_ref(), progress);
         let had = ensuring.await;
-        Ok(Some(had.map_err(|error| image_refusal(&image.reference, error.reason()))?))
+        Ok(Some(had.map_err(|error| image_failure(&image.reference, error.reason()))?))
     }
 
     /// The login that a task has fetched into its sandbox, as `docker login` writes it (in Marathon
@@ -285,26 +288,27 @@ impl Machine {
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
-    ) -> Result<(), TaskEnd> {
+    ) -> Result<(), TerminalStatus> {
         let files = &assignment.spec.fetch;
         if files.is_empty() {
             return Ok(());
         }
         let made = self.sandboxes.create(&assignment.task_id);
-        let (sandbox, _) = made.map_err(|error| TaskEnd::failed(chain(&error)))?;
+        let (sandbox, _) = made.map_err(|error| TerminalStatus::failed(chain(&error)))?;
         let fetched = self.fetcher.fetch(files, &sandbox, progress).await;
-        fetched.map_err(|error| TaskEnd::failed(chain(&error)))
+        fetched.map_err(|error| TerminalStatus::failed(chain(&error)))
     }
 
     fn launch(
         &self,
         assignment: &Assignment,
         image: Option<ImageOnDisk>,
-        pod: PodPlace,
-    ) -> Result<Launch, TaskEnd> {
+        pod: PodContext,
+    ) -> Result<Launch, TerminalStatus> {
         let task_id = &assignment.task_id;
-        let secrets = self.safe.open(&assignment.spec).map_err(|error| secrets_refusal(&error))?;
-        let failed = |error: &dyn Error| TaskEnd::failed(chain(error));
+        let secrets =
+            self.secret_store.open(&assignment.spec).map_err(|error| secrets_failure(&error))?;
+        let failed = |error: &dyn Error| TerminalStatus::failed(chain(error));
         // Remove files left by an earlier, interrupted creation.
         self.sandboxes.remove_work(task_id).map_err(|error| failed(&error))?;
         let (sandbox, work_dir) = self.sandboxes.create(task_id).map_err(|error| failed(&error))?;
@@ -331,14 +335,14 @@ impl Machine {
     }
 
     /// The devices of a task as they are on this node now.
-    fn devices(&self, assignment: &Assignment) -> Result<Vec<LaunchDevice>, TaskEnd> {
+    fn devices(&self, assignment: &Assignment) -> Result<Vec<LaunchDevice>, TerminalStatus> {
         let wanted = &assignment.spec.devices;
         let claimed = self.claims.claim(&assignment.task_id, wanted);
-        claimed.map_err(|error| TaskEnd::failed(error.to_string()))?;
+        claimed.map_err(|error| TerminalStatus::failed(error.to_string()))?;
         let hardware = self.hardware.borrow().clone();
         let found = wanted.iter().map(|device| match hardware.device(&device.held.key) {
             Some(here) => Ok(LaunchDevice { nodes: here.nodes.clone(), path: device.path.clone() }),
-            None => Err(TaskEnd::failed(format!("device {}: {UNPLUGGED}", device.id))),
+            None => Err(TerminalStatus::failed(format!("device {}: {UNPLUGGED}", device.id))),
         });
         found.collect()
     }
@@ -348,21 +352,24 @@ impl Machine {
         &self,
         assignment: &Assignment,
         image: Option<ImageOnDisk>,
-        pod: PodPlace,
-    ) -> Result<Made, TaskEnd> {
+        pod: PodContext,
+    ) -> Result<ManagedContainer, TerminalStatus> {
         let task_id = &assignment.task_id;
         let spec = &assignment.spec;
-        let check = image.as_ref().and_then(|i| image_check::of(&i.config.healthcheck, spec));
+        let check =
+            image.as_ref().and_then(|i| image_check::from_image(&i.config.healthcheck, spec));
         let created = match self.launch(assignment, image, pod) {
-            Ok(launch) => self.runtime.create(launch).await.map_err(|error| refusal(&error)),
+            Ok(launch) => {
+                self.runtime.create(launch).await.map_err(|error| runtime_failure(&error))
+            }
             Err(refusal) => Err(refusal),
         };
         match created {
             Ok(handle) => {
                 if let (Some(check), Ok(dir)) = (check, self.runtime.task_dir(task_id.as_str())) {
-                    image_check::keep(&dir, &check);
+                    image_check::save(&dir, &check);
                 }
-                Ok(self.made(task_id, handle, assignment.spec.host_ports.clone()))
+                Ok(self.wrap_container(task_id, handle, assignment.spec.host_ports.clone()))
             }
             Err(refusal) => {
                 self.remove_work(task_id);
@@ -372,28 +379,38 @@ impl Machine {
         }
     }
 
-    fn made(&self, task_id: &TaskId, handle: TaskHandle, host_ports: Vec<u16>) -> Made {
+    fn wrap_container(
+        &self,
+        task_id: &TaskId,
+        handle: TaskHandle,
+        host_ports: Vec<u16>,
+    ) -> ManagedContainer {
         let (runtime, network) = (self.runtime.clone(), Arc::clone(&self.network));
         let dir = self.runtime.task_dir(task_id.as_str()).ok();
-        let image_check = dir.and_then(|dir| image_check::kept(&dir));
+        let image_check = dir.and_then(|dir| image_check::load(&dir));
         let task_id = task_id.clone();
-        Made { task_id, runtime, handle, network, ip: None, image_check, host_ports }
+        ManagedContainer { task_id, runtime, handle, network, ip: None, image_check, host_ports }
     }
 
     /// Writes a container's address into its hosts file, if it has an address of its own.
-    fn at_address(&self, made: Made, ip: Option<Ipv4Addr>, gateway: Option<Ipv4Addr>) -> Made {
+    fn with_address(
+        &self,
+        made: ManagedContainer,
+        ip: Option<Ipv4Addr>,
+        gateway: Option<Ipv4Addr>,
+    ) -> ManagedContainer {
         let task_id = &made.task_id;
-        if let Some(Err(error)) = ip.map(|ip| self.name_address(task_id, ip, gateway)) {
+        if let Some(Err(error)) = ip.map(|ip| self.update_hosts_file(task_id, ip, gateway)) {
             // The container's own name then resolves to loopback, which most programs never notice.
             let error: &dyn Error = &error;
             tracing::warn!(%task_id, error, "failed to add the container's address to its hosts file");
         }
-        Made { ip, ..made }
+        ManagedContainer { ip, ..made }
     }
 
     /// Points a bridge container at this node's DNS server, unless its app sets its own DNS
     /// servers.
-    async fn give_name_server(&self, container: &Assignment) {
+    async fn configure_dns(&self, container: &Assignment) {
         let parameters = container.spec.image.iter().flat_map(|image| &image.parameters);
         let mut given = parameters.map(|(name, _)| name.trim_start_matches('-'));
         if given.any(|name| name == "dns") {
@@ -401,7 +418,7 @@ impl Machine {
         }
         let Some(bridge) = self.network.subnet().await else { return };
         let task_id = &container.task_id;
-        let Some(server) = self.gateway.name_server(bridge.gateway(), bridge.prefix()).await else {
+        let Some(server) = self.gateway.dns_server(bridge.gateway(), bridge.prefix()).await else {
             return;
         };
         if let Err(error) = self.runtime.set_dns_server(task_id.as_str(), server) {
@@ -414,14 +431,14 @@ impl Machine {
         owner: &Assignment,
         handle: &TaskHandle,
         ports: &[PublishedPort],
-    ) -> Result<Ipv4Addr, TaskEnd> {
+    ) -> Result<Ipv4Addr, TerminalStatus> {
         let (task_id, share) = (&owner.task_id, owner.spec.subnet);
         let attached = self.network.attach(task_id, handle.init().pid, ports, share).await;
-        Ok(attached.map_err(|error| TaskEnd::failed(chain(&error)))?.ip)
+        Ok(attached.map_err(|error| TerminalStatus::failed(chain(&error)))?.ip)
     }
 
     /// Adds the address, which is known only now, to the hosts file of the container.
-    fn name_address(
+    fn update_hosts_file(
         &self,
         task_id: &TaskId,
         ip: Ipv4Addr,
@@ -450,7 +467,7 @@ impl Machine {
 }
 
 /// The last lines of a sandbox's `stderr`.
-fn last_words(sandbox: &Path) -> Result<String, LogError> {
+fn read_last_output(sandbox: &Path) -> Result<String, LogError> {
     let mut reader = LogReader::open(sandbox, "stderr", Some(LAST_LINES))?;
     let (mut words, mut read) = (Vec::new(), reader.read()?);
     while !read.is_empty() {
@@ -501,21 +518,21 @@ async fn clean_runtime(runtime: &Runtime, task_id: &TaskId) {
 
 /// Adds the image reference to an error that lacks it. Registry errors include it; disk errors do
 /// not.
-fn image_refusal(reference: &str, reason: String) -> TaskEnd {
-    TaskEnd::failed(match reason.contains(reference) {
+fn image_failure(reference: &str, reason: String) -> TerminalStatus {
+    TerminalStatus::failed(match reason.contains(reference) {
         true => reason,
         false => format!("image {reference}: {reason}"),
     })
 }
 
-fn secrets_refusal(error: &SecretsError) -> TaskEnd {
+fn secrets_failure(error: &SecretsError) -> TerminalStatus {
     match error {
-        SecretsError::NotText { .. } => TaskEnd::error(chain(error)),
-        error => TaskEnd::failed(chain(error)),
+        SecretsError::NotText { .. } => TerminalStatus::error(chain(error)),
+        error => TerminalStatus::failed(chain(error)),
     }
 }
 
-fn refusal(error: &RuntimeError) -> TaskEnd {
+fn runtime_failure(error: &RuntimeError) -> TerminalStatus {
     match error {
         // This node refuses the task: another try here would not help.
         RuntimeError::Config(
@@ -526,8 +543,8 @@ fn refusal(error: &RuntimeError) -> TaskEnd {
             | ConfigError::Parameter(_)
             | ConfigError::NoCommand
             | ConfigError::Environment(_)),
-        ) => TaskEnd::error(chain(error)),
-        error => TaskEnd::failed(chain(error)),
+        ) => TerminalStatus::error(chain(error)),
+        error => TerminalStatus::failed(chain(error)),
     }
 }
 
@@ -559,11 +576,11 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_forbids_is_an_error_and_the_rest_a_failure() {
-        let told = refusal(&RuntimeError::Config(ConfigError::Privileged));
+    fn forbidden_config_is_task_error_and_the_rest_is_task_failed() {
+        let told = runtime_failure(&RuntimeError::Config(ConfigError::Privileged));
         assert_eq!(told.state, TaskState::Error);
         assert!(told.message.contains("--allow-privileged"), "{}", told.message);
-        let told = refusal(&RuntimeError::NotCreated("no space left".into()));
+        let told = runtime_failure(&RuntimeError::NotCreated("no space left".into()));
         assert_eq!(told.state, TaskState::Failed);
     }
 }

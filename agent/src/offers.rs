@@ -4,7 +4,7 @@
 //! An offer is sent only when it differs from the previous offer.
 
 use crate::hardware::Hardware;
-use crate::reconciler::Held;
+use crate::reconciler::Allocated;
 use bramble_core::model::{Agent, Offer, Permission, PortRange, without_ports};
 use bramble_net::ports_in_use;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub(crate) struct Offers {
     hardware: Arc<Hardware>,
     /// Service ports that other programs have.
     occupied_services: Vec<u16>,
-    told: Option<Offer>,
+    last_sent: Option<Offer>,
     number: u64,
 }
 
@@ -37,21 +37,21 @@ impl Offers {
         let (occupied, hardware) = (BTreeSet::new(), Arc::default());
         let withheld = withheld.clone();
         let occupied_services = Vec::new();
-        Self { agent, withheld, occupied, hardware, occupied_services, told: None, number: 0 }
+        Self { agent, withheld, occupied, hardware, occupied_services, last_sent: None, number: 0 }
     }
 
     /// Sets the service ports to report as occupied in future offers.
-    pub(crate) fn lack_services(&mut self, ports: Vec<u16>) {
+    pub(crate) fn set_occupied_service_ports(&mut self, ports: Vec<u16>) {
         self.occupied_services = ports;
     }
 
     /// Uses this hardware for the next offers.
-    pub(crate) fn look_at_hardware(&mut self, hardware: Arc<Hardware>) {
+    pub(crate) fn set_hardware(&mut self, hardware: Arc<Hardware>) {
         self.hardware = hardware;
     }
 
     /// Checks on which offered ports other programs listen. Blocks for a few small reads.
-    pub(crate) fn look_at_ports(&mut self) {
+    pub(crate) fn scan_ports(&mut self) {
         match ports_in_use() {
             Ok(ports) => {
                 let ranges = &self.agent.ports;
@@ -67,10 +67,10 @@ impl Offers {
     }
 
     /// The offer for the present state, unless it equals the last one.
-    pub(crate) fn next(&mut self, held: &Held) -> Option<Offer> {
+    pub(crate) fn next(&mut self, held: &Allocated) -> Option<Offer> {
         let ports = self.free_ports(held);
         let mut offer = Offer {
-            id: self.told.as_ref().map_or_else(String::new, |told| told.id.clone()),
+            id: self.last_sent.as_ref().map_or_else(String::new, |told| told.id.clone()),
             agent_id: self.agent.id.clone(),
             hostname: self.agent.name.clone(),
             free: self.agent.total.minus(&held.taken),
@@ -86,16 +86,16 @@ impl Offers {
             knows_jobs: true,
         };
         offer.mark_devices(&held.devices, true);
-        if self.told.as_ref() == Some(&offer) {
+        if self.last_sent.as_ref() == Some(&offer) {
             return None;
         }
         self.number += 1;
         offer.id = format!("{}-O{}", self.agent.id, self.number);
-        self.told = Some(offer.clone());
+        self.last_sent = Some(offer.clone());
         Some(offer)
     }
 
-    fn free_ports(&self, held: &Held) -> Vec<PortRange> {
+    fn free_ports(&self, held: &Allocated) -> Vec<PortRange> {
         let taken: Vec<u16> = held.ports.iter().chain(&self.occupied).copied().collect();
         without_ports(&self.agent.ports, &taken)
     }
@@ -127,9 +127,9 @@ mod tests {
     }
 
     #[test]
-    fn an_offer_is_told_only_when_it_says_something_new() {
+    fn an_offer_is_sent_only_when_it_changes() {
         let mut offers = offers();
-        let mut held = Held::default();
+        let mut held = Allocated::default();
         let first = offers.next(&held).expect("the first is told");
         assert_eq!((first.id.as_str(), first.free.cpus_milli), ("n1-O1", 1000));
         assert_eq!(first.ports, [range(31_000, 31_009)]);
@@ -153,7 +153,7 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let mut offers = offers();
         offers.agent.ports = vec![range(port, port)];
-        offers.look_at_ports();
+        offers.scan_ports();
         assert_eq!(offers.occupied, BTreeSet::from([port]));
     }
 }

@@ -23,9 +23,9 @@ const REQUESTS_MAX: usize = 256;
 /// Maximum number of blobs sent at the same time: more would only share the same disk and network.
 const BLOBS_MAX: usize = 8;
 /// Maximum wait of a request until its blob can be sent.
-const TURN_MAX: Duration = Duration::from_secs(5);
+const BLOB_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a request on a new stream.
-const REQUEST_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// QUIC error code of a stream that is not answered.
 const REFUSED: u32 = 1;
 
@@ -34,7 +34,7 @@ enum PeerError {
     #[error("failed to exchange a frame")]
     Frame(#[from] FrameError),
     #[error("timed out waiting for the request")]
-    Late,
+    Timeout,
     #[error("failed to read the blob")]
     Read(#[source] std::io::Error),
     #[error("failed to send the blob")]
@@ -46,7 +46,7 @@ enum PeerError {
 }
 
 /// Serves requests from other nodes.
-pub struct Peers {
+pub struct PeerServer {
     images: Arc<Images>,
     /// This node's name, for messages.
     name: String,
@@ -56,7 +56,7 @@ pub struct Peers {
     blobs: Semaphore,
 }
 
-impl Peers {
+impl PeerServer {
     pub fn new(images: Arc<Images>, name: String) -> Self {
         let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
         Self { images, name, own: None, requests, blobs: Semaphore::new(BLOBS_MAX) }
@@ -64,7 +64,7 @@ impl Peers {
 
     /// Serves requests from `node`, which is this node itself, in the same way as requests from the
     /// leader.
-    pub fn answering_itself(self, node: NodeId, streams: Arc<Streams>) -> Self {
+    pub fn with_local_requests(self, node: NodeId, streams: Arc<Streams>) -> Self {
         Self { own: Some((node, streams)), ..self }
     }
 
@@ -85,7 +85,7 @@ impl Peers {
                     };
                     let (peers, own) = (Arc::clone(self), own.clone());
                     serving.spawn(async move {
-                        if let Err(error) = peers.answer(&mut send, receive, own).await {
+                        if let Err(error) = peers.handle_request(&mut send, receive, own).await {
                             let error: &dyn std::error::Error = &error;
                             tracing::debug!(error, "peer request failed");
                             // Reset the stream so that the peer does not mistake a partial response
@@ -102,7 +102,7 @@ impl Peers {
         }
     }
 
-    async fn answer(
+    async fn handle_request(
         &self,
         send: &mut SendStream,
         mut receive: RecvStream,
@@ -111,22 +111,23 @@ impl Peers {
         // A request of this node to itself may be as long as one of the leader.
         let most = if own.is_some() { REQUEST_BYTES_MAX } else { PEER_REQUEST_BYTES_MAX };
         let request = read_frame_within(&mut receive, most);
-        let request = match timeout(REQUEST_MAX, request).await.map_err(|_| PeerError::Late)? {
-            Ok(Some(request)) => request,
-            Ok(None) => return Err(PeerError::Late),
-            // The request is one of a later version, unknown to this one.
-            Err(FrameError::Codec(_)) => {
-                return Ok(write_frame(send, &PeerReply::NotUnderstood).await?);
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let request =
+            match timeout(REQUEST_TIMEOUT, request).await.map_err(|_| PeerError::Timeout)? {
+                Ok(Some(request)) => request,
+                Ok(None) => return Err(PeerError::Timeout),
+                // The request is one of a later version, unknown to this one.
+                Err(FrameError::Codec(_)) => {
+                    return Ok(write_frame(send, &PeerReply::NotUnderstood).await?);
+                }
+                Err(error) => return Err(error.into()),
+            };
         match (request, own) {
             (PeerRequest::Image { reference }, _) => {
                 let reply = blobs::describe(&self.images, &self.name, &reference).await;
                 Ok(write_frame(send, &reply).await?)
             }
             (PeerRequest::Blob { digest, offset }, _) => {
-                let Ok(turn) = timeout(TURN_MAX, self.blobs.acquire()).await else {
+                let Ok(turn) = timeout(BLOB_QUEUE_TIMEOUT, self.blobs.acquire()).await else {
                     return Ok(write_frame(send, &PeerReply::Busy).await?);
                 };
                 let sent = blobs::send(&self.images, &digest, offset, send).await;
@@ -134,7 +135,7 @@ impl Peers {
                 sent
             }
             (PeerRequest::Machine(request), Some(streams)) => {
-                Ok(streams.perform(request, send, receive).await?)
+                Ok(streams.handle_request(request, send, receive).await?)
             }
             // Only this node itself may ask so; masters use the agent's session.
             (PeerRequest::Machine(_), None) => {

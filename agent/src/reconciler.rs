@@ -2,7 +2,7 @@
 //!
 //! One task owns all of the state: assignments, the state of each container, the numbers of
 //! reports. It handles events one by one, so no lock is needed. It never talks to a master:
-//! assignment sets come in through [`Reconciling`], reports go out through the [`Outbox`].
+//! assignment sets come in through [`ReconcilerHandle`], reports go out through the [`Outbox`].
 
 mod adopt;
 mod alone;
@@ -22,30 +22,30 @@ mod task_runner;
 mod tell;
 mod watching;
 
-pub use book::Held;
+pub use book::Allocated;
 pub use devices::UNPLUGGED;
-pub use ending::TaskEnd;
-pub use follow::{Follow, follow};
-pub use handle::{Reconciling, Roster};
+pub use ending::TerminalStatus;
+pub use follow::{AssignmentDiff, diff_assignments};
+pub use handle::{ReconcilerHandle, TaskStates};
 pub use outbox::{Outbox, key_of};
-pub use performer::{Container, Ending, Found, Performer, Progress};
-pub use pod::{Ends, Part, Pod, Whole, assemble, member, owners};
-pub use tell::OwnTask;
+pub use performer::{Container, ContainerExit, Driver, Progress, RecoveredTask};
+pub use pod::{Pod, PodExits, PodPart, TaskContainers, assemble, member, owners};
+pub use tell::LocalTask;
 
 use crate::ledger::{Change, Contents, Ledger, LedgerError, StopReason};
-use alone::Standing;
-use book::{Book, News, Report};
-use bramble_core::converge::{Action, Seen, Wanted, converge};
+use alone::Connectivity;
+use book::{Report, StatusUpdate, TaskTable};
+use bramble_core::converge::{Action, DesiredTask, ObservedState, converge};
 use bramble_core::model::{
     Assignment, ContainerStatus, ProbeReport, SizeReport, TaskId, TaskState, Time, VolumeId,
 };
 use bramble_net::SealError;
 use bramble_protocol::message::{AssignmentSet, StatusKey};
-use gates::Gates;
-use given_up::GivenUp;
+use gates::ConcurrencyLimits;
+use given_up::ReleasedVolumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use task_runner::{Order, Origin, TaskControls, TaskRunner, running_news};
+use task_runner::{Origin, StopRequest, TaskControls, TaskRunner, running_update};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -68,11 +68,11 @@ pub enum ReconcileError {
 
 /// The outcome of applying an assignment set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Followed {
+pub enum ApplyOutcome {
     /// It is on disk and takes effect.
-    Taken,
+    Applied,
     /// Refused: the leader that sent it has an older state.
-    Older,
+    Stale,
     /// Some changes are missing: a complete set is needed.
     Gap,
 }
@@ -80,27 +80,27 @@ pub enum Followed {
 pub(crate) enum Event {
     Assignments {
         set: AssignmentSet,
-        reply: oneshot::Sender<Result<Followed, ReconcileError>>,
+        reply: oneshot::Sender<Result<ApplyOutcome, ReconcileError>>,
     },
     Acknowledged(Vec<StatusKey>),
     /// A session with a leader began or ended.
-    Led(bool),
+    LeaderConnected(bool),
     /// Time until which tasks that need a lease may run.
     Lease(u64),
-    Task(TaskId, TaskNews),
+    Task(TaskId, TaskEvent),
     /// A request for the list of all tasks.
-    Tell(oneshot::Sender<Vec<OwnTask>>),
+    ListTasks(oneshot::Sender<Vec<LocalTask>>),
     StopAll {
         done: oneshot::Sender<()>,
     },
     /// All volumes that the cluster has released.
-    GivenUp(BTreeSet<VolumeId>),
+    VolumesReleased(BTreeSet<VolumeId>),
     VolumesRemoved(BTreeSet<VolumeId>),
     /// Keys of all devices that are plugged in.
     Devices(BTreeSet<String>),
 }
 
-pub(crate) enum TaskNews {
+pub(crate) enum TaskEvent {
     Progress(String),
     Starting,
     /// The task runs, with the size that this version of its app sets.
@@ -125,25 +125,25 @@ pub(crate) enum TaskNews {
         container: Option<String>,
     },
     Ended {
-        terminal: TaskEnd,
+        terminal: TerminalStatus,
         durable: oneshot::Sender<()>,
     },
     Cleaned,
 }
 
 /// Reconciles the containers on this node with its assignments.
-pub struct Reconciler<P: Performer> {
-    performer: Arc<P>,
+pub struct Reconciler<P: Driver> {
+    driver: Arc<P>,
     ledger: Ledger,
-    book: Book,
-    roster: Arc<Roster>,
+    task_table: TaskTable,
+    roster: Arc<TaskStates>,
     outbox: Arc<Outbox>,
-    held: watch::Sender<Held>,
-    gates: Arc<Gates>,
+    held: watch::Sender<Allocated>,
+    gates: Arc<ConcurrencyLimits>,
     controls: BTreeMap<TaskId, TaskControls>,
-    lives: JoinSet<()>,
+    runners: JoinSet<()>,
     sweeping: Option<tokio::task::AbortHandle>,
-    given_up: GivenUp,
+    released_volumes: ReleasedVolumes,
     events: mpsc::Receiver<Event>,
     sender: mpsc::Sender<Event>,
     /// Set by `bramble down`: no task is started anymore.
@@ -153,10 +153,10 @@ pub struct Reconciler<P: Performer> {
     leaving: BTreeSet<TaskId>,
     /// Containers without an assignment that are being stopped.
     discarding: BTreeSet<TaskId>,
-    standing: Standing,
+    connectivity: Connectivity,
 }
 
-impl<P: Performer> Reconciler<P> {
+impl<P: Driver> Reconciler<P> {
     /// Takes over from an earlier process: adopts running tasks, reports ended ones, removes their
     /// files.
     pub async fn recover(
@@ -164,33 +164,33 @@ impl<P: Performer> Reconciler<P> {
         ledger: Ledger,
         contents: Contents,
         boot_id: String,
-    ) -> (Self, Reconciling) {
-        let book = Book::new(&contents, boot_id);
+    ) -> (Self, ReconcilerHandle) {
+        let book = TaskTable::new(&contents, boot_id);
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let (held, held_watch) = watch::channel(book.held());
-        let (given_up, removed) = GivenUp::new();
+        let (given_up, removed) = ReleasedVolumes::new();
         let mut reconciler = Self {
-            performer,
+            driver: performer,
             ledger,
-            book,
+            task_table: book,
             roster: Arc::default(),
             outbox: Arc::new(Outbox::new(contents.statuses)),
             held,
-            gates: Arc::new(Gates::new()),
+            gates: Arc::new(ConcurrencyLimits::new()),
             controls: BTreeMap::new(),
-            lives: JoinSet::new(),
+            runners: JoinSet::new(),
             sweeping: None,
-            given_up,
+            released_volumes: given_up,
             events,
             sender: sender.clone(),
             down: false,
             all_ended: Vec::new(),
             leaving: BTreeSet::new(),
             discarding: BTreeSet::new(),
-            standing: Standing::new(),
+            connectivity: Connectivity::new(),
         };
         reconciler.take_over().await;
-        let handle = Reconciling {
+        let handle = ReconcilerHandle {
             events: sender,
             outbox: Arc::clone(&reconciler.outbox),
             held: held_watch,
@@ -201,7 +201,7 @@ impl<P: Performer> Reconciler<P> {
     }
 
     /// Never start a task (for a `bramble down` without a running agent).
-    pub fn start_nothing(&mut self) {
+    pub fn disable_starts(&mut self) {
         self.down = true;
     }
 
@@ -209,7 +209,7 @@ impl<P: Performer> Reconciler<P> {
     pub async fn run(mut self, leave: CancellationToken) {
         self.converge();
         loop {
-            let pause = self.pause();
+            let pause = self.next_disconnected_check();
             let alone = async {
                 match pause {
                     Some(pause) => tokio::time::sleep(pause).await,
@@ -218,9 +218,9 @@ impl<P: Performer> Reconciler<P> {
             };
             tokio::select! {
                 () = leave.cancelled() => break,
-                () = alone => self.act_alone(),
+                () = alone => self.reconcile_disconnected(),
                 Some(event) = self.events.recv() => self.handle(event).await,
-                Some(ended) = self.lives.join_next() => {
+                Some(ended) = self.runners.join_next() => {
                     if let Err(error) = ended {
                         tracing::error!(%error, "task runner exited unexpectedly");
                     }
@@ -232,23 +232,23 @@ impl<P: Performer> Reconciler<P> {
     async fn handle(&mut self, event: Event) {
         match event {
             Event::Assignments { set, reply } => {
-                let result = self.take_set(set).await;
+                let result = self.apply_assignments(set).await;
                 // The session may have ended meanwhile; the assignments stay valid.
                 let _ = reply.send(result);
             }
             Event::Acknowledged(keys) => {
                 self.outbox.remove(&keys);
-                let gone = self.book.acknowledge(keys);
-                self.keep(gone.into_iter().map(Change::RemoveStatus).collect());
+                let gone = self.task_table.acknowledge(keys);
+                self.persist(gone.into_iter().map(Change::RemoveStatus).collect());
             }
-            Event::Led(led) => self.led(led),
+            Event::LeaderConnected(led) => self.set_connected(led),
             Event::Lease(until_ms) => self.renew(until_ms),
-            Event::Task(id, news) => self.hear(&id, news),
+            Event::Task(id, news) => self.handle_task_event(&id, news),
             // The caller may no longer wait.
-            Event::Tell(reply) => drop(reply.send(self.own_tasks())),
-            Event::GivenUp(ids) => self.give_up(ids),
+            Event::ListTasks(reply) => drop(reply.send(self.local_tasks())),
+            Event::VolumesReleased(ids) => self.release_volumes(ids),
             Event::VolumesRemoved(gone) => self.volumes_removed(gone),
-            Event::Devices(here) => self.end_unplugged(&here),
+            Event::Devices(here) => self.stop_tasks_with_missing_devices(&here),
             Event::StopAll { done } => {
                 self.down = true;
                 self.all_ended.push(done);
@@ -257,108 +257,129 @@ impl<P: Performer> Reconciler<P> {
         }
     }
 
-    async fn take_set(&mut self, mut set: AssignmentSet) -> Result<Followed, ReconcileError> {
-        let sealed = self.performer.seal(&mut set, &self.book.assignments);
+    async fn apply_assignments(
+        &mut self,
+        mut set: AssignmentSet,
+    ) -> Result<ApplyOutcome, ReconcileError> {
+        let sealed = self.driver.seal(&mut set, &self.task_table.assignments);
         sealed.map_err(ReconcileError::Seal)?;
         self.settle_leases(&mut set.put);
         let (generation, reported) = (set.generation, std::mem::take(&mut set.reported));
-        let (put, mut remove) = match follow(self.book.generation, &self.book.assignments, set) {
-            Follow::Older => return Ok(Followed::Older),
-            Follow::Gap => return Ok(Followed::Gap),
-            Follow::Change { put, remove } => (put, remove),
-        };
+        let (put, mut remove) =
+            match diff_assignments(self.task_table.generation, &self.task_table.assignments, set) {
+                AssignmentDiff::Stale => return Ok(ApplyOutcome::Stale),
+                AssignmentDiff::Gap => return Ok(ApplyOutcome::Gap),
+                AssignmentDiff::Change { put, remove } => (put, remove),
+            };
         if self.down {
             remove.retain(|id| !self.keeps_for_boot(id, &put));
             remove.extend(self.superseded_by(&put));
         }
-        let changes = self.book.changes_of(generation, &put, &remove);
+        let changes = self.task_table.changes_of(generation, &put, &remove);
         self.ledger.write(changes).await.map_err(ReconcileError::Ledger)?;
         for assignment in &put {
             self.resize(assignment);
         }
-        self.book.take(generation, put, &remove);
+        self.task_table.apply(generation, put, &remove);
         for (id, sequence) in reported {
             // The task has run here, and nothing is known of it. Starting it again under the same id
             // would repeat a job's run unnoticed, so the leader decides.
-            if !self.book.continue_after(&id, sequence) && self.roster.seen(&id).is_none() {
+            if !self.task_table.continue_after(&id, sequence) && self.roster.state_of(&id).is_none()
+            {
                 let (durable, _) = oneshot::channel();
-                self.end(&id, TaskEnd::killed("the node has no record of this task"), durable);
+                self.report_terminal(
+                    &id,
+                    TerminalStatus::killed("the node has no record of this task"),
+                    durable,
+                );
             }
         }
         self.publish_held();
         self.converge();
         self.remove_volumes();
-        Ok(Followed::Taken)
+        Ok(ApplyOutcome::Applied)
     }
 
-    fn hear(&mut self, id: &TaskId, news: TaskNews) {
-        let plain = News::default();
+    fn handle_task_event(&mut self, id: &TaskId, news: TaskEvent) {
+        let plain = StatusUpdate::default();
         match news {
-            TaskNews::Progress(message) => {
-                self.report(id, TaskState::Staging, News { message, ..plain }, || {});
+            TaskEvent::Progress(message) => {
+                self.report(id, TaskState::Staging, StatusUpdate { message, ..plain }, || {});
             }
-            TaskNews::Starting => self.report(id, TaskState::Starting, plain, || {}),
-            TaskNews::Running { ip, version } => {
+            TaskEvent::Starting => self.report(id, TaskState::Starting, plain, || {}),
+            TaskEvent::Running { ip, version } => {
                 let size = Some(SizeReport { version, refused: None });
-                self.report(id, TaskState::Running, running_news(ip, size), || {});
-                if self.roster.seen(id) == Some(Seen::Starting) {
-                    self.roster.set(id, Seen::Running);
+                self.report(id, TaskState::Running, running_update(ip, size), || {});
+                if self.roster.state_of(id) == Some(ObservedState::Starting) {
+                    self.roster.set(id, ObservedState::Running);
                 }
             }
-            TaskNews::Resized(size) => {
-                let news = News { size: Some(size), ..plain };
+            TaskEvent::Resized(size) => {
+                let news = StatusUpdate { size: Some(size), ..plain };
                 self.report(id, TaskState::Running, news, || {});
             }
-            TaskNews::Probed { healthy, probes } => {
-                let news = News { healthy, probes: Some(probes), ..plain };
+            TaskEvent::Probed { healthy, probes } => {
+                let news = StatusUpdate { healthy, probes: Some(probes), ..plain };
                 self.report(id, TaskState::Running, news, || {});
             }
-            TaskNews::Containers { containers, healthy, probes } => {
+            TaskEvent::Containers { containers, healthy, probes } => {
                 let ended = containers.iter().filter(|c| c.state.is_terminal());
                 self.roster.end_containers(id, ended.map(|container| container.name.as_str()));
-                if self.book.turned(id, &containers, healthy) {
-                    let news = News { containers, healthy, probes: Some(probes), ..plain };
+                if self.task_table.pod_status_changed(id, &containers, healthy) {
+                    let news = StatusUpdate { containers, healthy, probes: Some(probes), ..plain };
                     self.report(id, TaskState::Running, news, || {});
                 }
             }
-            TaskNews::Unhealthy { container } => self.stop_unhealthy(id, container),
-            TaskNews::Ended { terminal, durable } => {
+            TaskEvent::Unhealthy { container } => self.stop_unhealthy(id, container),
+            TaskEvent::Ended { terminal, durable } => {
                 self.leaving.insert(id.clone());
-                self.end(id, terminal, durable);
+                self.report_terminal(id, terminal, durable);
                 self.converge();
                 self.sweep();
             }
-            TaskNews::Cleaned => {
+            TaskEvent::Cleaned => {
                 self.leaving.remove(id);
                 if self.discarding.remove(id) {
                     self.converge();
                 }
-                self.tell_when_all_ended();
+                self.notify_if_all_stopped();
             }
         }
     }
 
     fn stop_unhealthy(&mut self, id: &TaskId, container: Option<String>) {
-        let Some(assignment) = self.book.assignments.get(id) else { return };
+        let Some(assignment) = self.task_table.assignments.get(id) else { return };
         let grace_ms = assignment.spec.kill_grace_ms;
         let reason = match container {
             None => UNHEALTHY.to_string(),
             Some(name) => format!("container {name}: {UNHEALTHY}"),
         };
-        self.stop(id, Order { grace_ms, reason: Some(StopReason::Other(reason)) });
+        self.stop(id, StopRequest { grace_ms, reason: Some(StopReason::Other(reason)) });
     }
 
     /// Reports a task's terminal status. `durable` is notified once the report is on disk.
-    fn end(&mut self, id: &TaskId, terminal: TaskEnd, durable: oneshot::Sender<()>) {
-        let TaskEnd { state, message, exit_code, containers, last_words } = terminal;
-        let news = News { message, exit_code, containers, last_words, ..News::default() };
+    fn report_terminal(
+        &mut self,
+        id: &TaskId,
+        terminal: TerminalStatus,
+        durable: oneshot::Sender<()>,
+    ) {
+        let TerminalStatus { state, message, exit_code, containers, last_output: last_words } =
+            terminal;
+        let news = StatusUpdate {
+            message,
+            exit_code,
+            containers,
+            last_output: last_words,
+            ..StatusUpdate::default()
+        };
         // The receiver is dropped only when the agent ends.
         self.report(id, state, news, move || {
             let _ = durable.send(());
         });
-        self.note_end(id);
+        self.update_backoff(id);
         self.controls.remove(id);
-        self.roster.set(id, Seen::Ended);
+        self.roster.set(id, ObservedState::Ended);
     }
 
     /// Gives a report its number and passes it on: to the ledger, then to the outbox, then to
@@ -367,10 +388,10 @@ impl<P: Performer> Reconciler<P> {
         &mut self,
         id: &TaskId,
         state: TaskState,
-        news: News,
+        news: StatusUpdate,
         durable: impl FnOnce() + Send + 'static,
     ) {
-        let Some(report) = self.book.report(id, state, news) else { return };
+        let Some(report) = self.task_table.report(id, state, news) else { return };
         self.write(report, durable);
     }
 
@@ -385,7 +406,7 @@ impl<P: Performer> Reconciler<P> {
             "task status changed"
         );
         let outbox = Arc::clone(&self.outbox);
-        let kept = self.ledger.keep(report.changes, move || {
+        let kept = self.ledger.write_with_retry(report.changes, move || {
             outbox.put(&report.superseded, report.status);
             durable();
         });
@@ -394,25 +415,25 @@ impl<P: Performer> Reconciler<P> {
         }
     }
 
-    fn keep(&self, changes: Vec<Change>) {
+    fn persist(&self, changes: Vec<Change>) {
         if !changes.is_empty() {
-            self.keep_then(changes, || {});
+            self.persist_then(changes, || {});
         }
     }
 
-    fn keep_then(&self, changes: Vec<Change>, durable: impl FnOnce() + Send + 'static) {
-        if let Err(error) = self.ledger.keep(changes, durable) {
+    fn persist_then(&self, changes: Vec<Change>, durable: impl FnOnce() + Send + 'static) {
+        if let Err(error) = self.ledger.write_with_retry(changes, durable) {
             tracing::error!(error = &error as &dyn std::error::Error, "ledger is closed");
         }
     }
 
     fn converge(&mut self) {
         let wanted = self
-            .book
+            .task_table
             .assignments
             .iter()
             .map(|(id, a)| {
-                let wanted = Wanted { run: a.run, kill_grace_ms: a.spec.kill_grace_ms };
+                let wanted = DesiredTask { run: a.run, kill_grace_ms: a.spec.kill_grace_ms };
                 (id.clone(), wanted)
             })
             .collect();
@@ -426,43 +447,50 @@ impl<P: Performer> Reconciler<P> {
             Action::Start(_) if self.down => {}
             Action::Start(id) => {
                 // The end of the other task starts the next pass.
-                let ready = self.book.assignments.get(&id).filter(|a| !self.volume_is_busy(a));
+                let ready =
+                    self.task_table.assignments.get(&id).filter(|a| !self.volume_is_busy(a));
                 if let Some(assignment) = ready.cloned() {
-                    self.begin(assignment, Origin::Fresh, Seen::Starting);
+                    self.spawn_runner(assignment, Origin::Fresh, ObservedState::Starting);
                 }
             }
             Action::Stop { task_id, grace_ms } => {
-                self.stop(&task_id, Order { grace_ms, reason: None });
+                self.stop(&task_id, StopRequest { grace_ms, reason: None });
             }
             Action::ReportNeverStarted(id) => {
                 // No one waits until the report is on disk: the task left no files to remove.
                 let (durable, _) = oneshot::channel();
-                self.end(&id, TaskEnd::killed("stopped before it ran"), durable);
+                self.report_terminal(&id, TerminalStatus::killed("stopped before it ran"), durable);
             }
             Action::Forget(id) => self.forget(&id),
         }
     }
 
-    fn begin(&mut self, assignment: Arc<Assignment>, origin: Origin<P::Container>, seen: Seen) {
+    fn spawn_runner(
+        &mut self,
+        assignment: Arc<Assignment>,
+        origin: Origin<P::Container>,
+        seen: ObservedState,
+    ) {
         let id = assignment.task_id.clone();
-        let ran = self.book.facts.get(&id).is_some_and(|facts| facts.ran);
+        let ran = self.task_table.facts.get(&id).is_some_and(|facts| facts.ran);
         let fresh = matches!(origin, Origin::Fresh);
-        let assignment = if ran && fresh { alone::at_hand(assignment) } else { assignment };
+        let assignment =
+            if ran && fresh { alone::without_downloads(assignment) } else { assignment };
         let (orders, heard) = watch::channel(None);
         let (assign, assigned) = watch::channel(Arc::clone(&assignment));
         let life = TaskRunner {
-            performer: Arc::clone(&self.performer),
+            driver: Arc::clone(&self.driver),
             assignment,
             orders: heard,
             assigned,
             events: self.sender.clone(),
             gates: Arc::clone(&self.gates),
-            lease: self.standing.lease.subscribe(),
+            lease: self.connectivity.lease.subscribe(),
         };
         self.controls.insert(id.clone(), TaskControls { orders, assigned: assign });
         self.roster.set(&id, seen);
         self.roster.set_containers(&life.assignment);
-        self.lives.spawn(life.live(origin));
+        self.runners.spawn(life.run_to_completion(origin));
     }
 
     /// Passes an assignment on disk to the runner of its task, if the app's version has changed.
@@ -477,29 +505,29 @@ impl<P: Performer> Reconciler<P> {
         });
     }
 
-    fn stop(&mut self, id: &TaskId, order: Order) {
+    fn stop(&mut self, id: &TaskId, order: StopRequest) {
         let Some(controls) = self.controls.get(id) else { return };
         controls.orders.send_replace(Some(order.clone()));
-        self.roster.set(id, Seen::Stopping);
+        self.roster.set(id, ObservedState::Stopping);
         if let Some(reason) = order.reason {
-            let changes = self.book.note_stop(id, &reason);
-            self.keep(changes);
+            let changes = self.task_table.record_stop_reason(id, &reason);
+            self.persist(changes);
         }
     }
 
     fn stop_everything(&mut self) {
         for (id, seen) in self.roster.snapshot() {
-            if matches!(seen, Seen::Starting | Seen::Running) {
-                let assignment = self.book.assignments.get(&id);
+            if matches!(seen, ObservedState::Starting | ObservedState::Running) {
+                let assignment = self.task_table.assignments.get(&id);
                 let grace_ms = assignment.map_or(0, |a| a.spec.kill_grace_ms);
-                self.stop(&id, Order { grace_ms, reason: Some(StopReason::WentDown) });
+                self.stop(&id, StopRequest { grace_ms, reason: Some(StopReason::WentDown) });
             }
         }
-        self.tell_when_all_ended();
+        self.notify_if_all_stopped();
     }
 
-    fn tell_when_all_ended(&mut self) {
-        let over = self.roster.snapshot().values().all(|seen| *seen == Seen::Ended);
+    fn notify_if_all_stopped(&mut self) {
+        let over = self.roster.snapshot().values().all(|seen| *seen == ObservedState::Ended);
         if self.down && over && self.leaving.is_empty() {
             for done in self.all_ended.drain(..) {
                 // The caller may no longer wait.
@@ -510,16 +538,16 @@ impl<P: Performer> Reconciler<P> {
 
     fn forget(&mut self, id: &TaskId) {
         self.roster.remove(id);
-        self.standing.forget(id);
-        let (keys, changes) = self.book.forget(id);
+        self.connectivity.forget(id);
+        let (keys, changes) = self.task_table.forget(id);
         let outbox = Arc::clone(&self.outbox);
         // Through the ledger, so that a report that is still being written reaches the outbox
         // before this.
-        self.keep_then(changes, move || outbox.remove(&keys));
+        self.persist_then(changes, move || outbox.remove(&keys));
     }
 
     fn publish_held(&self) {
-        let held = self.book.held();
+        let held = self.task_table.held();
         self.held.send_if_modified(|old| {
             let modified = *old != held;
             *old = held;
@@ -532,10 +560,10 @@ impl<P: Performer> Reconciler<P> {
         if self.sweeping.as_ref().is_some_and(|sweep| !sweep.is_finished()) {
             return;
         }
-        let mut keep = self.book.assigned_ids();
-        keep.extend(self.roster.living_ids());
-        let performer = Arc::clone(&self.performer);
-        self.sweeping = Some(self.lives.spawn(async move { performer.sweep(keep).await }));
+        let mut keep = self.task_table.assigned_ids();
+        keep.extend(self.roster.active_ids());
+        let performer = Arc::clone(&self.driver);
+        self.sweeping = Some(self.runners.spawn(async move { performer.sweep(keep).await }));
     }
 }
 

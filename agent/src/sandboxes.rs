@@ -18,21 +18,21 @@ use std::time::{Duration, Instant, SystemTime};
 use thiserror::Error;
 
 /// Maximum number of retained sandboxes of exited tasks.
-pub const KEPT_MAX: usize = 50;
+pub const RETAINED_MAX: usize = 50;
 /// Number of apps and jobs whose latest sandbox is retained beyond that limit, so that a job that
 /// runs every minute does not evict the output of a nightly job.
 const OWNERS_MAX: usize = 200;
 /// Maximum number of bytes in sandboxes of exited tasks that are kept.
-pub const KEPT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+pub const RETAINED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum time a sandbox is kept after its last change.
-pub const KEPT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const RETAINED_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A greater age is treated as a wall clock jump, and only the count and size limits apply.
-const AGE_BELIEVED_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+const PLAUSIBLE_AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// A sandbox created this recently may belong to a task that is not yet in the list of those to
 /// keep.
-const YOUNG: Duration = Duration::from_secs(60);
+const GC_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// On the host only root has access; the task gets its own sandbox by a mount.
-const MODE_CLOSED: u32 = 0o700;
+const MODE_PRIVATE: u32 = 0o700;
 /// The task's user must be able to open its sandbox.
 const MODE_SANDBOX: u32 = 0o755;
 /// The containers of a pod may run as different users; others cannot reach the directory.
@@ -75,7 +75,7 @@ pub struct Sandboxes {
     sandboxes: PathBuf,
     work: PathBuf,
     /// When this process created each sandbox, by a clock that never jumps; removed when it is old.
-    made: Arc<Mutex<BTreeMap<TaskId, Instant>>>,
+    created_at: Arc<Mutex<BTreeMap<TaskId, Instant>>>,
 }
 
 impl Sandboxes {
@@ -98,9 +98,9 @@ impl Sandboxes {
             );
             work = run_dir.join("work");
         }
-        create(&sandboxes, MODE_CLOSED)?;
-        create(&work, MODE_CLOSED)?;
-        Ok(Self { sandboxes, work, made: Arc::default() })
+        create(&sandboxes, MODE_PRIVATE)?;
+        create(&work, MODE_PRIVATE)?;
+        Ok(Self { sandboxes, work, created_at: Arc::default() })
     }
 
     /// The path of a task's sandbox, whether or not it exists.
@@ -118,9 +118,12 @@ impl Sandboxes {
     pub fn create(&self, id: &TaskId) -> Result<(PathBuf, PathBuf), SandboxError> {
         let name = file_name(id)?;
         let (sandbox, work) = (self.sandboxes.join(name), self.work.join(name));
-        self.made.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone(), Instant::now());
+        self.created_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(id.clone(), Instant::now());
         create(&sandbox, MODE_SANDBOX)?;
-        create(&work, MODE_CLOSED)?;
+        create(&work, MODE_PRIVATE)?;
         Ok((sandbox, work))
     }
 
@@ -170,12 +173,12 @@ impl Sandboxes {
         for (count, (path, changed)) in ended.into_iter().enumerate() {
             // If the clock was set back, ages are negative; they count as zero.
             let age = now.duration_since(changed).unwrap_or_default();
-            let old = age > KEPT_AGE_MAX && age < AGE_BELIEVED_MAX;
+            let old = age > RETAINED_AGE_MAX && age < PLAUSIBLE_AGE_MAX;
             let is_latest =
                 owners.len() < OWNERS_MAX && owner(&path).is_some_and(|one| owners.insert(one));
-            if (count < KEPT_MAX || is_latest) && !old {
+            if (count < RETAINED_MAX || is_latest) && !old {
                 bytes = bytes.saturating_add(bytes_in(&path));
-                if bytes <= KEPT_BYTES_MAX {
+                if bytes <= RETAINED_BYTES_MAX {
                     continue;
                 }
             }
@@ -197,8 +200,8 @@ impl Sandboxes {
         at: Instant,
     ) -> Result<Vec<(PathBuf, SystemTime)>, SandboxError> {
         let young = {
-            let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-            made.retain(|_, made| at.saturating_duration_since(*made) < YOUNG);
+            let mut made = self.created_at.lock().unwrap_or_else(PoisonError::into_inner);
+            made.retain(|_, made| at.saturating_duration_since(*made) < GC_GRACE_PERIOD);
             made.clone()
         };
         let kept = |name: TaskId| keep.contains(&name) || young.contains_key(&name);
@@ -308,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn work_goes_at_once_and_the_sandbox_stays() {
+    fn removing_the_work_directory_keeps_the_sandbox() {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
         let (sandbox, work) = sandboxes.create(&id("a")).unwrap();
@@ -336,10 +339,10 @@ mod tests {
     }
 
     #[test]
-    fn old_and_surplus_sandboxes_go_but_never_kept_or_young_ones() {
+    fn sweep_removes_old_and_excess_sandboxes_but_not_active_or_new_ones() {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
-        for n in 0..KEPT_MAX + 10 {
+        for n in 0..RETAINED_MAX + 10 {
             sandboxes.create(&id(&format!("t{n:03}"))).unwrap();
         }
         let keep = BTreeSet::from([id("t000")]);
@@ -351,15 +354,15 @@ mod tests {
             assert_eq!(names(&data.path().join("sandboxes")), all, "all are young");
         }
 
-        let later = at + YOUNG * 2;
+        let later = at + GC_GRACE_PERIOD * 2;
         sandboxes.sweep_at(&keep, now - year * 30, later).unwrap();
         let left = names(&data.path().join("sandboxes"));
-        assert_eq!(left.len(), KEPT_MAX + 1);
+        assert_eq!(left.len(), RETAINED_MAX + 1);
         assert!(left.contains(&"t000".to_string()));
 
         sandboxes.sweep_at(&keep, now + year * 73, later).unwrap();
         assert_eq!(names(&data.path().join("sandboxes")), left, "a jump is no age");
-        sandboxes.sweep_at(&keep, now + KEPT_AGE_MAX * 2, later).unwrap();
+        sandboxes.sweep_at(&keep, now + RETAINED_AGE_MAX * 2, later).unwrap();
         assert_eq!(names(&data.path().join("sandboxes")), ["t000"]);
     }
 
@@ -377,8 +380,8 @@ mod tests {
         };
         let (last, earlier) = (run("nightly", 600), run("nightly", 2040));
         (0..100).for_each(|minutes| drop(run("often", minutes)));
-        sandboxes.sweep_at(&BTreeSet::new(), now, Instant::now() + YOUNG * 2).unwrap();
+        sandboxes.sweep_at(&BTreeSet::new(), now, Instant::now() + GC_GRACE_PERIOD * 2).unwrap();
         assert!(last.exists() && !earlier.exists());
-        assert_eq!(names(&data.path().join("sandboxes")).len(), KEPT_MAX + 1);
+        assert_eq!(names(&data.path().join("sandboxes")).len(), RETAINED_MAX + 1);
     }
 }

@@ -37,11 +37,11 @@ pub enum SecretsError {
 
 /// Encrypts and decrypts the secrets of this agent's tasks.
 #[derive(Debug)]
-pub struct Safe {
+pub struct SecretStore {
     key: SealingKey,
 }
 
-impl Safe {
+impl SecretStore {
     pub fn new(node: &NodeKey) -> Self {
         Self { key: node.sealing_key(PURPOSE) }
     }
@@ -51,7 +51,7 @@ impl Safe {
     ///
     /// # Errors
     /// The system provides no randomness.
-    pub fn take(
+    pub fn seal_assignments(
         &self,
         set: &mut AssignmentSet,
         held: &BTreeMap<TaskId, Arc<Assignment>>,
@@ -87,7 +87,7 @@ impl Safe {
             match &secret.usage {
                 SecretUse::Env(variable) => {
                     let value = self.value(secret)?;
-                    text(secret, variable, &value)?;
+                    check_env_value(secret, variable, &value)?;
                     opened.env.push((variable.clone(), value));
                 }
                 SecretUse::File(path) => opened.files.push((path.clone(), self.value(secret)?)),
@@ -119,7 +119,11 @@ impl Safe {
 }
 
 /// An environment variable ends at a NUL byte, and OCI runtimes accept only text.
-fn text(secret: &TaskSecret, variable: &str, value: &Secret) -> Result<(), SecretsError> {
+fn check_env_value(
+    secret: &TaskSecret,
+    variable: &str,
+    value: &Secret,
+) -> Result<(), SecretsError> {
     let refused = |what| SecretsError::NotText {
         secret: secret.source.clone(),
         variable: variable.to_string(),
@@ -137,8 +141,8 @@ mod tests {
     use crate::samples::assignment;
     use bramble_protocol::codec;
 
-    fn safe() -> Safe {
-        Safe::new(&NodeKey::generate().expect("a key"))
+    fn safe() -> SecretStore {
+        SecretStore::new(&NodeKey::generate().expect("a key"))
     }
 
     fn with(usages: &[(&str, SecretUse)]) -> Assignment {
@@ -176,7 +180,7 @@ mod tests {
         ]);
         let values: [(&str, &[u8]); 3] = [("db", b"hush"), ("tls", b"\0raw"), ("pull", b"{}")];
         let mut set = set(vec![task], &values);
-        safe.take(&mut set, &BTreeMap::new()).expect("seals");
+        safe.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
         assert!(set.secrets.is_empty());
         let stored = codec::to_bytes(&set.put).expect("encodes");
         assert!(!stored.windows(4).any(|part| part == b"hush"), "nothing in the clear");
@@ -186,26 +190,26 @@ mod tests {
         assert!(!format!("{opened:?}").contains("hush"));
         let login = safe.login(&set.put[0].spec).expect("opens").expect("is there");
         assert_eq!((login.name.as_str(), &*login.docker_config), ("secret 'pull'", &b"{}"[..]));
-        let other = Safe::new(&NodeKey::generate().expect("a key")).open(&set.put[0].spec);
+        let other = SecretStore::new(&NodeKey::generate().expect("a key")).open(&set.put[0].spec);
         assert!(matches!(other, Err(SecretsError::Open { .. })), "another node's ledger");
     }
 
     #[test]
-    fn a_task_keeps_the_values_it_was_first_told() {
+    fn a_task_keeps_its_initial_secret_values() {
         let safe = safe();
         let mut first = set(vec![with(&[("db", env("DB"))])], &[("db", b"old")]);
-        safe.take(&mut first, &BTreeMap::new()).expect("seals");
+        safe.seal_assignments(&mut first, &BTreeMap::new()).expect("seals");
         let id = first.put[0].task_id.clone();
         let held: BTreeMap<_, _> = [(id, Arc::new(first.put.remove(0)))].into();
         for values in [&[("db", &b"new"[..])][..], &[]] {
             let mut again = set(vec![with(&[("db", env("DB"))])], values);
-            safe.take(&mut again, &held).expect("takes");
+            safe.seal_assignments(&mut again, &held).expect("takes");
             assert_eq!(again.put[0], **held.values().next().expect("one"), "not even sealed anew");
         }
     }
 
     #[test]
-    fn what_cannot_be_given_is_told_without_the_value() {
+    fn errors_do_not_reveal_the_secret_value() {
         let rows: [(Option<&[u8]>, &str); 3] = [
             (None, "secret 'db' does not exist. Create it with `bramble secret put db`"),
             (Some(b"hush\0"), "contains a NUL byte"),
@@ -215,7 +219,7 @@ mod tests {
             let safe = safe();
             let values: Vec<(&str, &[u8])> = value.map(|value| ("db", value)).into_iter().collect();
             let mut set = set(vec![with(&[("db", env("DB"))])], &values);
-            safe.take(&mut set, &BTreeMap::new()).expect("seals");
+            safe.seal_assignments(&mut set, &BTreeMap::new()).expect("seals");
             let error = safe.open(&set.put[0].spec).expect_err("refused");
             let told = format!("{error} {error:?}");
             assert!(told.contains(words) && !told.contains("hush"), "{told}");

@@ -13,12 +13,12 @@ mod speak;
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
 use crate::offers::Withheld;
-use crate::reconciler::Reconciling;
+use crate::reconciler::ReconcilerHandle;
 use crate::streams::Streams;
-use bramble_core::model::{Agent, NodeId, Reach};
+use bramble_core::model::{AdvertisedAddress, Agent, NodeId};
 use bramble_net::{Alpn, Directory, Dismissal, Endpoint, EndpointError, FrameError, Link};
-use bramble_protocol::message::{AssignmentSet, Sighting};
-use doubters::Doubters;
+use bramble_protocol::message::{AssignmentSet, NodeObservation};
+use doubters::RejectingMasters;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rand::Rng;
@@ -35,13 +35,13 @@ use tokio_util::sync::CancellationToken;
 const REDIAL_MIN: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
 /// Reconnect delay after the cluster has rejected this node, which only an operator can fix.
-const REDIAL_UNWANTED: Duration = Duration::from_secs(30);
+const REDIAL_REJECTED: Duration = Duration::from_secs(30);
 /// Head start that each address gets before the next address is dialed.
 const STAGGER: Duration = Duration::from_millis(100);
-/// Interval between checks for received packets. `SILENT_LOOKS_MAX` consecutive checks without a
+/// Interval between checks for received packets. `SILENT_POLLS_MAX` consecutive checks without a
 /// packet end the session; the leader responds to keep-alives, which are sent every second.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const SILENT_LOOKS_MAX: u64 = 3;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const SILENT_POLLS_MAX: u64 = 3;
 /// Codes with which the agent closes a connection.
 const CLOSE_LEAVING: u32 = 0;
 const CLOSE_FAILED: u32 = 1;
@@ -49,7 +49,7 @@ const CLOSE_FAILED: u32 = 1;
 #[derive(Debug, Error)]
 pub enum SessionError {
     #[error("no master is known")]
-    NobodyKnown,
+    NoKnownMaster,
     #[error("failed to connect to any master")]
     Dial(#[source] EndpointError),
     #[error("failed to open the session stream")]
@@ -57,33 +57,33 @@ pub enum SessionError {
     #[error("failed to exchange a session frame")]
     Frame(#[from] FrameError),
     #[error("timed out waiting for the leader's handshake response")]
-    NotWelcomed,
+    HandshakeTimeout,
     #[error("this master is not the leader")]
-    NotLeading { leader: Option<NodeId>, masters: Vec<Sighting> },
+    NotLeading { leader: Option<NodeId>, masters: Vec<NodeObservation> },
     #[error("the leader sent an unexpected message")]
-    OutOfTurn,
+    UnexpectedMessage,
     #[error("the leader closed the session")]
     Ended,
     #[error("the agent's attributes or address changed, reconnecting")]
     Changed,
-    #[error("no response from the leader for {} s", LOOK_EVERY.as_secs() * SILENT_LOOKS_MAX)]
+    #[error("no response from the leader for {} s", POLL_INTERVAL.as_secs() * SILENT_POLLS_MAX)]
     Silent,
     #[error("the connection was lost")]
     Lost(#[source] quinn::ConnectionError),
     #[error("{}", .0.reason())]
     Dismissal(Dismissal),
     #[error("master {0} reports that this node was removed from the cluster")]
-    TurnedAway(NodeId),
+    RejectedByMaster(NodeId),
     #[error("failed to apply an assignment set")]
     Reconcile(#[from] crate::reconciler::ReconcileError),
 }
 
 /// The state that a session reports and the components that it uses.
-pub(crate) struct Speaker {
+pub(crate) struct SessionContext {
     /// The agent's record without the attributes of its hardware.
     pub agent: Agent,
     pub hardware: watch::Receiver<Arc<Hardware>>,
-    pub reconciling: Reconciling,
+    pub reconciling: ReconcilerHandle,
     pub streams: Arc<Streams>,
     /// Has the addresses of masters; what masters report about other nodes is added.
     pub directory: Arc<Directory>,
@@ -91,15 +91,19 @@ pub(crate) struct Speaker {
     /// The advertised address, if the operator set one.
     pub advertised: Option<String>,
     /// The address at which other nodes reach this node, as last reported to a leader.
-    pub reach: watch::Sender<Reach>,
+    pub reach: watch::Sender<AdvertisedAddress>,
     pub gateway: Gateway,
 }
 
 /// Maintains a session with the leader until `leave` is cancelled.
-pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: CancellationToken) {
+pub(crate) async fn maintain(
+    endpoint: Arc<Endpoint>,
+    speaker: SessionContext,
+    leave: CancellationToken,
+) {
     let mut pause = REDIAL_MIN;
     let mut preferred: Option<NodeId> = None;
-    let mut doubters = Doubters::default();
+    let mut doubters = RejectingMasters::default();
     let mut addresses = speaker.directory.changes();
     loop {
         addresses.mark_unchanged();
@@ -110,11 +114,11 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
             ended = session(&endpoint, &speaker, first.as_ref(), &doubters, &mut welcomed) => ended,
         };
         if welcomed {
-            speaker.reconciling.led(false).await;
-            (pause, doubters) = (REDIAL_MIN, Doubters::default());
+            speaker.reconciling.set_connected(false).await;
+            (pause, doubters) = (REDIAL_MIN, RejectingMasters::default());
         }
         // Removal is final once the leader has reported it to any component of this node.
-        let removed = *endpoint.verdict().borrow() == Some(Dismissal::Removed);
+        let removed = *endpoint.dismissal().borrow() == Some(Dismissal::Removed);
         let ended = match ended {
             Err(_) if removed => Err(SessionError::Dismissal(Dismissal::Removed)),
             ended => ended,
@@ -123,7 +127,7 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
             // Connect again after the shortest pause, first to the leader that this master has
             // named.
             Err(SessionError::NotLeading { leader, masters }) => {
-                masters.iter().for_each(|sighting| speaker.directory.hear(sighting));
+                masters.iter().for_each(|sighting| speaker.directory.record_gossip(sighting));
                 tracing::debug!(?leader, "master is not the leader");
                 if leader.is_some() {
                     pause = REDIAL_MIN;
@@ -131,13 +135,13 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
                 preferred = leader;
             }
             Err(SessionError::Dismissal(dismissal)) => {
-                unwanted(&endpoint, &speaker, dismissal).await;
+                handle_dismissal(&endpoint, &speaker, dismissal).await;
                 tokio::select! {
                     () = leave.cancelled() => return,
-                    () = tokio::time::sleep(jittered(REDIAL_UNWANTED)) => continue,
+                    () = tokio::time::sleep(jittered(REDIAL_REJECTED)) => continue,
                 }
             }
-            Err(SessionError::TurnedAway(master)) => doubters.heard(master),
+            Err(SessionError::RejectedByMaster(master)) => doubters.record(master),
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 tracing::info!(error, "no session with the leader, retrying");
@@ -153,11 +157,11 @@ pub(crate) async fn keep(endpoint: Arc<Endpoint>, speaker: Speaker, leave: Cance
 }
 
 /// Stops all tasks: the cluster has replaced them elsewhere, or they belong to another node.
-async fn unwanted(endpoint: &Endpoint, speaker: &Speaker, dismissal: Dismissal) {
-    endpoint.judged(Some(dismissal));
+async fn handle_dismissal(endpoint: &Endpoint, speaker: &SessionContext, dismissal: Dismissal) {
+    endpoint.set_dismissal(Some(dismissal));
     let generation = speaker.reconciling.held.borrow().generation;
     let nothing = AssignmentSet { generation, base: None, ..AssignmentSet::default() };
-    if let Err(error) = speaker.reconciling.follow(nothing).await {
+    if let Err(error) = speaker.reconciling.apply_assignments(nothing).await {
         tracing::error!(%error, "failed to stop this node's tasks");
     }
 }
@@ -172,7 +176,7 @@ async fn dial(
     endpoint: &Endpoint,
     directory: &Directory,
     preferred: Option<&NodeId>,
-    doubters: &Doubters,
+    doubters: &RejectingMasters,
 ) -> Result<Link, SessionError> {
     let mut places = directory.masters();
     // A stable sort: among equals, the address seen last stays first.
@@ -186,7 +190,7 @@ async fn dial(
         endpoint.connect(address, Alpn::Agent, expected).await
     });
     let mut dials: FuturesUnordered<_> = dials.collect();
-    let mut last = SessionError::NobodyKnown;
+    let mut last = SessionError::NoKnownMaster;
     while let Some(dialled) = dials.next().await {
         match dialled {
             Ok(link) => return Ok(link),
@@ -199,23 +203,23 @@ async fn dial(
 /// One session, from connecting to its end.
 async fn session(
     endpoint: &Endpoint,
-    speaker: &Speaker,
+    speaker: &SessionContext,
     preferred: Option<&NodeId>,
-    doubters: &Doubters,
+    doubters: &RejectingMasters,
     welcomed: &mut bool,
 ) -> Result<(), SessionError> {
     let link = dial(endpoint, &speaker.directory, preferred, doubters).await?;
-    let connection = Closing(link.connection.clone());
+    let connection = CloseOnDrop(link.connection.clone());
     let address: SocketAddr = link.connection.remote_address();
     if let Some(peer) = &link.peer {
-        speaker.directory.note(&peer.node_id, peer.role, address);
+        speaker.directory.record(&peer.node_id, peer.role, address);
     }
     let told = |error| {
         let Some(reason) = connection.0.close_reason() else { return error };
         match (Dismissal::of(&reason), &link.peer) {
             (Some(dismissal), _) => SessionError::Dismissal(dismissal),
-            (None, Some(peer)) if Dismissal::is_hearsay(&reason) => {
-                SessionError::TurnedAway(peer.node_id.clone())
+            (None, Some(peer)) if Dismissal::is_unconfirmed_rejection(&reason) => {
+                SessionError::RejectedByMaster(peer.node_id.clone())
             }
             _ => error,
         }
@@ -223,7 +227,8 @@ async fn session(
     let mut agent = speak::with_hardware(&speaker.agent, &speaker.hardware.borrow());
     let own = agent.id.clone();
     let near = || -> Vec<Vec<SocketAddr>> {
-        let others = speaker.directory.sightings().into_iter().filter(|s| s.node_id.agent() != own);
+        let others =
+            speaker.directory.observations().into_iter().filter(|s| s.node_id.agent() != own);
         others.map(|other| other.addresses).collect()
     };
     let advertised = speaker.advertised.as_deref();
@@ -231,21 +236,26 @@ async fn session(
     speaker.reach.send_replace(agent.reach.clone());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(told)?;
-    let greeted =
-        speak::greet(&agent, (endpoint.life(), speaker.gateway.leads()), &mut send, &mut receive)
-            .await;
+    let greeted = speak::handshake(
+        &agent,
+        (endpoint.incarnation(), speaker.gateway.routes_services()),
+        &mut send,
+        &mut receive,
+    )
+    .await;
     greeted.map_err(told)?;
     *welcomed = true;
-    endpoint.judged(None);
-    speaker.reconciling.led(true).await;
+    endpoint.set_dismissal(None);
+    speaker.reconciling.set_connected(true).await;
     tracing::info!(%address, "connected to leader");
-    let Speaker { agent: bare, reconciling, directory, streams, hardware, withheld, .. } = speaker;
+    let SessionContext { agent: bare, reconciling, directory, streams, hardware, withheld, .. } =
+        speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
-    let look = |known: &Reach| reach::reach(advertised, &near(), known);
-    let reach = Some(&look as speak::Look<'_>);
-    speaker.gateway.meet_leader();
+    let look = |known: &AdvertisedAddress| reach::reach(advertised, &near(), known);
+    let reach = Some(&look as speak::DetectAddress<'_>);
+    speaker.gateway.begin_session();
     let gateway = Some(&speaker.gateway);
-    let heard = speak::Heard {
+    let heard = speak::MessageContext {
         reconciling,
         directory,
         images,
@@ -258,9 +268,9 @@ async fn session(
     };
     let mut serving = JoinSet::new();
     let ended = tokio::select! {
-        ended = speak::speak(&agent, heard, send, receive) => ended,
+        ended = speak::exchange_messages(&agent, heard, send, receive) => ended,
         lost = serve_streams(&connection.0, streams, &mut serving) => Err(SessionError::Lost(lost)),
-        () = silence(&connection.0) => Err(SessionError::Silent),
+        () = wait_for_silence(&connection.0) => Err(SessionError::Silent),
         leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {
             Err(SessionError::NotLeading { leader: Some(leader), masters: Vec::new() })
         }
@@ -280,7 +290,7 @@ async fn session(
 }
 
 /// Keeps a connection open until all its streams have ended.
-async fn finish(connection: Closing, mut serving: JoinSet<()>) {
+async fn finish(connection: CloseOnDrop, mut serving: JoinSet<()>) {
     tracing::info!(streams = serving.len(), "keeping streams to the previous leader open");
     while serving.join_next().await.is_some() {}
     drop(connection);
@@ -288,13 +298,13 @@ async fn finish(connection: Closing, mut serving: JoinSet<()>) {
 
 /// Resolves when nothing was received for too long. QUIC itself waits longer before it closes a
 /// connection; here another master may be available meanwhile.
-async fn silence(connection: &quinn::Connection) {
+async fn wait_for_silence(connection: &quinn::Connection) {
     let packets = || connection.stats().udp_rx.datagrams;
     let (mut silent, mut last) = (0, packets());
     // Checks are counted, not time: if this node was suspended for a while, it could not receive
     // anything, which does not mean that the leader was silent.
-    while silent < SILENT_LOOKS_MAX {
-        tokio::time::sleep(LOOK_EVERY).await;
+    while silent < SILENT_POLLS_MAX {
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = packets();
         silent = if now == last { silent + 1 } else { 0 };
         last = now;
@@ -302,9 +312,9 @@ async fn silence(connection: &quinn::Connection) {
 }
 
 /// Closes a connection when its session is dropped before its end.
-struct Closing(quinn::Connection);
+struct CloseOnDrop(quinn::Connection);
 
-impl Drop for Closing {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.close(CLOSE_LEAVING.into(), b"leaving");
     }

@@ -9,15 +9,15 @@ mod logs;
 mod os;
 
 use crate::sandboxes::{LogError, LogReader};
-pub use os::{System, runs_from_image, serve_masters};
+pub use os::{InitClient, runs_from_image, serve_masters};
 
 use crate::images::{Images, Naming};
-use crate::reconciler::Roster;
+use crate::reconciler::TaskStates;
 use crate::runtime::Runtime;
 use crate::sandboxes::Sandboxes;
-use crate::usage::Meter;
+use crate::usage::UsageMeter;
 use crate::volumes::{VolumeError, Volumes};
-use bramble_net::{Endpoint, FrameError, Probed, probe, read_frame_within, write_frame};
+use bramble_net::{Endpoint, FrameError, NodeProbeResult, probe, read_frame_within, write_frame};
 use bramble_protocol::message::{StreamReply, StreamRequest};
 use quinn::{RecvStream, SendStream};
 use std::sync::{Arc, OnceLock};
@@ -48,9 +48,9 @@ pub struct Streams {
     pub images: Arc<Images>,
     pub sandboxes: Sandboxes,
     pub volumes: Volumes,
-    pub roster: Arc<Roster>,
-    pub system: System,
-    pub meter: Meter,
+    pub roster: Arc<TaskStates>,
+    pub system: InitClient,
+    pub meter: UsageMeter,
     /// Used to find other nodes; set before streams are served.
     pub endpoint: OnceLock<Arc<Endpoint>>,
 }
@@ -58,7 +58,7 @@ pub struct Streams {
 impl Streams {
     /// Serves one stream to its end.
     pub async fn serve(&self, mut send: SendStream, receive: RecvStream) {
-        let served = self.answer(&mut send, receive).await;
+        let served = self.handle_stream(&mut send, receive).await;
         if let Err(error) = served {
             tracing::debug!(error = &error as &dyn std::error::Error, "stream failed");
         }
@@ -66,20 +66,20 @@ impl Streams {
         let _ = send.finish();
     }
 
-    async fn answer(
+    async fn handle_stream(
         &self,
         send: &mut SendStream,
         mut receive: RecvStream,
     ) -> Result<(), StreamError> {
         let request = read_frame_within(&mut receive, REQUEST_BYTES_MAX).await?;
-        self.perform(request.ok_or(StreamError::NoRequest)?, send, receive).await
+        self.handle_request(request.ok_or(StreamError::NoRequest)?, send, receive).await
     }
 
     /// Performs the request of a stream.
     ///
     /// # Errors
     /// The stream breaks.
-    pub(crate) async fn perform(
+    pub(crate) async fn handle_request(
         &self,
         request: StreamRequest,
         send: &mut SendStream,
@@ -88,7 +88,7 @@ impl Streams {
         match request {
             StreamRequest::Logs { task_id, stderr, follow, tail_lines } => {
                 let name = if stderr { "stderr" } else { "stdout" };
-                let wanted = logs::Wanted { task_id, name, follow, tail_lines };
+                let wanted = logs::LogRequest { task_id, name, follow, tail_lines };
                 let reader_left = send.stopped();
                 let serve = logs::serve(&self.sandboxes, &self.roster, wanted, send);
                 tokio::select! {
@@ -127,7 +127,8 @@ impl Streams {
                         );
                     }
                 };
-                let naming = Naming { name, file: file.as_deref().and_then(Naming::of_file) };
+                let naming =
+                    Naming { name, file: file.as_deref().and_then(Naming::from_file_name) };
                 write_frame(send, &StreamReply::Ready).await?;
                 images::load(&self.images, receive, &naming, send).await
             }
@@ -169,13 +170,13 @@ impl Streams {
                 write_frame(send, &StreamReply::Ready).await?;
                 Ok(write_frame(send, &self.meter.steps(app.as_ref(), span)).await?)
             }
-            StreamRequest::Os(request) => os::tell(&self.system, request, send).await,
+            StreamRequest::Os(request) => os::handle_request(&self.system, request, send).await,
             StreamRequest::StageOs => os::stage(&self.system, receive, send).await,
             StreamRequest::Probe(sighting) => {
                 write_frame(send, &StreamReply::Ready).await?;
                 let seen = match self.endpoint.get() {
                     Some(own) => probe(own, &sighting.node_id, &sighting.addresses).await,
-                    None => Probed::Unknown,
+                    None => NodeProbeResult::Unknown,
                 };
                 Ok(write_frame(send, &seen).await?)
             }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 /// On the host only root has access; a task gets its own volumes by mounts.
-const MODE_CLOSED: u32 = 0o700;
+const MODE_PRIVATE: u32 = 0o700;
 /// The task's user must be able to open its volume.
 const MODE_VOLUME: u32 = 0o755;
 
@@ -68,8 +68,8 @@ impl Volumes {
     pub fn open(data_dir: &Path) -> Result<Self, VolumeError> {
         let directory = data_dir.join("volumes");
         let markers = data_dir.join("agent/volumes");
-        create(&directory, MODE_CLOSED)?;
-        create(&markers, MODE_CLOSED)?;
+        create(&directory, MODE_PRIVATE)?;
+        create(&markers, MODE_PRIVATE)?;
         let volumes = Self { directory, markers };
         // Volumes of earlier releases have no markers.
         for id in ids_in(&volumes.directory).iter().filter(|id| file_name(id).is_ok()) {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_keeps_its_data_until_it_is_named() {
+    fn a_volume_keeps_its_data_until_it_is_removed() {
         let data = tempfile::tempdir().unwrap();
         let volumes = Volumes::open(data.path()).unwrap();
         let (one, two) = (id("db#data#1"), id("db#data#2"));

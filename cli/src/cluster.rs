@@ -2,7 +2,7 @@
 
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
-use bramble_net::FoundingFile;
+use bramble_net::BootstrapFile;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::fs::{File, OpenOptions};
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const PRIVATE_MODE: u32 = 0o600;
 
 #[derive(Subcommand, Debug)]
-pub enum ClusterVerb {
+pub enum ClusterCommand {
     /// Generate a bootstrap file and a join token
     ///
     /// Writes NAME.founding and NAME.token. Start exactly one node with `bramble up --founding
@@ -33,9 +33,9 @@ pub struct NewArgs {
     out: PathBuf,
 }
 
-pub fn run(verb: ClusterVerb, as_json: bool) -> Result<u8> {
-    let ClusterVerb::New(NewArgs { name, out }) = verb;
-    let made = FoundingFile::mint(&name)?;
+pub fn run(verb: ClusterCommand, as_json: bool) -> Result<u8> {
+    let ClusterCommand::New(NewArgs { name, out }) = verb;
+    let made = BootstrapFile::generate(&name)?;
     std::fs::create_dir_all(&out).with_context(|| format!("failed to create {}", out.display()))?;
     let (founding, token) =
         (out.join(format!("{name}.founding")), out.join(format!("{name}.token")));
@@ -96,11 +96,11 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     fn new(name: &str, out: &Path) -> Result<u8> {
-        run(ClusterVerb::New(NewArgs { name: name.into(), out: out.into() }), true)
+        run(ClusterCommand::New(NewArgs { name: name.into(), out: out.into() }), true)
     }
 
     #[test]
-    fn two_private_files_that_belong_together_and_are_never_replaced() {
+    fn writes_matching_private_files_and_never_overwrites() {
         let directory = tempfile::tempdir().expect("a directory");
         let out = directory.path().join("made/here");
         new("home", &out).expect("makes");
@@ -108,7 +108,7 @@ mod tests {
         for path in [&founding, &token] {
             assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o600);
         }
-        let read = FoundingFile::read(&founding).expect("reads");
+        let read = BootstrapFile::read(&founding).expect("reads");
         let text = std::fs::read_to_string(&token).expect("reads");
         assert_eq!(text.trim(), read.token.to_string());
         for (kept, other) in [(&founding, &token), (&token, &founding)] {

@@ -2,9 +2,9 @@
 //! defaults.
 
 use anyhow::{Context, Result, anyhow, bail};
-use bramble_agent::NamesFor;
+use bramble_agent::DnsAccess;
 use bramble_agent::inventory::{ResourceOverrides, parse_attributes, parse_resources};
-use bramble_core::services::OpenTo;
+use bramble_core::services::PortExposure;
 use bramble_core::text;
 use bramble_master::acme::AcmeServer;
 use bramble_net::{JoinToken, certificate_of};
@@ -168,7 +168,7 @@ const KEYS: [(&str, &str); 32] = [
     ("sysfs", "/sys"),
 ];
 /// Settings that locate a node's files and cgroups.
-const OF_PLACE: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
+const LOCATION_KEYS: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
 /// Origin of values that nobody has set.
 const DEFAULT_ORIGIN: &str = "default";
 /// Settings whose values are never shown.
@@ -206,8 +206,8 @@ pub struct NodeConfig {
     pub docker_config: Option<PathBuf>,
     pub allow_origins: Vec<String>,
     pub artifact_store: bool,
-    pub dns: NamesFor,
-    pub service_ports: OpenTo,
+    pub dns: DnsAccess,
+    pub service_ports: PortExposure,
     pub acme: Option<AcmeServer>,
     pub webhook: Option<String>,
     pub cgroup_parent: String,
@@ -222,9 +222,10 @@ pub struct NodeConfig {
 
 /// Hides runtime-only settings from the help of commands that do not run a node. They are still
 /// accepted, so the same flags work with every command.
-pub fn hide_running(arg: Arg) -> Arg {
+pub fn hide_runtime_flags(arg: Arg) -> Arg {
     let key = arg.get_id().as_str().replace('_', "-");
-    let runs = KEYS.iter().any(|(known, _)| *known == key) && !OF_PLACE.contains(&key.as_str());
+    let runs =
+        KEYS.iter().any(|(known, _)| *known == key) && !LOCATION_KEYS.contains(&key.as_str());
     arg.hide(runs || key == "no-rebalance")
 }
 
@@ -296,7 +297,7 @@ impl Settings {
             } else if let Some(value) = variable(&name) {
                 (value, name)
             } else if let Some(value) = file.get(key) {
-                (plain(value, path, key)?, path.to_string())
+                (toml_to_string(value, path, key)?, path.to_string())
             } else {
                 (default.to_string(), DEFAULT_ORIGIN.to_string())
             };
@@ -377,10 +378,10 @@ impl Settings {
             acme: self.acme()?,
             webhook: self.webhook()?,
             cgroup_parent,
-            agent_timeout: self.read("agent-timeout", parse_wait)?,
+            agent_timeout: self.read("agent-timeout", parse_timeout)?,
             rebalance: self.parsed("rebalance", "true or false")?,
-            voter_grace: self.read("voter-grace", parse_wait)?,
-            update_grace: self.read("update-grace", parse_wait)?,
+            voter_grace: self.read("voter-grace", parse_timeout)?,
+            update_grace: self.read("update-grace", parse_timeout)?,
             sysfs: PathBuf::from(self.get("sysfs")),
             settings: self.json(),
             data_dir,
@@ -476,7 +477,7 @@ impl Settings {
     }
 
     /// Returns the value for display, with secrets hidden.
-    fn shown<'a>(key: &str, value: &'a str) -> &'a str {
+    fn redacted<'a>(key: &str, value: &'a str) -> &'a str {
         if HIDDEN.contains(&key) && !value.is_empty() { "(hidden)" } else { value }
     }
 
@@ -486,7 +487,9 @@ impl Settings {
             |value: &str, origin: &str| serde_json::json!({"value": value, "origin": origin});
         self.values
             .iter()
-            .map(|(key, (value, origin))| (key.to_string(), entry(Self::shown(key, value), origin)))
+            .map(|(key, (value, origin))| {
+                (key.to_string(), entry(Self::redacted(key, value), origin))
+            })
             .collect::<serde_json::Map<_, _>>()
             .into()
     }
@@ -495,7 +498,7 @@ impl Settings {
     pub fn render(&self) -> String {
         let mut table = crate::table::Table::new(&["KEY", "VALUE", "ORIGIN"]);
         for (key, (value, origin)) in &self.values {
-            let value = format!("{:?}", Self::shown(key, value));
+            let value = format!("{:?}", Self::redacted(key, value));
             table.row(vec![(*key).into(), value, origin.clone()]);
         }
         table.render()
@@ -524,7 +527,7 @@ fn parse_host(text: &str) -> Result<Option<String>, &'static str> {
 
 /// Parses a timeout such as `90s` or `5m`. Less than a second would evict nodes that pause briefly,
 /// and no returning node needs more than a week.
-fn parse_wait(text: &str) -> Result<Duration, &'static str> {
+fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     const FORM: &str = "expected whole seconds or minutes from 1s to 10080m (one week), for example 90s or \
          5m";
     const RANGE: RangeInclusive<u64> = 1..=7 * 24 * 60 * 60;
@@ -563,7 +566,7 @@ fn read_file(given: Option<&Path>) -> Result<(toml::Table, String)> {
     }
 }
 
-fn plain(value: &toml::Value, path: &str, key: &str) -> Result<String> {
+fn toml_to_string(value: &toml::Value, path: &str, key: &str) -> Result<String> {
     Ok(match value {
         toml::Value::String(text) => text.clone(),
         toml::Value::Boolean(on) => on.to_string(),

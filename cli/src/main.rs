@@ -23,7 +23,7 @@ use output::{note, print, print_json};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use verbs::{Common, Verb};
+use verbs::{ClientCommand, GlobalArgs};
 
 /// `cross/build.sh` passes the version with its commit.
 const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
@@ -41,7 +41,7 @@ const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
 )]
 struct Cli {
     #[command(flatten)]
-    common: Common,
+    common: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -59,14 +59,14 @@ enum Command {
     Agent(NodeArgs),
     /// Prepare a cluster before starting its nodes
     #[command(subcommand)]
-    Cluster(cluster::ClusterVerb),
+    Cluster(cluster::ClusterCommand),
     /// Stop this node and its apps
-    #[command(mut_args(config::hide_running))]
+    #[command(mut_args(config::hide_runtime_flags))]
     Down(NodeArgs),
     /// Reset this node's identity, e.g. after cloning its disk
     ///
     /// Images and volumes are preserved.
-    #[command(mut_args(config::hide_running))]
+    #[command(mut_args(config::hide_runtime_flags))]
     ResetIdentity(node::ResetArgs),
     /// Restore the cluster from a backup
     ///
@@ -79,20 +79,20 @@ enum Command {
     /// Agents reconnect automatically, unless a master was removed after the backup was taken,
     /// which rotates the CA. In that case, run `bramble reset-identity` on each agent and rejoin it
     /// with the token.
-    #[command(mut_args(config::hide_running))]
+    #[command(mut_args(config::hide_runtime_flags))]
     Restore(RestoreArgs),
     /// Make this the only master after permanent loss of quorum
     ///
     /// Changes that only the lost masters had stored are lost. Those masters must be wiped before
     /// they rejoin. If this node is running, it is stopped first; its apps keep running.
-    #[command(mut_args(config::hide_running))]
+    #[command(mut_args(config::hide_runtime_flags))]
     Recover(RecoverArgs),
     /// Stop this node and remove its containers and data
     ///
     /// Removes containers, cgroups, the bridge and its nftables table, the run and data directories
     /// (log, keys, images, volumes), and the unit in /etc/systemd/system. The binary is not
     /// removed.
-    #[command(mut_args(config::hide_running))]
+    #[command(mut_args(config::hide_runtime_flags))]
     Uninstall(UninstallArgs),
     /// Check the kernel for required features
     ///
@@ -115,7 +115,7 @@ enum Command {
     #[command(hide = true)]
     Manual { directory: PathBuf },
     #[command(flatten)]
-    Client(Verb),
+    Client(ClientCommand),
 }
 
 #[derive(Args, Debug)]
@@ -220,7 +220,7 @@ fn run(cli: Cli) -> Result<u8> {
         }
         Command::Uninstall(args) => {
             let Some(config) = node_config(&args.node, &common)? else { return Ok(0) };
-            let asked = node::Uninstall { yes: args.yes, keep_data: args.keep_data };
+            let asked = node::UninstallOptions { yes: args.yes, keep_data: args.keep_data };
             client(node::uninstall(config, asked, common.json))
         }
         Command::CheckKernel => client(node::check_kernel(common.json)),
@@ -242,13 +242,13 @@ fn run(cli: Cli) -> Result<u8> {
     }
 }
 
-fn serve(args: &NodeArgs, common: &Common, role: NodeRole) -> Result<u8> {
+fn serve(args: &NodeArgs, common: &GlobalArgs, role: NodeRole) -> Result<u8> {
     let Some(config) = node_config(args, common)? else { return Ok(0) };
     node::serve(|levels| node::run(config, role, levels))
 }
 
 /// Resolve the node's settings; `None` if the user only wants them printed.
-fn node_config(args: &NodeArgs, common: &Common) -> Result<Option<config::NodeConfig>> {
+fn node_config(args: &NodeArgs, common: &GlobalArgs) -> Result<Option<config::NodeConfig>> {
     let settings = config::Settings::resolve(args, common.run_dir.as_deref())?;
     if args.print_config {
         if common.json {

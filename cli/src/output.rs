@@ -61,7 +61,7 @@ pub fn print_json(value: &Value) -> Result<()> {
 }
 
 /// Print `text` if possible: a node must continue when the disk of its log is full.
-pub fn tell(text: &str) {
+pub fn print_best_effort(text: &str) {
     let _untold = print(text);
 }
 

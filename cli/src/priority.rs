@@ -4,24 +4,24 @@
 use nix::unistd::{getpid, getsid};
 use rustix::process::{getpriority_process, setpriority_process};
 
-const USUAL: i32 = 0;
-const OF_A_NODE: i32 = -5;
+const DEFAULT_NICE: i32 = 0;
+const NODE_NICE: i32 = -5;
 /// With autogroup scheduling, nice values only apply within a session. A node that runs as a
 /// service has its own session, and so does each executor.
-const OF_THE_SESSION: &str = "/proc/self/autogroup";
+const AUTOGROUP_FILE: &str = "/proc/self/autogroup";
 
 /// Raises the priority. Call this before starting threads, so that they inherit it. A nice value
 /// set by the user is left unchanged, and a permission error is ignored.
 pub(crate) fn raise() {
-    change(USUAL, OF_A_NODE);
+    change(DEFAULT_NICE, NODE_NICE);
     if getsid(None) == Ok(getpid()) {
-        let _absent_or_not_allowed = std::fs::write(OF_THE_SESSION, OF_A_NODE.to_string());
+        let _absent_or_not_allowed = std::fs::write(AUTOGROUP_FILE, NODE_NICE.to_string());
     }
 }
 
 /// Restores the default priority for tasks.
 pub(crate) fn lower() {
-    change(OF_A_NODE, USUAL);
+    change(NODE_NICE, DEFAULT_NICE);
 }
 
 fn change(from: i32, to: i32) {

@@ -4,12 +4,12 @@ use anyhow::{Context, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Catches SIGINT and SIGTERM so that the process can shut down gracefully.
-pub struct EndSignals {
+pub struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-impl EndSignals {
+impl ShutdownSignals {
     pub fn listen() -> Result<Self> {
         let interrupt =
             signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;

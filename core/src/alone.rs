@@ -7,16 +7,17 @@
 use crate::labels::duration_ms;
 use crate::machine::after_failure;
 use crate::model::{
-    AfterEnd, AlonePolicy, App, BackoffStrategy, LABEL_ON_PARTITION, LaunchDelay, TaskState, Time,
+    App, BackoffStrategy, DisconnectPolicy, ExitPolicy, LABEL_ON_PARTITION, LaunchDelay, TaskState,
+    Time,
 };
 
 /// How long a disconnected agent leaves an exited task to the masters. In that time a new leader
 /// may take over, and would also replace the task.
-pub const ALONE_AFTER_MS: u64 = 3_000;
+pub const DISCONNECTED_GRACE_MS: u64 = 3_000;
 
 /// The agent's view of an exited task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct ExitedTask {
     /// The assignment says that the task should run.
     pub wanted: bool,
     /// A master has committed the exit, so the cluster decides what follows.
@@ -38,20 +39,22 @@ pub struct Ended {
 /// A leased task is not restarted, even while the lease lasts: a master may have recorded its exit
 /// without the agent's knowledge, and a replacement may already be running. An irreplaceable task
 /// can run nowhere else, so it is restarted for as long as it is assigned.
-pub fn restart_at(policy: &AlonePolicy, ended: &Ended, without_ms: u64) -> Option<u64> {
+pub fn restart_at(policy: &DisconnectPolicy, ended: &ExitedTask, without_ms: u64) -> Option<u64> {
     let over = match policy.after_end {
-        AfterEnd::Again => false,
-        AfterEnd::Retry { times } => ended.state == TaskState::Finished || ended.restarts >= times,
+        ExitPolicy::Again => false,
+        ExitPolicy::Retry { times } => {
+            ended.state == TaskState::Finished || ended.restarts >= times
+        }
     };
     let cluster_decides = (ended.acknowledged || ended.went_down) && !policy.irreplaceable;
     let no = !ended.wanted || cluster_decides || ended.cut_off || policy.leased || over;
-    let at = without_ms.saturating_add(ALONE_AFTER_MS).max(ended.not_before_ms);
+    let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(ended.not_before_ms);
     let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
     (!no && !stopped_before).then_some(at)
 }
 
 /// Returns when an agent disconnected since `without_ms` must stop a task; `None` means never.
-pub fn stop_at(policy: &AlonePolicy, without_ms: u64) -> Option<u64> {
+pub fn stop_at(policy: &DisconnectPolicy, without_ms: u64) -> Option<u64> {
     policy.stop_after_ms.map(|after| without_ms.saturating_add(after))
 }
 
@@ -94,7 +97,7 @@ mod tests {
     use crate::model::AppId;
     use proptest::prelude::*;
 
-    const ENDED: Ended = Ended {
+    const ENDED: ExitedTask = ExitedTask {
         wanted: true,
         acknowledged: false,
         went_down: false,
@@ -104,44 +107,49 @@ mod tests {
         not_before_ms: 0,
     };
 
-    fn policy(leased: bool, stop_after_ms: Option<u64>) -> AlonePolicy {
-        AlonePolicy { leased, stop_after_ms, ..AlonePolicy::default() }
+    fn policy(leased: bool, stop_after_ms: Option<u64>) -> DisconnectPolicy {
+        DisconnectPolicy { leased, stop_after_ms, ..DisconnectPolicy::default() }
     }
 
-    fn job(times: u32) -> AlonePolicy {
-        AlonePolicy { after_end: AfterEnd::Retry { times }, ..AlonePolicy::default() }
+    fn job(times: u32) -> DisconnectPolicy {
+        DisconnectPolicy { after_end: ExitPolicy::Retry { times }, ..DisconnectPolicy::default() }
     }
 
     #[test]
     fn a_task_is_restarted_only_where_nobody_else_can_decide() {
         let plain = policy(false, None);
-        let stateful = AlonePolicy { irreplaceable: true, ..plain };
-        let shut_down = Ended { went_down: true, acknowledged: true, ..ENDED };
+        let stateful = DisconnectPolicy { irreplaceable: true, ..plain };
+        let shut_down = ExitedTask { went_down: true, acknowledged: true, ..ENDED };
         let cases = [
             ("ended", plain, ENDED, Some(13_000)),
-            ("waits after failures", plain, Ended { not_before_ms: 50_000, ..ENDED }, {
+            ("waits after failures", plain, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
                 Some(50_000)
             }),
-            ("a delay within the grace", plain, Ended { not_before_ms: 11_000, ..ENDED }, {
+            ("a delay within the grace", plain, ExitedTask { not_before_ms: 11_000, ..ENDED }, {
                 Some(13_000)
             }),
-            ("unwanted", plain, Ended { wanted: false, ..ENDED }, None),
-            ("the cluster knows", plain, Ended { acknowledged: true, ..ENDED }, None),
-            ("bramble down", plain, Ended { went_down: true, ..ENDED }, None),
+            ("unwanted", plain, ExitedTask { wanted: false, ..ENDED }, None),
+            ("the cluster knows", plain, ExitedTask { acknowledged: true, ..ENDED }, None),
+            ("bramble down", plain, ExitedTask { went_down: true, ..ENDED }, None),
             ("a database after a shutdown", stateful, shut_down, Some(13_000)),
-            ("a database that was cut off", stateful, Ended { cut_off: true, ..ENDED }, None),
-            ("a removed database", stateful, Ended { wanted: false, ..ENDED }, None),
+            ("a database that was cut off", stateful, ExitedTask { cut_off: true, ..ENDED }, None),
+            ("a removed database", stateful, ExitedTask { wanted: false, ..ENDED }, None),
             ("leased", policy(true, None), ENDED, None),
             ("a run of a job", job(0), ENDED, None),
             ("a run that may be tried again", job(1), ENDED, Some(13_000)),
-            ("a run that was", job(1), Ended { restarts: 1, ..ENDED }, None),
-            ("a run that succeeded", job(1), Ended { state: TaskState::Finished, ..ENDED }, None),
+            ("a run that was", job(1), ExitedTask { restarts: 1, ..ENDED }, None),
+            (
+                "a run that succeeded",
+                job(1),
+                ExitedTask { state: TaskState::Finished, ..ENDED },
+                None,
+            ),
             ("would be stopped at once", policy(false, Some(3_000)), ENDED, None),
             ("runs until it is stopped", policy(false, Some(3_001)), ENDED, Some(13_000)),
             (
                 "would wait until it is stopped",
                 policy(false, Some(60_000)),
-                Ended { not_before_ms: 70_000, ..ENDED },
+                ExitedTask { not_before_ms: 70_000, ..ENDED },
                 None,
             ),
         ];
@@ -151,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_delay_as_the_masters_would_have_it() {
+    fn exits_back_off_as_on_the_masters() {
         let strategy = BackoffStrategy { initial_ms: 1000, factor_ppm: 2_000_000, max_ms: 3000 };
         let mut delay = LaunchDelay::default();
         let ends = [
@@ -189,17 +197,17 @@ mod tests {
         /// A task is never restarted before the grace period and its backoff have passed, only to
         /// be stopped immediately, or when the decision is not this agent's.
         #[test]
-        fn restarts_are_late_enough_and_last(
+        fn restarts_respect_grace_backoff_and_stop_time(
             wanted: bool, acknowledged: bool, went_down: bool, leased: bool,
             not_before_ms in 0u64..1_000_000,
             stop_after_ms in proptest::option::of(0u64..1_000_000),
             without_ms in 0u64..1_000_000,
         ) {
-            let ended = Ended { wanted, acknowledged, went_down, not_before_ms, ..ENDED };
+            let ended = ExitedTask { wanted, acknowledged, went_down, not_before_ms, ..ENDED };
             let policy = policy(leased, stop_after_ms);
             if let Some(at) = restart_at(&policy, &ended, without_ms) {
                 prop_assert!(wanted && !acknowledged && !went_down && !leased);
-                prop_assert!(at >= without_ms + ALONE_AFTER_MS && at >= not_before_ms);
+                prop_assert!(at >= without_ms + DISCONNECTED_GRACE_MS && at >= not_before_ms);
                 prop_assert!(stop_at(&policy, without_ms).is_none_or(|stop| at < stop));
             }
         }

@@ -1,23 +1,24 @@
 //! Alerts: the affected node, app or job, the problem, and the remedy.
 
 use crate::model::{
-    AgentId, AppId, AppRecord, Instance, JobName, JobRecord, State, Time, Trigger, Trouble, Vitals,
+    AgentId, AppId, AppRecord, Instance, JobName, JobRecord, Occurrence, State, Time, Trigger,
+    Vitals,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an instance may stay unscheduled before it raises an alert.
-const WAITS_TOO_LONG_MS: u64 = 10_000;
+const PENDING_ALERT_MS: u64 = 10_000;
 
 /// The same for job runs. It is longer because hundreds may be due at once and queue up.
-const RUN_WAITS_TOO_LONG_MS: u64 = 60_000;
+const RUN_PENDING_ALERT_MS: u64 = 60_000;
 
 /// The window in which repeated failures count.
-const FAILED_LATELY_MS: u64 = 5 * 60_000;
+const FAILURE_WINDOW_MS: u64 = 5 * 60_000;
 
 /// The problem that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Concern {
-    MachineAway,
+pub enum AlertKind {
+    NodeUnreachable,
     Undervoltage,
     Throttled,
     DiskFull,
@@ -34,7 +35,7 @@ pub enum Concern {
         for_secret: bool,
     },
     /// A canary or blue/green deployment awaits promotion.
-    WaitsForYou,
+    AwaitingPromotion,
     /// The last run failed after all retries, or its outcome is unknown.
     JobFailed,
     /// A run cannot be scheduled.
@@ -43,32 +44,32 @@ pub enum Concern {
 
 /// The subject of an alert.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
-    Machine { id: AgentId, name: String },
+pub enum AlertSubject {
+    Node { id: AgentId, name: String },
     App(AppId),
     Job(JobName),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Attention {
-    pub subject: Subject,
-    pub concern: Concern,
+pub struct Alert {
+    pub subject: AlertSubject,
+    pub concern: AlertKind,
     /// Human-readable details.
     pub detail: String,
 }
 
-impl Subject {
+impl AlertSubject {
     /// Returns the display name.
     pub fn name(&self) -> &str {
         match self {
-            Subject::Machine { name, .. } => name,
-            Subject::App(id) => id.as_str(),
-            Subject::Job(name) => name.as_str(),
+            AlertSubject::Node { name, .. } => name,
+            AlertSubject::App(id) => id.as_str(),
+            AlertSubject::Job(name) => name.as_str(),
         }
     }
 }
 
-impl Concern {
+impl AlertKind {
     /// Every value of [`Self::kind`], for metrics.
     pub const KINDS: [&'static str; 11] = [
         "machine-away",
@@ -87,47 +88,47 @@ impl Concern {
     /// Returns the machine-readable name.
     pub fn kind(self) -> &'static str {
         match self {
-            Concern::MachineAway => "machine-away",
-            Concern::Undervoltage => "undervoltage",
-            Concern::Throttled => "throttled",
-            Concern::DiskFull => "disk-full",
-            Concern::HostNetwork => "host-network",
-            Concern::Storage => "storage",
-            Concern::AppFails { .. } => "app-fails",
-            Concern::AppWaits { .. } => "app-waits",
-            Concern::WaitsForYou => "waits-for-you",
-            Concern::JobFailed => "job-failed",
-            Concern::JobWaits => "job-waits",
+            AlertKind::NodeUnreachable => "machine-away",
+            AlertKind::Undervoltage => "undervoltage",
+            AlertKind::Throttled => "throttled",
+            AlertKind::DiskFull => "disk-full",
+            AlertKind::HostNetwork => "host-network",
+            AlertKind::Storage => "storage",
+            AlertKind::AppFails { .. } => "app-fails",
+            AlertKind::AppWaits { .. } => "app-waits",
+            AlertKind::AwaitingPromotion => "waits-for-you",
+            AlertKind::JobFailed => "job-failed",
+            AlertKind::JobWaits => "job-waits",
         }
     }
 }
 
-impl Attention {
-    fn new(subject: Subject, concern: Concern) -> Self {
+impl Alert {
+    fn new(subject: AlertSubject, concern: AlertKind) -> Self {
         Self { subject, concern, detail: String::new() }
     }
 
     /// Describes the problem.
     pub fn describe(&self) -> String {
         match self.concern {
-            Concern::MachineAway => "node is unreachable".into(),
-            Concern::Undervoltage => "undervoltage detected".into(),
-            Concern::Throttled => "throttled by heat or undervoltage".into(),
-            Concern::DiskFull => "disk is almost full".into(),
-            Concern::HostNetwork => "container networking is degraded".into(),
-            Concern::Storage => "data on disk is missing or damaged".into(),
-            Concern::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
-            Concern::AppFails { machines } => format!("tasks are failing on {machines} nodes"),
-            Concern::AppWaits { for_secret: false } => {
+            AlertKind::NodeUnreachable => "node is unreachable".into(),
+            AlertKind::Undervoltage => "undervoltage detected".into(),
+            AlertKind::Throttled => "throttled by heat or undervoltage".into(),
+            AlertKind::DiskFull => "disk is almost full".into(),
+            AlertKind::HostNetwork => "container networking is degraded".into(),
+            AlertKind::Storage => "data on disk is missing or damaged".into(),
+            AlertKind::AppFails { machines: 0 | 1 } => "tasks are failing".into(),
+            AlertKind::AppFails { machines } => format!("tasks are failing on {machines} nodes"),
+            AlertKind::AppWaits { for_secret: false } => {
                 "waiting for a node with enough capacity".into()
             }
-            Concern::AppWaits { for_secret: true } => "waiting for a missing secret".into(),
-            Concern::WaitsForYou => "new version is awaiting promotion".into(),
-            Concern::JobFailed if self.detail.is_empty() => {
+            AlertKind::AppWaits { for_secret: true } => "waiting for a missing secret".into(),
+            AlertKind::AwaitingPromotion => "new version is awaiting promotion".into(),
+            AlertKind::JobFailed if self.detail.is_empty() => {
                 "the last run of this job failed".into()
             }
-            Concern::JobFailed => format!("the last run of this job failed: {}", self.detail),
-            Concern::JobWaits => "job run is waiting for a node with enough capacity".into(),
+            AlertKind::JobFailed => format!("the last run of this job failed: {}", self.detail),
+            AlertKind::JobWaits => "job run is waiting for a node with enough capacity".into(),
         }
     }
 
@@ -135,59 +136,61 @@ impl Attention {
     pub fn remedy(&self) -> String {
         let name = self.subject.name().trim_start_matches('/');
         match self.concern {
-            Concern::MachineAway => {
+            AlertKind::NodeUnreachable => {
                 format!(
                     "check its power and network; to remove it permanently: bramble rm-node \
                      {name}"
                 )
             }
-            Concern::Undervoltage => "use a stronger power supply and a short cable".into(),
-            Concern::Throttled => "improve cooling, or use a stronger power supply".into(),
-            Concern::DiskFull => "bramble images prune; bramble volume ls".into(),
-            Concern::HostNetwork | Concern::Storage => "bramble doctor".into(),
-            Concern::AppFails { .. } | Concern::AppWaits { .. } | Concern::JobWaits => {
+            AlertKind::Undervoltage => "use a stronger power supply and a short cable".into(),
+            AlertKind::Throttled => "improve cooling, or use a stronger power supply".into(),
+            AlertKind::DiskFull => "bramble images prune; bramble volume ls".into(),
+            AlertKind::HostNetwork | AlertKind::Storage => "bramble doctor".into(),
+            AlertKind::AppFails { .. } | AlertKind::AppWaits { .. } | AlertKind::JobWaits => {
                 format!("bramble why {name}")
             }
-            Concern::WaitsForYou => format!("bramble promote {name}, or bramble withdraw {name}"),
-            Concern::JobFailed => format!("bramble job logs {name}"),
+            AlertKind::AwaitingPromotion => {
+                format!("bramble promote {name}, or bramble withdraw {name}")
+            }
+            AlertKind::JobFailed => format!("bramble job logs {name}"),
         }
     }
 }
 
 /// Returns all current alerts. `vitals` covers the nodes that have reported them.
-pub fn attention(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Time) -> Vec<Attention> {
+pub fn active_alerts(state: &State, vitals: &BTreeMap<AgentId, Vitals>, now: Time) -> Vec<Alert> {
     let machines = state.agents.values().flat_map(|agent| {
-        let subject = Subject::Machine { id: agent.id.clone(), name: agent.name.clone() };
+        let subject = AlertSubject::Node { id: agent.id.clone(), name: agent.name.clone() };
         let concerns = match agent.reachable {
-            true => vitals.get(&agent.id).map(of_machine).unwrap_or_default(),
-            false => vec![Concern::MachineAway],
+            true => vitals.get(&agent.id).map(node_alerts).unwrap_or_default(),
+            false => vec![AlertKind::NodeUnreachable],
         };
-        concerns.into_iter().map(move |concern| Attention::new(subject.clone(), concern))
+        concerns.into_iter().map(move |concern| Alert::new(subject.clone(), concern))
     });
     let apps = state.apps.values().filter_map(|record| {
-        let concern = of_app(state, record, now)?;
-        Some(Attention::new(Subject::App(record.app.id.clone()), concern))
+        let concern = app_alert(state, record, now)?;
+        Some(Alert::new(AlertSubject::App(record.app.id.clone()), concern))
     });
     let failed = state.jobs.values().filter(|record| has_failed(record));
     let jobs = failed.map(|record| {
-        let subject = Subject::Job(record.job.name.clone());
+        let subject = AlertSubject::Job(record.job.name.clone());
         let detail = record.runs.back().map(|run| run.message.clone()).unwrap_or_default();
-        Attention { subject, concern: Concern::JobFailed, detail }
+        Alert { subject, concern: AlertKind::JobFailed, detail }
     });
     let waiting: BTreeSet<&JobName> =
-        state.instances.values().filter_map(|one| waits_too_long(state, one, now)).collect();
-    let waits = |name: &JobName| Attention::new(Subject::Job(name.clone()), Concern::JobWaits);
+        state.instances.values().filter_map(|one| job_pending_too_long(state, one, now)).collect();
+    let waits = |name: &JobName| Alert::new(AlertSubject::Job(name.clone()), AlertKind::JobWaits);
     let waiting = waiting.into_iter().map(waits);
     machines.chain(apps).chain(jobs).chain(waiting).collect()
 }
 
 /// Returns the job of a run that has been unschedulable for too long. One-off runs are excluded,
 /// because the user who started one is informed directly.
-fn waits_too_long<'a>(state: &'a State, one: &Instance, now: Time) -> Option<&'a JobName> {
+fn job_pending_too_long<'a>(state: &'a State, one: &Instance, now: Time) -> Option<&'a JobName> {
     let run = one.owner.run().filter(|run| one.is_waiting() && run.delay.until <= now)?;
     let record = state.jobs.get(&run.job).filter(|of| of.job.trigger != Trigger::Single)?;
     let since = one.since.max(run.delay.until);
-    let long = now.since_ms(since) > RUN_WAITS_TOO_LONG_MS && !state.waits_for_run(one);
+    let long = now.since_ms(since) > RUN_PENDING_ALERT_MS && !state.waits_for_run(one);
     long.then_some(&record.job.name)
 }
 
@@ -199,35 +202,36 @@ fn has_failed(record: &JobRecord) -> bool {
     counts && record.counts.last_succeeded() == Some(false)
 }
 
-fn of_machine(vitals: &Vitals) -> Vec<Concern> {
+fn node_alerts(vitals: &Vitals) -> Vec<AlertKind> {
     let power = match (vitals.undervoltage, vitals.throttled) {
-        (Some(Trouble::Now), _) => Some(Concern::Undervoltage),
-        (_, Some(Trouble::Now)) => Some(Concern::Throttled),
+        (Some(Occurrence::Now), _) => Some(AlertKind::Undervoltage),
+        (_, Some(Occurrence::Now)) => Some(AlertKind::Throttled),
         _ => None,
     };
-    let disk = vitals.disk_left_mib.map(|_| Concern::DiskFull);
+    let disk = vitals.disk_left_mib.map(|_| AlertKind::DiskFull);
     let network = vitals.alerts.iter().any(|alert| alert.breaks_networking());
     let storage = vitals.alerts.iter().any(|alert| alert.concerns_storage());
-    let alerts = [network.then_some(Concern::HostNetwork), storage.then_some(Concern::Storage)];
+    let alerts = [network.then_some(AlertKind::HostNetwork), storage.then_some(AlertKind::Storage)];
     power.into_iter().chain(disk).chain(alerts.into_iter().flatten()).collect()
 }
 
 /// Returns the app's alert, if any.
-pub fn of_app(state: &State, record: &AppRecord, now: Time) -> Option<Concern> {
+pub fn app_alert(state: &State, record: &AppRecord, now: Time) -> Option<AlertKind> {
     let id = &record.app.id;
     // Between two failures a task may run for a moment.
     let again = record.failures.values().map(|failures| failures.count).sum::<u32>() > 1
-        && record.failures.values().any(|one| now.since_ms(one.last) < FAILED_LATELY_MS);
+        && record.failures.values().any(|one| now.since_ms(one.last) < FAILURE_WINDOW_MS);
     if again || (record.delay.until > now && record.last_failure.is_some()) {
-        return Some(Concern::AppFails { machines: record.failures.len() });
+        return Some(AlertKind::AppFails { machines: record.failures.len() });
     }
-    if state.held(id).is_some() {
-        return Some(Concern::WaitsForYou);
+    if state.staged_rollout(id).is_some() {
+        return Some(AlertKind::AwaitingPromotion);
     }
     let waits = state
         .instances_of(id)
-        .any(|one| one.is_waiting() && now.since_ms(one.since) > WAITS_TOO_LONG_MS);
-    waits.then(|| Concern::AppWaits { for_secret: !state.missing_secrets(&record.app).is_empty() })
+        .any(|one| one.is_waiting() && now.since_ms(one.since) > PENDING_ALERT_MS);
+    waits
+        .then(|| AlertKind::AppWaits { for_secret: !state.missing_secrets(&record.app).is_empty() })
 }
 
 #[cfg(test)]
@@ -236,7 +240,7 @@ mod tests {
     use crate::model::{Agent, App, Instance, InstanceId, Resources};
 
     #[test]
-    fn each_concern_names_whom_it_is_about_and_what_to_do() {
+    fn each_alert_has_a_subject_and_a_remedy() {
         let mut state = State::default();
         for name in ["pi-1", "pi-2", "pi-3"] {
             let agent = Agent {
@@ -255,16 +259,16 @@ mod tests {
         let instance = Instance::waiting(InstanceId::compose(&id, "1"), id, Time(5), Time(5));
         state.instances.insert(instance.id.clone(), instance);
         let weak = Vitals {
-            undervoltage: Some(Trouble::Now),
-            throttled: Some(Trouble::Now),
+            undervoltage: Some(Occurrence::Now),
+            throttled: Some(Occurrence::Now),
             disk_left_mib: Some(100),
             ..Vitals::default()
         };
         let vitals = [(AgentId::new("pi-2"), weak)].into();
         let told = |now: u64| {
-            let all = attention(&state, &vitals, Time(now));
-            let line = |one: &Attention| {
-                assert!(Concern::KINDS.contains(&one.concern.kind()));
+            let all = active_alerts(&state, &vitals, Time(now));
+            let line = |one: &Alert| {
+                assert!(AlertKind::KINDS.contains(&one.concern.kind()));
                 assert!(!one.remedy().is_empty() && !one.describe().is_empty());
                 format!("{} {}", one.subject.name(), one.concern.kind())
             };

@@ -13,9 +13,9 @@ pub const VOTERS_MAX: u32 = 5;
 
 /// A master's present role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum RaftRole {
     /// Not known to Raft yet.
-    Outside,
+    NonMember,
     Learner,
     Voter,
 }
@@ -33,9 +33,9 @@ pub enum Liveness {
 
 /// A master as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct MasterStatus {
     pub id: NodeId,
-    pub standing: Standing,
+    pub raft_role: RaftRole,
     pub liveness: Liveness,
     /// Whether the cluster state still lists the node as a master.
     pub admitted: bool,
@@ -44,7 +44,7 @@ pub struct Seen {
 /// The next change of Raft's membership. Changes are made one at a time: the next one is decided
 /// from the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MembershipChange {
     /// Replicate the log to this master, without a vote.
     AddLearner(NodeId),
     /// Set the voters. A demoted master remains a learner.
@@ -54,32 +54,38 @@ pub enum Change {
 }
 
 /// Returns the next membership change for the leader `own`, if one is needed.
-pub fn next(own: &NodeId, masters: &[Seen]) -> Option<Change> {
-    let voters = ids(masters, |m| m.standing == Standing::Voter);
-    if let Some(change) = part(own, masters, &voters) {
+pub fn next_change(own: &NodeId, masters: &[MasterStatus]) -> Option<MembershipChange> {
+    let voters = ids(masters, |m| m.raft_role == RaftRole::Voter);
+    if let Some(change) = remove_departed(own, masters, &voters) {
         return Some(change);
     }
-    let outside = masters.iter().find(|m| m.admitted && m.standing == Standing::Outside);
+    let outside = masters.iter().find(|m| m.admitted && m.raft_role == RaftRole::NonMember);
     if let Some(fresh) = outside {
-        return Some(Change::AddLearner(fresh.id.clone()));
+        return Some(MembershipChange::AddLearner(fresh.id.clone()));
     }
     let ready = candidates(masters);
-    let gone = ids(masters, |m| m.standing == Standing::Voter && m.liveness == Liveness::Gone);
+    let gone = ids(masters, |m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
     if let Some(lost) = gone.iter().find(|id| *id != own) {
         return replace(&voters, lost, &ready).or_else(|| shrink(&voters, &gone));
     }
-    let more = grown(voters.len() + ready.len()).saturating_sub(voters.len());
+    let more = target_voter_count(voters.len() + ready.len()).saturating_sub(voters.len());
     if more == 0 {
         return None;
     }
-    Some(Change::SetVoters(voters.into_iter().chain(ready.into_iter().take(more)).collect()))
+    Some(MembershipChange::SetVoters(
+        voters.into_iter().chain(ready.into_iter().take(more)).collect(),
+    ))
 }
 
 /// Takes removed masters out of Raft: demotes them first, then stops replicating to them.
-fn part(own: &NodeId, masters: &[Seen], voters: &BTreeSet<NodeId>) -> Option<Change> {
-    let parting = masters.iter().find(|m| !m.admitted && m.standing != Standing::Outside)?;
-    if parting.standing == Standing::Learner {
-        return Some(Change::Remove(parting.id.clone()));
+fn remove_departed(
+    own: &NodeId,
+    masters: &[MasterStatus],
+    voters: &BTreeSet<NodeId>,
+) -> Option<MembershipChange> {
+    let parting = masters.iter().find(|m| !m.admitted && m.raft_role != RaftRole::NonMember)?;
+    if parting.raft_role == RaftRole::Learner {
+        return Some(MembershipChange::Remove(parting.id.clone()));
     }
     let ready = candidates(masters);
     if let Some(change) = replace(voters, &parting.id, &ready) {
@@ -96,37 +102,39 @@ fn part(own: &NodeId, masters: &[Seen], voters: &BTreeSet<NodeId>) -> Option<Cha
             })?;
         left.remove(&spare.id);
     }
-    (!left.is_empty()).then_some(Change::SetVoters(left))
+    (!left.is_empty()).then_some(MembershipChange::SetVoters(left))
 }
 
 /// Replaces the voter `lost` with the first candidate.
-fn replace(voters: &BTreeSet<NodeId>, lost: &NodeId, ready: &[NodeId]) -> Option<Change> {
+fn replace(voters: &BTreeSet<NodeId>, lost: &NodeId, ready: &[NodeId]) -> Option<MembershipChange> {
     let heir = ready.first()?;
     let others = voters.iter().filter(|id| *id != lost).cloned();
-    Some(Change::SetVoters(others.chain([heir.clone()]).collect()))
+    Some(MembershipChange::SetVoters(others.chain([heir.clone()]).collect()))
 }
 
 /// Drops dead voters if the remaining set then tolerates more failures.
-fn shrink(voters: &BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> Option<Change> {
+fn shrink(voters: &BTreeSet<NodeId>, gone: &BTreeSet<NodeId>) -> Option<MembershipChange> {
     let left: BTreeSet<NodeId> = voters.difference(gone).cloned().collect();
     let borne_now = left.len().checked_sub(voters.len() / 2 + 1)?;
     let borne_then = left.len().saturating_sub(1) / 2;
-    (!left.len().is_multiple_of(2) && borne_then > borne_now).then_some(Change::SetVoters(left))
+    (!left.len().is_multiple_of(2) && borne_then > borne_now)
+        .then_some(MembershipChange::SetVoters(left))
 }
 
 /// Returns the largest allowed odd number of voters for this many masters.
-fn grown(masters: usize) -> usize {
+fn target_voter_count(masters: usize) -> usize {
     let most = masters.min(VOTERS_MAX as usize);
     if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }
 }
 
-fn candidates(masters: &[Seen]) -> Vec<NodeId> {
-    let ready =
-        |m: &Seen| m.admitted && m.standing == Standing::Learner && m.liveness == Liveness::Ready;
+fn candidates(masters: &[MasterStatus]) -> Vec<NodeId> {
+    let ready = |m: &MasterStatus| {
+        m.admitted && m.raft_role == RaftRole::Learner && m.liveness == Liveness::Ready
+    };
     ids(masters, ready).into_iter().collect()
 }
 
-fn ids(masters: &[Seen], wanted: impl Fn(&Seen) -> bool) -> BTreeSet<NodeId> {
+fn ids(masters: &[MasterStatus], wanted: impl Fn(&MasterStatus) -> bool) -> BTreeSet<NodeId> {
     masters.iter().filter(|m| wanted(m)).map(|m| m.id.clone()).collect()
 }
 

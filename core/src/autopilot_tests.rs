@@ -7,33 +7,38 @@ use proptest::prelude::*;
 ///
 /// `v` is a voter, `l` a learner and `o` a non-member. Masters are ready unless followed by `?`
 /// (unsure) or `!` (gone). A leading `-` means no longer admitted.
-fn seen(text: &str) -> Vec<Seen> {
+fn parse_masters(text: &str) -> Vec<MasterStatus> {
     let words = text.split_whitespace().enumerate();
     words
         .map(|(number, word)| {
             let admitted = !word.starts_with('-');
             let word = word.trim_start_matches('-');
             let standing = match word.chars().next().map(|c| c.to_ascii_lowercase()) {
-                Some('v') => Standing::Voter,
-                Some('l') => Standing::Learner,
-                _ => Standing::Outside,
+                Some('v') => RaftRole::Voter,
+                Some('l') => RaftRole::Learner,
+                _ => RaftRole::NonMember,
             };
             let liveness = match word.chars().last() {
                 Some('?') => Liveness::Unsure,
                 Some('!') => Liveness::Gone,
                 _ => Liveness::Ready,
             };
-            Seen { id: NodeId::new(number.to_string()), standing, liveness, admitted }
+            MasterStatus {
+                id: NodeId::new(number.to_string()),
+                raft_role: standing,
+                liveness,
+                admitted,
+            }
         })
         .collect()
 }
 
 fn change(text: &str) -> String {
-    match next(&NodeId::new("0"), &seen(text)) {
+    match next_change(&NodeId::new("0"), &parse_masters(text)) {
         None => String::new(),
-        Some(Change::AddLearner(id)) => format!("add {id}"),
-        Some(Change::Remove(id)) => format!("remove {id}"),
-        Some(Change::SetVoters(ids)) => {
+        Some(MembershipChange::AddLearner(id)) => format!("add {id}"),
+        Some(MembershipChange::Remove(id)) => format!("remove {id}"),
+        Some(MembershipChange::SetVoters(ids)) => {
             let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
             format!("voters {}", ids.join(" "))
         }
@@ -87,18 +92,18 @@ fn every_situation_has_its_next_change() {
     }
 }
 
-fn masters() -> impl Strategy<Value = Vec<Seen>> {
+fn masters() -> impl Strategy<Value = Vec<MasterStatus>> {
     let one = (
-        prop_oneof![Just(Standing::Outside), Just(Standing::Learner), Just(Standing::Voter)],
+        prop_oneof![Just(RaftRole::NonMember), Just(RaftRole::Learner), Just(RaftRole::Voter)],
         prop_oneof![Just(Liveness::Ready), Just(Liveness::Unsure), Just(Liveness::Gone)],
         prop::bool::weighted(0.85),
     );
     prop::collection::vec(one, 0..8).prop_map(|others| {
-        let leader = (Standing::Voter, Liveness::Ready, true);
+        let leader = (RaftRole::Voter, Liveness::Ready, true);
         let all = [leader].into_iter().chain(others).enumerate();
-        let seen = |(number, (standing, liveness, admitted)): (usize, _)| Seen {
+        let seen = |(number, (standing, liveness, admitted)): (usize, _)| MasterStatus {
             id: NodeId::new(number.to_string()),
-            standing,
+            raft_role: standing,
             liveness,
             admitted,
         };
@@ -116,24 +121,24 @@ proptest! {
         let own = NodeId::new("0");
         let mut masters = start;
         for _ in 0..64 {
-            let before = ids(&masters, |m| m.standing == Standing::Voter);
-            match next(&own, &masters) {
+            let before = ids(&masters, |m| m.raft_role == RaftRole::Voter);
+            match next_change(&own, &masters) {
                 None => {
                     let ready = candidates(&masters).len();
-                    let lost = masters.iter().any(|m| m.standing == Standing::Voter && m.liveness == Liveness::Gone);
-                    prop_assert!(lost || grown(before.len() + ready) <= before.len());
-                    prop_assert!(masters.iter().all(|m| m.admitted || m.standing == Standing::Outside));
+                    let lost = masters.iter().any(|m| m.raft_role == RaftRole::Voter && m.liveness == Liveness::Gone);
+                    prop_assert!(lost || target_voter_count(before.len() + ready) <= before.len());
+                    prop_assert!(masters.iter().all(|m| m.admitted || m.raft_role == RaftRole::NonMember));
                     return Ok(());
                 }
-                Some(Change::AddLearner(id)) => {
-                    masters.iter_mut().find(|m| m.id == id).expect("known").standing = Standing::Learner;
+                Some(MembershipChange::AddLearner(id)) => {
+                    masters.iter_mut().find(|m| m.id == id).expect("known").raft_role = RaftRole::Learner;
                 }
-                Some(Change::Remove(id)) => {
+                Some(MembershipChange::Remove(id)) => {
                     let gone = masters.iter_mut().find(|m| m.id == id).expect("known");
-                    prop_assert_eq!(gone.standing, Standing::Learner);
-                    gone.standing = Standing::Outside;
+                    prop_assert_eq!(gone.raft_role, RaftRole::Learner);
+                    gone.raft_role = RaftRole::NonMember;
                 }
-                Some(Change::SetVoters(voters)) => {
+                Some(MembershipChange::SetVoters(voters)) => {
                     prop_assert!(!voters.is_empty());
                     prop_assert!(voters.contains(&own));
                     if before.len() % 2 == 1 {
@@ -141,13 +146,13 @@ proptest! {
                     }
                     for master in &mut masters {
                         let votes = voters.contains(&master.id);
-                        if votes && master.standing != Standing::Voter {
+                        if votes && master.raft_role != RaftRole::Voter {
                             prop_assert!(master.admitted && master.liveness == Liveness::Ready);
                         }
                         if votes {
-                            master.standing = Standing::Voter;
-                        } else if master.standing == Standing::Voter {
-                            master.standing = Standing::Learner;
+                            master.raft_role = RaftRole::Voter;
+                        } else if master.raft_role == RaftRole::Voter {
+                            master.raft_role = RaftRole::Learner;
                         }
                     }
                 }

@@ -68,7 +68,7 @@ pub enum Command {
     Decommission { ids: Vec<InstanceId> },
     /// Assign waiting instances to agents. Each is checked again; an instance that no longer fits
     /// keeps waiting (see [`crate::event::Event::AssignmentRefused`]).
-    Assign { assignments: Vec<Placed> },
+    Assign { assignments: Vec<InstancePlacement> },
     /// Statuses as agents reported them.
     RecordStatus { statuses: Vec<TaskStatus> },
     /// Reset an app's launch delay.
@@ -109,7 +109,7 @@ pub enum Command {
     /// An agent has deleted the data of released volumes.
     ForgetVolumes { agent_id: AgentId, ids: Vec<VolumeId> },
     /// Roll back a deployment. Reverts everything that it changed, and nothing else.
-    RollBack { id: DeploymentId, deployment_id: DeploymentId, reason: UndoReason },
+    RollBack { id: DeploymentId, deployment_id: DeploymentId, reason: RollbackReason },
     /// Record the progress of a deployment's rollouts.
     ReviewRollouts { id: DeploymentId },
     /// Promote the canary or blue/green versions of a deployment.
@@ -253,13 +253,13 @@ pub struct DueRun {
     pub job: JobName,
     /// The due time. Nothing happens if the job's due time has changed since.
     pub due: Time,
-    pub deal: Deal,
+    pub deal: DueAction,
     pub next: Option<Time>,
 }
 
 /// The action to take for a due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Deal {
+pub enum DueAction {
     Start,
     /// Skip this run.
     Skip,
@@ -272,7 +272,7 @@ pub enum UserChange {
     /// Create the user, or update the given fields. An empty password removes the password.
     Put {
         password: Option<String>,
-        rights: Option<Rights>,
+        rights: Option<Permissions>,
     },
     Remove,
     /// Add a token, or replace the one with this name.
@@ -334,7 +334,7 @@ pub enum GroupChange {
 
 /// The scheduler's placement of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Placed {
+pub struct InstancePlacement {
     pub instance_id: InstanceId,
     pub agent_id: AgentId,
     pub ports: Vec<u16>,

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 /// The desired state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct DesiredTask {
     pub run: bool,
     pub kill_grace_ms: u64,
 }
 
 /// The observed state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ObservedState {
     /// Starting: images, network, executor.
     Starting,
     Running,
@@ -37,13 +37,16 @@ pub enum Action {
 
 /// Returns the actions that move `seen` towards `wanted`, in task order. Once they are performed,
 /// another call returns nothing (a fixed point).
-pub fn converge(wanted: &BTreeMap<TaskId, Wanted>, seen: &BTreeMap<TaskId, Seen>) -> Vec<Action> {
+pub fn converge(
+    wanted: &BTreeMap<TaskId, DesiredTask>,
+    seen: &BTreeMap<TaskId, ObservedState>,
+) -> Vec<Action> {
     let mut actions = Vec::new();
     for (task_id, want) in wanted {
         match (want.run, seen.get(task_id)) {
             (true, None) => actions.push(Action::Start(task_id.clone())),
             (false, None) => actions.push(Action::ReportNeverStarted(task_id.clone())),
-            (false, Some(Seen::Starting | Seen::Running)) => actions
+            (false, Some(ObservedState::Starting | ObservedState::Running)) => actions
                 .push(Action::Stop { task_id: task_id.clone(), grace_ms: want.kill_grace_ms }),
             _ => {}
         }
@@ -53,11 +56,11 @@ pub fn converge(wanted: &BTreeMap<TaskId, Wanted>, seen: &BTreeMap<TaskId, Seen>
             continue;
         }
         match seen {
-            Seen::Starting | Seen::Running => {
+            ObservedState::Starting | ObservedState::Running => {
                 actions.push(Action::Stop { task_id: task_id.clone(), grace_ms: 0 });
             }
-            Seen::Stopping => {}
-            Seen::Ended => actions.push(Action::Forget(task_id.clone())),
+            ObservedState::Stopping => {}
+            ObservedState::Ended => actions.push(Action::Forget(task_id.clone())),
         }
     }
     actions
@@ -76,7 +79,7 @@ mod tests {
         let stop = |grace_ms| Some(Action::Stop { task_id: id.clone(), grace_ms });
         let never = || Some(Action::ReportNeverStarted(id.clone()));
         let forget = || Some(Action::Forget(id.clone()));
-        use Seen::*;
+        use ObservedState::*;
         let cases = [
             (Some(true), None, start()),
             (Some(true), Some(Starting), None),
@@ -96,7 +99,7 @@ mod tests {
             (None, Some(Ended), forget()),
         ];
         for (run, seen, action) in cases {
-            let wanted = run.map(|run| (id.clone(), Wanted { run, kill_grace_ms: 7 }));
+            let wanted = run.map(|run| (id.clone(), DesiredTask { run, kill_grace_ms: 7 }));
             let wanted = wanted.into_iter().collect();
             let observed = seen.map(|seen| (id.clone(), seen)).into_iter().collect();
             let expected: Vec<Action> = action.into_iter().collect();
@@ -117,32 +120,34 @@ mod tests {
         /// exited only desired tasks remain.
         #[test]
         fn actions_reach_a_fixed_point(
-            wanted in tasks(any::<bool>().prop_map(|run| Wanted { run, kill_grace_ms: 1 })),
+            wanted in tasks(any::<bool>().prop_map(|run| DesiredTask { run, kill_grace_ms: 1 })),
             seen in tasks(prop_oneof![
-                Just(Seen::Starting), Just(Seen::Running), Just(Seen::Stopping), Just(Seen::Ended)
+                Just(ObservedState::Starting), Just(ObservedState::Running), Just(ObservedState::Stopping), Just(ObservedState::Ended)
             ]),
         ) {
             let mut seen = seen;
             perform(&converge(&wanted, &seen), &mut seen);
             prop_assert_eq!(converge(&wanted, &seen), vec![]);
-            for state in seen.values_mut().filter(|s| **s == Seen::Stopping) {
-                *state = Seen::Ended;
+            for state in seen.values_mut().filter(|s| **s == ObservedState::Stopping) {
+                *state = ObservedState::Ended;
             }
             perform(&converge(&wanted, &seen), &mut seen);
             prop_assert_eq!(converge(&wanted, &seen), vec![]);
             prop_assert!(seen.keys().eq(wanted.keys()));
             for (id, want) in &wanted {
-                prop_assert!(want.run || seen[id] == Seen::Ended);
+                prop_assert!(want.run || seen[id] == ObservedState::Ended);
             }
         }
     }
 
-    fn perform(actions: &[Action], seen: &mut BTreeMap<TaskId, Seen>) {
+    fn perform(actions: &[Action], seen: &mut BTreeMap<TaskId, ObservedState>) {
         for action in actions {
             match action {
-                Action::Start(id) => seen.insert(id.clone(), Seen::Starting),
-                Action::Stop { task_id, .. } => seen.insert(task_id.clone(), Seen::Stopping),
-                Action::ReportNeverStarted(id) => seen.insert(id.clone(), Seen::Ended),
+                Action::Start(id) => seen.insert(id.clone(), ObservedState::Starting),
+                Action::Stop { task_id, .. } => {
+                    seen.insert(task_id.clone(), ObservedState::Stopping)
+                }
+                Action::ReportNeverStarted(id) => seen.insert(id.clone(), ObservedState::Ended),
                 Action::Forget(id) => seen.remove(id),
             };
         }

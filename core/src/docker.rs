@@ -42,7 +42,7 @@ const IGNORED: [&str; 27] = [
     "volume-driver",
 ];
 /// Unsupported options, each with its alternative.
-const ELSEWHERE: [(&str, &str); 28] = [
+const ALTERNATIVES: [(&str, &str); 28] = [
     ("blkio-weight", "remove it; bramble does not weight disk I/O"),
     ("cgroup-parent", "remove it; bramble manages its own cgroups"),
     ("cpu-period", "set resourceLimits.cpus"),
@@ -79,7 +79,7 @@ pub enum ParameterError {
     #[error("docker parameter {key:?} is not supported; remove it from the app")]
     Unknown { key: String },
     #[error("docker parameter {key:?} is not supported: {way}")]
-    Elsewhere { key: String, way: &'static str },
+    HasAlternative { key: String, way: &'static str },
     #[error("docker parameter {key:?} cannot be {value:?}: {expected}")]
     Value { key: String, value: String, expected: &'static str },
     #[error("docker parameter {key:?} needs a node that allows {flag}")]
@@ -157,15 +157,15 @@ impl Parameters {
             if IGNORED.contains(&key) {
                 continue;
             }
-            if let Some((_, way)) = ELSEWHERE.iter().find(|(known, _)| *known == key) {
-                return Err(ParameterError::Elsewhere { key: key.into(), way });
+            if let Some((_, way)) = ALTERNATIVES.iter().find(|(known, _)| *known == key) {
+                return Err(ParameterError::HasAlternative { key: key.into(), way });
             }
-            parsed.take(key, value.trim())?;
+            parsed.apply_option(key, value.trim())?;
         }
         Ok(parsed)
     }
 
-    fn take(&mut self, key: &str, value: &str) -> Result<(), ParameterError> {
+    fn apply_option(&mut self, key: &str, value: &str) -> Result<(), ParameterError> {
         let bad = |expected| ParameterError::Value {
             key: key.to_string(),
             value: value.to_string(),
@@ -213,12 +213,12 @@ impl Parameters {
             "privileged" => {
                 self.privileged = flag(value).ok_or_else(|| bad("use true or false"))?
             }
-            _ => return self.take_rarer(key, value, &bad),
+            _ => return self.apply_uncommon_option(key, value, &bad),
         }
         Ok(())
     }
 
-    fn take_rarer(
+    fn apply_uncommon_option(
         &mut self,
         key: &str,
         value: &str,
@@ -257,9 +257,9 @@ impl Parameters {
             }
             "sysctl" => {
                 // Only sysctls with a namespace; the others would change the whole node.
-                const OWN: [&str; 5] =
+                const NAMESPACED: [&str; 5] =
                     ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
-                let known = |name: &str| OWN.iter().any(|own| name.starts_with(own));
+                let known = |name: &str| NAMESPACED.iter().any(|own| name.starts_with(own));
                 let setting = pair(value, '=').filter(|(name, _)| known(name));
                 let form = "use net.*, fs.mqueue.*, kernel.shm*, kernel.msg* or kernel.sem";
                 self.sysctls.push(setting.ok_or_else(|| bad(form))?);
@@ -277,7 +277,7 @@ impl Parameters {
                 self.memory_swap = Some(limit.ok_or_else(|| bad("use a size like 512m, or -1"))?);
             }
             "init" => self.init = flag(value).ok_or_else(|| bad("use true or false"))?,
-            "security-opt" => self.secure(value).ok_or_else(|| {
+            "security-opt" => self.apply_security_opt(value).ok_or_else(|| {
                 bad("use no-new-privileges, seccomp=unconfined or apparmor=unconfined")
             })?,
             "net" | "network" => self.network = Some(value.to_string()),
@@ -286,7 +286,7 @@ impl Parameters {
         Ok(())
     }
 
-    fn secure(&mut self, option: &str) -> Option<()> {
+    fn apply_security_opt(&mut self, option: &str) -> Option<()> {
         let (name, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
         match (name, value) {
             ("no-new-privileges", value) => self.no_new_privileges = flag(value)?,
@@ -304,7 +304,7 @@ impl Parameters {
 ///
 /// # Errors
 /// The value is invalid.
-pub fn check_without_effect(option: &(String, String)) -> Result<(), ParameterError> {
+pub fn validate_ignored_option(option: &(String, String)) -> Result<(), ParameterError> {
     let (key, value) = (option.0.trim_start_matches('-'), option.1.trim());
     let number = |value: &str| value.parse::<i64>().is_ok();
     let (understood, expected) = match key {
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_definition_is_told_of_values_that_mean_nothing() {
+    fn new_definitions_reject_invalid_values_of_ignored_options() {
         for (key, value, understood) in [
             ("stop-signal", "TERM", true),
             ("stop-signal", "sigusr1", true),
@@ -404,7 +404,7 @@ mod tests {
             ("restart", "sometimes", false),
             ("cpu-shares", "many", false),
         ] {
-            let found = check_without_effect(&(key.into(), value.into()));
+            let found = validate_ignored_option(&(key.into(), value.into()));
             assert_eq!(found.is_ok(), understood, "{key}={value}");
             assert!(parse(&[(key, value)]).is_ok(), "{key}={value} of an app that is there");
         }

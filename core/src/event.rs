@@ -149,7 +149,7 @@ pub enum Event {
     DeploymentUndone {
         id: DeploymentId,
         deployment: Arc<Deployment>,
-        reason: UndoReason,
+        reason: RollbackReason,
     },
     /// An app was autoscaled.
     AppScaled {
@@ -174,7 +174,7 @@ pub enum Event {
     RolloutChanged {
         id: DeploymentId,
         app_id: AppId,
-        phase: Phase,
+        phase: RolloutPhase,
     },
 }
 

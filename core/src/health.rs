@@ -7,11 +7,11 @@ use crate::model::HealthCheck;
 
 /// The outcome of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Probed {
+pub enum ProbeOutcome {
     Success,
     Failure,
     /// Neither success nor failure (an informational HTTP response that the check ignores).
-    Nothing,
+    Ignored,
 }
 
 /// The result of a check's probes so far.
@@ -35,7 +35,7 @@ impl CheckHealth {
 
 /// A check's health after a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Observed {
+pub struct HealthUpdate {
     pub health: CheckHealth,
     /// The task has failed once more than the check allows: stop it.
     pub kill: bool,
@@ -50,23 +50,23 @@ pub fn observe(
     health: CheckHealth,
     check: &HealthCheck,
     running_ms: u64,
-    probed: Probed,
-) -> Observed {
+    probed: ProbeOutcome,
+) -> HealthUpdate {
     match probed {
-        Probed::Nothing => Observed { health, kill: false },
-        Probed::Success => Observed {
+        ProbeOutcome::Ignored => HealthUpdate { health, kill: false },
+        ProbeOutcome::Success => HealthUpdate {
             health: CheckHealth { alive: Some(true), consecutive_failures: 0, had_success: true },
             kill: false,
         },
-        Probed::Failure if !health.had_success && running_ms < check.grace_ms => {
-            Observed { health, kill: false }
+        ProbeOutcome::Failure if !health.had_success && running_ms < check.grace_ms => {
+            HealthUpdate { health, kill: false }
         }
-        Probed::Failure => {
+        ProbeOutcome::Failure => {
             let max = check.max_consecutive_failures;
             let kill = max > 0 && health.consecutive_failures >= max;
             let consecutive_failures = health.consecutive_failures.saturating_add(1);
             let health = CheckHealth { alive: Some(false), consecutive_failures, ..health };
-            Observed { health, kill }
+            HealthUpdate { health, kill }
         }
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     fn run(
         check: &HealthCheck,
         start: CheckHealth,
-        probes: &[(u64, Probed)],
+        probes: &[(u64, ProbeOutcome)],
     ) -> Vec<(Option<bool>, u32, bool)> {
         let mut health = start;
         let mut seen = Vec::new();
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn probes_count_as_marathon_counts_them() {
-        use Probed::{Failure, Nothing, Success};
+        use ProbeOutcome::{Failure, Ignored, Success};
         let fresh = CheckHealth::default();
         let (up, down, unknown) = (Some(true), Some(false), None);
         let cases = [
@@ -157,7 +157,7 @@ mod tests {
                 "success resets, nothing changes nothing",
                 check(0, 1),
                 fresh,
-                vec![(1, Failure), (2, Nothing), (3, Success), (4, Failure)],
+                vec![(1, Failure), (2, Ignored), (3, Success), (4, Failure)],
                 vec![(down, 1, false), (down, 1, false), (up, 0, false), (down, 1, false)],
             ),
             (

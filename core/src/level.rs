@@ -13,11 +13,11 @@ use crate::model::{AgentId, State};
 pub const LEVEL: u32 = 5;
 
 /// Data of removed apps is retained for a while.
-pub(crate) const KEPT_DATA: u32 = 1;
+pub(crate) const RETAINED_DATA: u32 = 1;
 /// App history is recorded, and determines the rollback target.
 pub(crate) const HISTORY: u32 = 1;
 /// New instances without checks count as working once they have run for a while.
-pub(crate) const PROVING: u32 = 1;
+pub(crate) const READY_AFTER: u32 = 1;
 /// Agents report their advertised address.
 pub(crate) const REACH: u32 = 1;
 /// A name means one image in the whole cluster.
@@ -27,7 +27,7 @@ pub(crate) const SUBNETS: u32 = 1;
 /// The API has users.
 pub const USERS: u32 = 2;
 /// Each app has an audit log.
-pub(crate) const NOTES: u32 = 2;
+pub(crate) const AUDIT_LOG: u32 = 2;
 /// Autoscaling. Versions that only change the instance count are pruned first.
 pub const SCALING: u32 = 3;
 /// Jobs. Autoscaling labels change without restarting tasks.
@@ -52,7 +52,7 @@ pub(crate) fn raise(state: &mut State, level: u32) -> Result<Vec<Event>, Rejecti
     state.level = before.max(level);
     if before < SUBNETS && state.level >= SUBNETS {
         let agents: Vec<AgentId> = state.agents.keys().cloned().collect();
-        agents.iter().for_each(|agent_id| state.give_subnet(agent_id));
+        agents.iter().for_each(|agent_id| state.allocate_subnet(agent_id));
     }
     Ok(Vec::new())
 }

@@ -1,14 +1,16 @@
 //! How many instances an app still lacks, and which earlier instances are reused with their data.
 
 use crate::model::{
-    App, AppId, AppRecord, Goal, Instance, InstanceId, KeptData, Reservation, State, Time,
+    App, AppId, AppRecord, Goal, Instance, InstanceId, Reservation, RetainedData, State, Time,
 };
 use std::cmp::Reverse;
 
 /// Returns the current version and its desired instance count, which is lower during a canary.
 pub(crate) fn current(state: &State, record: &AppRecord) -> (Time, u32) {
     let app = &record.app;
-    let wanted = state.held(&app.id).map_or(app.instances, |rollout| rollout.fresh(app.instances));
+    let wanted = state
+        .staged_rollout(&app.id)
+        .map_or(app.instances, |rollout| rollout.desired_new_instances(app.instances));
     (app.version, wanted)
 }
 
@@ -33,10 +35,10 @@ pub(crate) fn addable(
     let app = record.at_version(version).unwrap_or(&record.app);
     let mut woken = parked(state, app, room);
     // A change that also scales the app down does so only after its rollout.
-    let held = state.held(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
+    let held = state.staged_rollout(&record.app.id).map_or(0, |rollout| rollout.stable_instances);
     let most = app.instances.max(record.app.instances).max(held);
     let more = fresh_room(state, app, most).min(room - woken.len());
-    let back = kept(state, app, more);
+    let back = reusable_retained(state, app, more);
     let fresh = more - back.len();
     woken.extend(back);
     (woken, fresh)
@@ -50,7 +52,9 @@ pub(crate) fn addable_current(state: &State, app_id: &AppId) -> u32 {
 
 /// Returns how many instances of a rollout's stable version would be added now.
 pub(crate) fn addable_stable(state: &State, app_id: &AppId) -> u32 {
-    let Some((record, rollout)) = state.apps.get(app_id).zip(state.held(app_id)) else { return 0 };
+    let Some((record, rollout)) = state.apps.get(app_id).zip(state.staged_rollout(app_id)) else {
+        return 0;
+    };
     count(state, record, (rollout.stable, rollout.stable_instances))
 }
 
@@ -96,12 +100,12 @@ fn fresh_room(state: &State, app: &App, most: u32) -> usize {
 
 /// Returns up to `count` instances whose retained data an app can reuse, newest first. The app does
 /// not wait for data on an unreachable node, which may be why the user removed it.
-fn kept(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
-    let here = |data: &KeptData| {
+fn reusable_retained(state: &State, app: &App, count: usize) -> Vec<InstanceId> {
+    let here = |data: &RetainedData| {
         let agent = state.agents.get(&data.reservation.agent_id);
         agent.is_some_and(|agent| agent.reachable)
     };
-    let fits = |data: &KeptData| data.app_id == app.id && data.reservation.fits(app);
+    let fits = |data: &RetainedData| data.app_id == app.id && data.reservation.fits(app);
     let mut usable: Vec<_> =
         state.kept.iter().filter(|(_, data)| fits(data) && here(data)).collect();
     usable.sort_by_key(|(id, data)| (Reverse(data.since), *id));

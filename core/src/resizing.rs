@@ -50,7 +50,7 @@ impl State {
             return Err(Unresizable::Refused(why.clone()));
         }
         let agent = self.agents.get(&task.agent_id).filter(|agent| agent.reachable);
-        let agent = agent.ok_or(Unresizable::AgentAway)?;
+        let agent = agent.ok_or(Unresizable::AgentUnreachable)?;
         if !place::accepts(app, &self.place_of(task), placed) {
             return Err(Unresizable::Constraint);
         }
@@ -58,7 +58,7 @@ impl State {
         let after = used.resources.minus(&task.resources);
         let after = after.plus(&task.resources.covering(&app.resources));
         if !agent.total.holds(&after) {
-            return Err(Unresizable::NoRoom);
+            return Err(Unresizable::NoCapacity);
         }
         used.resources = after;
         Ok(())

@@ -1,7 +1,7 @@
 //! The autoscaler: computes an app's instance count from its load over the last minute.
 
 use crate::level;
-use crate::model::{AppRecord, Deed, DeploymentId, State, Time};
+use crate::model::{AppRecord, AuditEntry, DeploymentId, State, Time};
 use std::collections::VecDeque;
 
 /// Load up to this multiple of the target is treated as noise.
@@ -9,11 +9,11 @@ const TOLERANCE: f64 = 1.1;
 /// Load above this multiple of the target scales up without waiting for the average.
 const SURGE: f64 = 1.5;
 /// Milliseconds over which loads are averaged.
-const AVERAGED_MS: u64 = 5_000;
+const AVERAGE_WINDOW_MS: u64 = 5_000;
 /// How long load must stay low before the app scales down.
-const CALM_MS: u64 = 60_000;
+const SCALE_DOWN_WINDOW_MS: u64 = 60_000;
 /// How long a manually set instance count overrides autoscaling.
-const PERSON_MS: u64 = 5 * 60_000;
+const MANUAL_OVERRIDE_MS: u64 = 5 * 60_000;
 
 /// An app's autoscaling bounds and per-instance targets.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,21 +74,21 @@ pub struct Load {
 
 /// A new instance count, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scaling {
+pub struct ScaleDecision {
     pub instances: u32,
     pub reason: String,
 }
 
 /// The loads of the last minute, each as the number of instances that it would keep busy.
 #[derive(Clone, Debug, Default)]
-pub struct Past {
-    seen: VecDeque<Seen>,
+pub struct LoadHistory {
+    samples: VecDeque<LoadSample>,
     /// When the app became idle.
     quiet_since: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct LoadSample {
     at: Time,
     need: f64,
     /// The moving average of `need`.
@@ -96,7 +96,7 @@ struct Seen {
     complete: bool,
 }
 
-impl Past {
+impl LoadHistory {
     /// Records a load sample, and returns a decision if the count should change from `instances`.
     pub fn next(
         &mut self,
@@ -104,9 +104,9 @@ impl Past {
         now: Time,
         instances: u32,
         load: &Load,
-    ) -> Option<Scaling> {
+    ) -> Option<ScaleDecision> {
         let (need, reason) = need(policy, load);
-        self.remember(now, need, load.complete);
+        self.record(now, need, load.complete);
         // An app that reports pending work, such as a queue, is not idle even without requests.
         let is_quiet = load.complete && !load.busy && load.metric == 0.0 && load.running > 0;
         self.quiet_since = self.quiet_since.filter(|_| is_quiet).or(is_quiet.then_some(now));
@@ -114,39 +114,40 @@ impl Past {
         if instances == 0 {
             return None;
         }
-        let scaling = |count: u32| Scaling { instances: count, reason: reason.clone() };
+        let scaling = |count: u32| ScaleDecision { instances: count, reason: reason.clone() };
         let quiet_ms = self.quiet_since.map(|since| now.since_ms(since));
         if let Some(idle_ms) = policy.idle_ms.filter(|idle| quiet_ms.is_some_and(|ms| ms >= *idle))
         {
             self.quiet_since = None;
             let reason = format!("no requests for {} s", idle_ms / 1000);
-            return Some(Scaling { instances: 0, reason });
+            return Some(ScaleDecision { instances: 0, reason });
         }
         if instances < policy.min {
             let reason = format!("below the minimum of {} instances", policy.min);
-            return Some(Scaling { instances: policy.min, reason });
+            return Some(ScaleDecision { instances: policy.min, reason });
         }
         let more = self.rising(instances).map(|need| count(need / TOLERANCE));
         if let Some(more) = more.map(|more| more.min(policy.max)).filter(|more| *more > instances) {
             return Some(scaling(more));
         }
-        let enough = count(self.calm(now)?).clamp(policy.min, policy.max);
+        let enough = count(self.peak_need(now)?).clamp(policy.min, policy.max);
         (enough < instances).then(|| scaling(enough))
     }
 
-    fn remember(&mut self, at: Time, need: f64, complete: bool) {
-        let recent = self.seen.iter().rev().take_while(|seen| at.since_ms(seen.at) < AVERAGED_MS);
+    fn record(&mut self, at: Time, need: f64, complete: bool) {
+        let recent =
+            self.samples.iter().rev().take_while(|seen| at.since_ms(seen.at) < AVERAGE_WINDOW_MS);
         let (sum, number) = recent.fold((need, 1.0), |(sum, n), seen| (sum + seen.need, n + 1.0));
-        self.seen.push_back(Seen { at, need, average: sum / number, complete });
+        self.samples.push_back(LoadSample { at, need, average: sum / number, complete });
         // One sample from before the window shows that the whole window is covered.
-        while self.seen.get(1).is_some_and(|next| at.since_ms(next.at) >= CALM_MS) {
-            self.seen.pop_front();
+        while self.samples.get(1).is_some_and(|next| at.since_ms(next.at) >= SCALE_DOWN_WINDOW_MS) {
+            self.samples.pop_front();
         }
     }
 
     /// The need, if it is more than so many instances should carry.
     fn rising(&self, instances: u32) -> Option<f64> {
-        let (last, before) = (self.seen.back()?, self.seen.iter().nth_back(1));
+        let (last, before) = (self.samples.back()?, self.samples.iter().nth_back(1));
         let limit = f64::from(instances) * SURGE;
         if last.need > limit && before.is_some_and(|before| before.need > limit) {
             return Some(last.need);
@@ -155,15 +156,15 @@ impl Past {
     }
 
     /// The highest need of the last minute, if all of it is known.
-    fn calm(&self, now: Time) -> Option<f64> {
-        let known = now.since_ms(self.seen.front()?.at) >= CALM_MS;
-        let complete = known && self.seen.iter().all(|seen| seen.complete);
+    fn peak_need(&self, now: Time) -> Option<f64> {
+        let known = now.since_ms(self.samples.front()?.at) >= SCALE_DOWN_WINDOW_MS;
+        let complete = known && self.samples.iter().all(|seen| seen.complete);
         // The average does not reflect the most recent samples yet.
-        let need = |seen: &Seen| match now.since_ms(seen.at) < AVERAGED_MS {
+        let need = |seen: &LoadSample| match now.since_ms(seen.at) < AVERAGE_WINDOW_MS {
             true => seen.average.max(seen.need),
             false => seen.average,
         };
-        complete.then(|| self.seen.iter().map(need).fold(0.0, f64::max))
+        complete.then(|| self.samples.iter().map(need).fold(0.0, f64::max))
     }
 }
 
@@ -219,26 +220,26 @@ fn need(policy: &Policy, load: &Load) -> (f64, String) {
 }
 
 /// Returns whether the autoscaler set the app's current instance count.
-pub fn scaled_itself(record: &AppRecord) -> bool {
-    let own = |deed: &Deed| matches!(deed, Deed::Scaled { .. });
+pub fn was_autoscaled(record: &AppRecord) -> bool {
+    let own = |deed: &AuditEntry| matches!(deed, AuditEntry::Scaled { .. });
     record.notes.iter().any(|note| note.at == record.app.version && own(&note.deed))
 }
 
 /// Returns whether any change supersedes a deployment without force, which is true of autoscaling
 /// deployments.
-pub fn gives_way(state: &State, id: &DeploymentId) -> bool {
+pub fn is_preemptible(state: &State, id: &DeploymentId) -> bool {
     let Some(deployment) = state.deployments.get(id) else { return false };
     let own =
-        |record: &AppRecord| record.app.version == deployment.version && scaled_itself(record);
+        |record: &AppRecord| record.app.version == deployment.version && was_autoscaled(record);
     state.level >= level::JOBS
         && deployment.affected().iter().all(|app| state.apps.get(app).is_some_and(own))
 }
 
 /// Returns whether a user recently set the instance count.
-pub fn is_held(record: &AppRecord, now: Time) -> bool {
+pub fn has_manual_override(record: &AppRecord, now: Time) -> bool {
     let app = &record.app;
     let only_scaled = app.last_scaling == app.version && app.last_config_change < app.version;
-    only_scaled && !scaled_itself(record) && now.since_ms(app.version) < PERSON_MS
+    only_scaled && !was_autoscaled(record) && now.since_ms(app.version) < MANUAL_OVERRIDE_MS
 }
 
 #[cfg(test)]
@@ -247,7 +248,7 @@ mod tests {
 
     /// A simulated app that scales without delay and is sampled every second.
     struct World {
-        past: Past,
+        past: LoadHistory,
         policy: Policy,
         now: Time,
         instances: u32,
@@ -258,7 +259,13 @@ mod tests {
         fn new(targets: &[(Measure, f64)]) -> World {
             let (targets, metric, idle_ms) = (targets.to_vec(), None, None);
             let policy = Policy { min: 1, max: 10, targets, metric, idle_ms };
-            World { past: Past::default(), policy, now: Time(0), instances: 1, changes: Vec::new() }
+            World {
+                past: LoadHistory::default(),
+                policy,
+                now: Time(0),
+                instances: 1,
+                changes: Vec::new(),
+            }
         }
 
         fn second(&mut self, load: Load) {
@@ -305,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_ends_nothing() {
+    fn incomplete_samples_never_scale_down() {
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         world.rate(10, |_| 500.0);
         for _ in 0..600 {
@@ -336,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_answers_raise_and_quick_ones_lower_step_by_step() {
+    fn latency_scales_up_and_down_gradually() {
         let mut world = World::new(&[(Measure::Latency, 100.0)]);
         let load = |latency_ms| Load { latency_ms, complete: true, ..Load::default() };
         (0..3).for_each(|_| world.second(load(900.0)));
@@ -351,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn without_requests_an_app_goes_to_zero_but_never_on_a_guess() {
+    fn scales_to_zero_only_when_certainly_idle() {
         let mut world = World::new(&[(Measure::Rate, 100.0)]);
         world.policy.idle_ms = Some(5_000);
         let quiet = Load { complete: true, ..Load::default() };
@@ -368,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn an_own_metric_counts_like_the_others() {
+    fn custom_metrics_scale_like_built_in_ones() {
         let mut world = World::new(&[]);
         let (path, name) = ("/metrics".to_string(), "queue".to_string());
         world.policy.metric = Some(Metric { path, name, shared: false, target: 10.0 });

@@ -7,8 +7,8 @@ mod job;
 mod pod;
 
 use crate::model::{
-    AfterEnd, AgentId, AlonePolicy, App, AppId, Assignment, BYTES_PER_MIB, ContainerKind,
-    DeviceRequest, EnvValue, Goal, GroupId, HeldDevice, Instance, Limit, LinuxInfo, PortDefinition,
+    AgentId, App, AppId, Assignment, BYTES_PER_MIB, ContainerKind, DeviceRequest, DisconnectPolicy,
+    EnvValue, ExitPolicy, Goal, GroupId, HeldDevice, Instance, Limit, LinuxInfo, PortDefinition,
     PortMapping, Protocol, PublishedPort, ReadinessCheck, ReadinessProbe, Resources, State, Task,
     TaskCommand, TaskDevice, TaskId, TaskImage, TaskNetwork, TaskSpec,
 };
@@ -60,7 +60,7 @@ pub fn environment(app: &App, instance: &Instance, task: &Task) -> Vec<(String, 
 /// The variables that every task gets, for an app or for a container of a pod.
 fn common(app: &App, task: &Task, id: &TaskId) -> BTreeMap<String, String> {
     let mut env = BTreeMap::from([
-        ("HOST".into(), task.reached_at().to_string()),
+        ("HOST".into(), task.advertised_host().to_string()),
         ("MESOS_TASK_ID".into(), id.0.clone()),
         ("MARATHON_APP_ID".into(), app.id.0.clone()),
         ("MARATHON_APP_VERSION".into(), app.version.to_timestamp()),
@@ -299,7 +299,7 @@ fn spec(app: &App, instance: &Instance, task: &Task) -> TaskSpec {
         local_volumes: kept.to_vec(),
         pod: Vec::new(),
         secrets: app.task_secrets(),
-        alone: AlonePolicy { after_end: after_end(instance), ..alone(app) },
+        alone: DisconnectPolicy { after_end: exit_policy(instance), ..disconnect_policy(app) },
         devices: devices(app, task),
         check_ports: ports(app, task).into_iter().map(|port| port.inside).collect(),
         probe_early: crate::labels::policy(app).0.is_some(),
@@ -319,21 +319,21 @@ fn devices(app: &App, task: &Task) -> Vec<TaskDevice> {
 
 /// Returns how a disconnected agent treats a task of `app`. An invalid label, which validation
 /// rejects, is ignored.
-fn alone(app: &App) -> AlonePolicy {
-    AlonePolicy {
+fn disconnect_policy(app: &App) -> DisconnectPolicy {
+    DisconnectPolicy {
         backoff: app.backoff,
         leased: app.is_single_instance(),
         irreplaceable: app.is_resident() && !app.is_singleton(),
         stop_after_ms: crate::alone::on_partition(app).unwrap_or_default(),
-        after_end: AfterEnd::Again,
+        after_end: ExitPolicy::Again,
         fenced: app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION),
     }
 }
 
 /// Returns the restart policy for an instance's task.
-fn after_end(instance: &Instance) -> AfterEnd {
-    let Some(run) = instance.owner.run() else { return AfterEnd::Again };
-    AfterEnd::Retry { times: run.retries.saturating_add(1).saturating_sub(instance.incarnation) }
+fn exit_policy(instance: &Instance) -> ExitPolicy {
+    let Some(run) = instance.owner.run() else { return ExitPolicy::Again };
+    ExitPolicy::Retry { times: run.retries.saturating_add(1).saturating_sub(instance.incarnation) }
 }
 
 /// The upper limit of a resource: the requested amount if no limit is given.

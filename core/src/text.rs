@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// Bytes that are not text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,8 +19,8 @@ pub enum NotText {
 /// The encoding is neither UTF-8 nor UTF-16; the error says in which line.
 pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     Ok(match decode(bytes)? {
-        Cow::Borrowed(text) if !text.contains(is_odd_blank) => Cow::Borrowed(text),
-        text => Cow::Owned(plain_blanks(&text)),
+        Cow::Borrowed(text) if !text.contains(is_special_space) => Cow::Borrowed(text),
+        text => Cow::Owned(normalize_spaces(&text)),
     })
 }
 
@@ -34,7 +34,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         [0, second, ..] if *second != 0 => utf16(bytes, big),
         [first, 0, ..] if *first != 0 => utf16(bytes, little),
         _ => {
-            let bytes = bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes);
+            let bytes = bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes);
             std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
                 let before = &bytes[..error.valid_up_to()];
                 NotText::Encoding { line: line_after(before.iter().map(|byte| u32::from(*byte))) }
@@ -60,11 +60,11 @@ fn line_after(characters: impl Iterator<Item = u32>) -> usize {
 }
 
 /// Characters that look like a plain space, or are invisible.
-fn is_odd_blank(character: char) -> bool {
+fn is_special_space(character: char) -> bool {
     matches!(character, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' | '\u{feff}')
 }
 
-fn plain_blanks(text: &str) -> String {
+fn normalize_spaces(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut quote: Option<char> = None;
     let mut escaped = false;
@@ -77,7 +77,7 @@ fn plain_blanks(text: &str) -> String {
             _ => {}
         }
         escaped = quote == Some('"') && character == '\\' && !escaped;
-        let plain = quote.is_none() && is_odd_blank(character);
+        let plain = quote.is_none() && is_special_space(character);
         out.push(if plain { ' ' } else { character });
     }
     out
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn every_way_to_save_a_text_gives_the_same() {
         let text = "{\"id\": \"grüße \u{1f353}\"}\r\n";
-        let mut saved = vec![text.as_bytes().to_vec(), [UTF8_MARK, text.as_bytes()].concat()];
+        let mut saved = vec![text.as_bytes().to_vec(), [UTF8_BOM, text.as_bytes()].concat()];
         for mark in [false, true] {
             saved.push(utf16(text, mark, u16::to_le_bytes));
             saved.push(utf16(text, mark, u16::to_be_bytes));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_become_plain_outside_quotes_alone() {
+    fn spaces_are_normalized_only_outside_quotes() {
         for (text, expected) in [
             ("a\u{a0}= \"x\u{a0}y\"\u{a0}# z", "a = \"x\u{a0}y\" # z"),
             ("a = \"\\\"\u{a0}\"\u{a0}", "a = \"\\\"\u{a0}\" "),

@@ -2,13 +2,15 @@
 //! agent.
 
 use crate::dns::Dns;
-use crate::handover::{self, Heritage};
+use crate::handover::{self, Inherited};
 use crate::listeners::Listeners;
 use crate::services::{Services, Sources};
 use bramble_core::services::ServiceTable;
 use bramble_net::{read_frame, write_frame};
-use bramble_protocol::gateway::{FromGateway, GATEWAY_SOCKET, Knowledge, Machine, ToGateway};
-use bramble_protocol::message::FollowedServices;
+use bramble_protocol::gateway::{
+    FromGateway, GATEWAY_SOCKET, HandoverState, NodeNetwork, ToGateway,
+};
+use bramble_protocol::message::ServiceUpdateAssembler;
 use bramble_protocol::secret::Secret;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::collections::BTreeMap;
@@ -26,15 +28,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Delay between attempts to bind ports that other processes hold.
-const TRY_AGAIN: Duration = Duration::from_secs(10);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long a gateway keeps running with no agent and no tasks that could use it.
-const ALONE_MAX: Duration = Duration::from_secs(30);
+const IDLE_EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long in-flight DNS queries may take when the gateway exits.
-const LAST_ANSWERS: Duration = Duration::from_secs(3);
+const DNS_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connections to service ports may stay open after another gateway has taken over.
-const LAST_CONNECTIONS: Duration = Duration::from_secs(3600);
+const CONNECTION_DRAIN_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Timeout for forwarding a message to the previous gateway.
-const PASS_ON_MAX: Duration = Duration::from_secs(1);
+const PREDECESSOR_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Subdirectory of the run directory with one entry per task.
 const TASKS_DIR: &str = "tasks";
 
@@ -51,7 +53,7 @@ pub fn main(run_dir: &Path) -> i32 {
     }
     let socket = run_dir.join(GATEWAY_SOCKET);
     // Sockets that cannot be inherited are opened again.
-    let inherited = handover::take(&socket).unwrap_or_default();
+    let inherited = handover::take_over(&socket).unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.and_then(|runtime| runtime.block_on(serve(run_dir, &socket, inherited)));
     match ended {
@@ -64,12 +66,12 @@ pub fn main(run_dir: &Path) -> i32 {
 }
 
 /// An event on a control connection.
-enum Said {
+enum PeerEvent {
     Frame(ToGateway, Arc<Peer>),
     /// The next gateway requests the sockets over this stream.
     HandOver(std::os::unix::net::UnixStream),
     /// The peer disconnected.
-    Left,
+    Disconnected,
 }
 
 /// An agent, or the next gateway.
@@ -77,7 +79,7 @@ struct Peer(tokio::sync::Mutex<OwnedWriteHalf>);
 
 impl Peer {
     /// Sends a message. Errors are ignored because a disconnected peer needs no response.
-    async fn tell(&self, said: &FromGateway) {
+    async fn send(&self, said: &FromGateway) {
         let _ = write_frame(&mut *self.0.lock().await, said).await;
     }
 }
@@ -87,48 +89,53 @@ struct Gateway {
     dns: Arc<Dns>,
     services: Services,
     /// The service table as last received from the agent.
-    told: ServiceTable,
-    followed: FollowedServices,
+    received_table: ServiceTable,
+    followed: ServiceUpdateAssembler,
     certificates: BTreeMap<String, Secret>,
     /// Connection to the previous gateway while it drains its connections.
     predecessor: Option<UnixStream>,
 }
 
 impl Gateway {
-    fn new(run_dir: &Path, knowledge: Option<Knowledge>, predecessor: Option<UnixStream>) -> Self {
+    fn new(
+        run_dir: &Path,
+        knowledge: Option<HandoverState>,
+        predecessor: Option<UnixStream>,
+    ) -> Self {
         let (dns, services) = (Arc::new(Dns::default()), Services::new(run_dir));
         let (told, followed) = <_>::default();
         let certificates = BTreeMap::new();
-        let mut gateway = Self { dns, services, told, followed, certificates, predecessor };
-        if let Some(Knowledge { table, number, machine, certificates }) = knowledge {
-            gateway.certify(certificates);
+        let mut gateway =
+            Self { dns, services, received_table: told, followed, certificates, predecessor };
+        if let Some(HandoverState { table, number, machine, certificates }) = knowledge {
+            gateway.set_certificates(certificates);
             gateway.services.sources.send_modify(|sources| sources.machine = machine);
-            gateway.learn(table, number);
+            gateway.set_table(table, number);
         }
         gateway
     }
 
-    fn learn(&self, table: ServiceTable, number: u64) {
-        self.dns.learn(table.clone());
+    fn set_table(&self, table: ServiceTable, number: u64) {
+        self.dns.set_table(table.clone());
         self.services.sources.send_modify(|sources| {
             (sources.table, sources.number) = (table, number);
         });
     }
 
-    fn certify(&mut self, certificates: BTreeMap<String, Secret>) {
-        self.services.certify(certificates.clone());
+    fn set_certificates(&mut self, certificates: BTreeMap<String, Secret>) {
+        self.services.set_certificates(certificates.clone());
         self.certificates = certificates;
     }
 
-    fn knowledge(&self) -> Knowledge {
+    fn snapshot(&self) -> HandoverState {
         let Sources { table, number, machine } = self.services.sources.borrow().clone();
-        Knowledge { table, number, machine, certificates: self.certificates.clone() }
+        HandoverState { table, number, machine, certificates: self.certificates.clone() }
     }
 
     /// Applies a message from the agent and forwards it to the previous gateway.
-    async fn hear(&mut self, said: ToGateway) {
+    async fn handle_message(&mut self, said: ToGateway) {
         if let Some(predecessor) = &mut self.predecessor {
-            let passing = timeout(PASS_ON_MAX, write_frame(predecessor, &said));
+            let passing = timeout(PREDECESSOR_WRITE_TIMEOUT, write_frame(predecessor, &said));
             if !matches!(passing.await, Ok(Ok(()))) {
                 self.predecessor = None;
             }
@@ -136,28 +143,28 @@ impl Gateway {
         match said {
             ToGateway::Services(news) => {
                 let number = news.number;
-                let Some(table) = self.followed.take(&self.told, news) else { return };
-                self.told = table.clone();
+                let Some(table) = self.followed.push(&self.received_table, news) else { return };
+                self.received_table = table.clone();
                 // A newly started agent has a stale table until it has a session.
                 if number != 0 || self.services.sources.borrow().number == 0 {
-                    self.learn(table, number);
+                    self.set_table(table, number);
                 }
             }
-            ToGateway::Certificates(all) if !all.is_empty() => self.certify(all),
+            ToGateway::Certificates(all) if !all.is_empty() => self.set_certificates(all),
             ToGateway::Machine(machine) => self.services.sources.send_modify(|sources| {
                 // A newly started agent does not have this value yet, so keep the last one.
                 let reach = machine.reach.or(sources.machine.reach);
-                sources.machine = Machine { reach, ..machine };
+                sources.machine = NodeNetwork { reach, ..machine };
             }),
             _ => {}
         }
     }
 }
 
-async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<()> {
+async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result<()> {
     let listener = listen(socket)?;
     let own = fs::metadata(socket)?;
-    let Heritage { sockets, knowledge, stream } = heritage;
+    let Inherited { sockets, state: knowledge, stream } = heritage;
     let predecessor = stream.and_then(|stream| {
         stream.set_nonblocking(true).ok()?;
         UnixStream::from_std(stream).ok()
@@ -168,7 +175,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
     let mut agent: Option<Arc<Peer>> = None;
     let mut peers = 0_u32;
     let mut alone_since = Instant::now();
-    let mut ticks = interval(TRY_AGAIN);
+    let mut ticks = interval(BIND_RETRY_DELAY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let successor = loop {
         tokio::select! {
@@ -179,95 +186,95 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Heritage) -> io::Result<
                     continue;
                 };
                 peers += 1;
-                tokio::spawn(hear(stream, says.clone()));
+                tokio::spawn(read_peer(stream, says.clone()));
             }
             Some(said) = said.recv() => match said {
-                Said::Left => {
+                PeerEvent::Disconnected => {
                     peers -= 1;
                     alone_since = Instant::now();
                 }
-                Said::Frame(ToGateway::Names(wanted), peer) => {
-                    listeners.want(wanted);
-                    peer.tell(&listeners.told()).await;
+                PeerEvent::Frame(ToGateway::Names(wanted), peer) => {
+                    listeners.set_addresses(wanted);
+                    peer.send(&listeners.status()).await;
                     // Report the state that changed before the agent connected.
                     let occupied = gateway.services.occupied.borrow().iter().copied().collect();
-                    peer.tell(&FromGateway::Occupied(occupied)).await;
-                    let number = *gateway.services.serves.borrow();
-                    peer.tell(&FromGateway::Serves(number)).await;
+                    peer.send(&FromGateway::Occupied(occupied)).await;
+                    let number = *gateway.services.applied_version.borrow();
+                    peer.send(&FromGateway::Serves(number)).await;
                     let alert = gateway.services.alert.borrow().clone();
-                    peer.tell(&FromGateway::Alert(alert)).await;
+                    peer.send(&FromGateway::Alert(alert)).await;
                     agent = Some(peer);
                 }
-                Said::HandOver(stream) => {
+                PeerEvent::HandOver(stream) => {
                     // The successor opens any socket that it does not receive.
-                    let _ = handover::give(&stream, &listeners.close(), gateway.knowledge());
+                    let _ = handover::hand_over(&stream, &listeners.close(), gateway.snapshot());
                     break Some(stream);
                 }
-                Said::Frame(ToGateway::Stop, _) => {
+                PeerEvent::Frame(ToGateway::Stop, _) => {
                     listeners.close();
                     break None;
                 }
-                Said::Frame(said @ (ToGateway::Traffic | ToGateway::Counts), peer) => {
+                PeerEvent::Frame(said @ (ToGateway::Traffic | ToGateway::Counts), peer) => {
                     let with_log = said == ToGateway::Traffic;
                     let traffic = Box::new(gateway.services.traffic(with_log));
-                    peer.tell(&FromGateway::Traffic(traffic)).await;
+                    peer.send(&FromGateway::Traffic(traffic)).await;
                 }
-                Said::Frame(said, _) => gateway.hear(said).await,
+                PeerEvent::Frame(said, _) => gateway.handle_message(said).await,
             },
             Ok(()) = gateway.services.occupied.changed() => {
                 let occupied = gateway.services.occupied.borrow_and_update().clone();
                 if let Some(agent) = &agent {
-                    agent.tell(&FromGateway::Occupied(occupied.into_iter().collect())).await;
+                    agent.send(&FromGateway::Occupied(occupied.into_iter().collect())).await;
                 }
             }
-            Ok(()) = gateway.services.serves.changed() => {
-                let number = *gateway.services.serves.borrow_and_update();
+            Ok(()) = gateway.services.applied_version.changed() => {
+                let number = *gateway.services.applied_version.borrow_and_update();
                 if let Some(agent) = &agent {
-                    agent.tell(&FromGateway::Serves(number)).await;
+                    agent.send(&FromGateway::Serves(number)).await;
                 }
             }
             Ok(()) = gateway.services.alert.changed() => {
                 let alert = gateway.services.alert.borrow_and_update().clone();
                 if let Some(agent) = &agent {
-                    agent.tell(&FromGateway::Alert(alert)).await;
+                    agent.send(&FromGateway::Alert(alert)).await;
                 }
             }
             // Tick only when there is something to check, so an idle gateway does not wake the CPU.
-            _ = ticks.tick(), if listeners.lacks() || peers == 0 => {
-                if listeners.open_free() && let Some(agent) = &agent {
-                    agent.tell(&listeners.told()).await;
+            _ = ticks.tick(), if listeners.has_unbound() || peers == 0 => {
+                if listeners.bind_missing() && let Some(agent) = &agent {
+                    agent.send(&listeners.status()).await;
                 }
-                if peers == 0 && alone_since.elapsed() > ALONE_MAX && !has_tasks(run_dir) {
+                if peers == 0 && alone_since.elapsed() > IDLE_EXIT_TIMEOUT && !has_tasks(run_dir) {
                     break None;
                 }
             }
         }
     };
     // A successor has already bound its own socket at this path.
-    if fs::metadata(socket).is_ok_and(|now| is_same(&now, &own)) {
+    if fs::metadata(socket).is_ok_and(|now| is_same_file(&now, &own)) {
         let _ = fs::remove_file(socket);
     }
     drop(listener);
     let dns = gateway.dns.clone();
     match successor {
-        Some(stream) => tokio::join!(gone_on(gateway, stream), dns.finish(LAST_ANSWERS)).1,
-        None => tokio::join!(gateway.services.close(), dns.finish(LAST_ANSWERS)).1,
+        Some(stream) => tokio::join!(drain(gateway, stream), dns.drain(DNS_DRAIN_TIMEOUT)).1,
+        None => tokio::join!(gateway.services.close(), dns.drain(DNS_DRAIN_TIMEOUT)).1,
     }
     Ok(())
 }
 
 /// Serves the remaining connections, applying the updates that the successor forwards.
-async fn gone_on(mut gateway: Gateway, successor: std::os::unix::net::UnixStream) {
+async fn drain(mut gateway: Gateway, successor: std::os::unix::net::UnixStream) {
     let stream = successor.set_nonblocking(true).and_then(|()| UnixStream::from_std(successor));
-    gateway.services.leave();
-    let ended = gateway.services.ended(LAST_CONNECTIONS);
+    gateway.services.start_draining();
+    let ended = gateway.services.drained(CONNECTION_DRAIN_TIMEOUT);
     let Ok(mut stream) = stream else { return ended.await };
     tokio::pin!(ended);
     loop {
         tokio::select! {
             () = &mut ended => return,
             said = read_frame::<ToGateway>(&mut stream) => match said {
-                Ok(Some(said)) => gateway.hear(said).await,
+                Ok(Some(said)) => gateway.handle_message(said).await,
                 // The successor has exited too.
                 _ => return ended.await,
             }
@@ -275,7 +282,7 @@ async fn gone_on(mut gateway: Gateway, successor: std::os::unix::net::UnixStream
     }
 }
 
-fn is_same(one: &fs::Metadata, other: &fs::Metadata) -> bool {
+fn is_same_file(one: &fs::Metadata, other: &fs::Metadata) -> bool {
     use std::os::unix::fs::MetadataExt;
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
@@ -296,19 +303,19 @@ fn has_tasks(run_dir: &Path) -> bool {
 }
 
 /// Forwards a peer's messages to the main loop until the peer disconnects.
-async fn hear(stream: UnixStream, says: mpsc::Sender<Said>) {
+async fn read_peer(stream: UnixStream, says: mpsc::Sender<PeerEvent>) {
     let whole = stream.as_fd().try_clone_to_owned();
     let (mut receive, send) = stream.into_split();
     let peer = Arc::new(Peer(send.into()));
     while let Ok(Some(frame)) = read_frame::<ToGateway>(&mut receive).await {
         let said = match (&frame, &whole) {
-            (ToGateway::HandOver, Ok(whole)) => match whole.try_clone().and_then(waiting) {
-                Ok(whole) => Said::HandOver(whole),
+            (ToGateway::HandOver, Ok(whole)) => match whole.try_clone().and_then(into_blocking) {
+                Ok(whole) => PeerEvent::HandOver(whole),
                 Err(_) => break,
             },
-            _ => Said::Frame(frame, peer.clone()),
+            _ => PeerEvent::Frame(frame, peer.clone()),
         };
-        let last = matches!(said, Said::HandOver(_));
+        let last = matches!(said, PeerEvent::HandOver(_));
         if last {
             // Dropping the write half would otherwise shut down the stream.
             if let Some(peer) = Arc::into_inner(peer) {
@@ -323,11 +330,11 @@ async fn hear(stream: UnixStream, says: mpsc::Sender<Said>) {
             return;
         }
     }
-    let _ = says.send(Said::Left).await;
+    let _ = says.send(PeerEvent::Disconnected).await;
 }
 
 /// Converts the stream to blocking mode, for writing without a runtime.
-fn waiting(stream: OwnedFd) -> io::Result<std::os::unix::net::UnixStream> {
+fn into_blocking(stream: OwnedFd) -> io::Result<std::os::unix::net::UnixStream> {
     let stream = std::os::unix::net::UnixStream::from(stream);
     stream.set_nonblocking(false)?;
     Ok(stream)
@@ -337,15 +344,15 @@ fn waiting(stream: OwnedFd) -> io::Result<std::os::unix::net::UnixStream> {
 mod tests {
     use super::*;
     use bramble_core::services::NodeAddress;
-    use bramble_protocol::message::ServiceNews;
+    use bramble_protocol::message::ServiceUpdate;
 
     #[tokio::test]
-    async fn the_next_gateway_knows_what_this_one_knew_and_tells_it_the_rest() {
+    async fn the_successor_inherits_the_state_and_a_stream_for_updates() {
         let directory = tempfile::tempdir().expect("a directory");
         let (run_dir, socket) = (directory.path().to_path_buf(), directory.path().join("g.sock"));
         let path = socket.clone();
         let serving =
-            tokio::spawn(async move { serve(&run_dir, &path, Heritage::default()).await });
+            tokio::spawn(async move { serve(&run_dir, &path, Inherited::default()).await });
         let table = |names: &[&str]| {
             let node = |name: &&str| NodeAddress {
                 name: (*name).into(),
@@ -363,16 +370,17 @@ mod tests {
                 Err(_) => tokio::task::yield_now().await,
             }
         };
-        for news in ServiceNews::between(None, &table(&["a"])) {
-            let news = ServiceNews { number: 7, ..news };
+        for news in ServiceUpdate::between(None, &table(&["a"])) {
+            let news = ServiceUpdate { number: 7, ..news };
             write_frame(&mut agent, &ToGateway::Services(news)).await.expect("it listens");
         }
         write_frame(&mut agent, &ToGateway::Names(Vec::new())).await.expect("it listens");
         // Messages are handled in order, so this response means that the table was applied.
         read_frame::<FromGateway>(&mut agent).await.expect("an answer");
         let path = socket.clone();
-        let taken = tokio::task::spawn_blocking(move || handover::take(&path)).await;
-        let Heritage { knowledge, stream, .. } = taken.expect("it ends").expect("it hands over");
+        let taken = tokio::task::spawn_blocking(move || handover::take_over(&path)).await;
+        let Inherited { state: knowledge, stream, .. } =
+            taken.expect("it ends").expect("it hands over");
         let knowledge = knowledge.expect("what it knew");
         assert_eq!((knowledge.table, knowledge.number), (table(&["a"]), 7));
         assert!(stream.is_some(), "the previous gateway expects further updates");

@@ -2,7 +2,7 @@
 //! restart.
 
 use bramble_protocol::codec::{self, CodecError, FRAME_HEAD_BYTES};
-use bramble_protocol::gateway::{FromGateway, Knowledge, ToGateway};
+use bramble_protocol::gateway::{FromGateway, HandoverState, ToGateway};
 use nix::cmsg_space;
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -16,7 +16,7 @@ use thiserror::Error;
 /// Maximum number of sockets in one message.
 const SOCKETS_MAX: usize = 64;
 /// Read and write timeout for the connection to the previous gateway.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
 pub(crate) enum HandoverError {
@@ -37,18 +37,18 @@ pub(crate) struct Sockets {
 
 /// Sockets and state inherited from the previous gateway.
 #[derive(Default)]
-pub(crate) struct Heritage {
+pub(crate) struct Inherited {
     pub sockets: Vec<Sockets>,
-    pub knowledge: Option<Knowledge>,
+    pub state: Option<HandoverState>,
     /// Used to forward the agent's updates to the previous gateway.
     pub stream: Option<UnixStream>,
 }
 
 /// Takes over from the gateway that listens on `socket`, if there is one.
-pub(crate) fn take(socket: &Path) -> Result<Heritage, HandoverError> {
-    let Ok(mut stream) = UnixStream::connect(socket) else { return Ok(Heritage::default()) };
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
-    stream.set_write_timeout(Some(ANSWER_MAX))?;
+pub(crate) fn take_over(socket: &Path) -> Result<Inherited, HandoverError> {
+    let Ok(mut stream) = UnixStream::connect(socket) else { return Ok(Inherited::default()) };
+    stream.set_read_timeout(Some(HANDOVER_TIMEOUT))?;
+    stream.set_write_timeout(Some(HANDOVER_TIMEOUT))?;
     stream.write_all(&codec::to_frame(&ToGateway::HandOver)?)?;
     let addresses = loop {
         if let FromGateway::HandsOver(addresses) = read(&mut stream)? {
@@ -64,7 +64,7 @@ pub(crate) fn take(socket: &Path) -> Result<Heritage, HandoverError> {
         _ => None,
     };
     let stream = knowledge.is_some().then_some(stream);
-    Ok(Heritage { sockets, knowledge, stream })
+    Ok(Inherited { sockets, state: knowledge, stream })
 }
 
 fn read(stream: &mut UnixStream) -> Result<FromGateway, HandoverError> {
@@ -102,10 +102,10 @@ fn receive(stream: &UnixStream, want: usize) -> Result<Vec<OwnedFd>, HandoverErr
 
 /// Sends the sockets and the state to the gateway that requested them on `stream`, which must be in
 /// blocking mode.
-pub(crate) fn give(
+pub(crate) fn hand_over(
     mut stream: &UnixStream,
     sockets: &[Sockets],
-    knowledge: Knowledge,
+    knowledge: HandoverState,
 ) -> Result<(), HandoverError> {
     let sockets = &sockets[..sockets.len().min(SOCKETS_MAX / 2)];
     let addresses = sockets.iter().map(|sockets| sockets.address).collect();

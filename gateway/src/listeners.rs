@@ -2,7 +2,7 @@
 
 use crate::dns::{self, Dns};
 use crate::handover::Sockets;
-use bramble_protocol::gateway::{DNS_PORT, FromGateway, NamesAt};
+use bramble_protocol::gateway::{DNS_PORT, DnsListener, FromGateway};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::collections::BTreeMap;
 use std::io;
@@ -18,14 +18,14 @@ const BACKLOG: i32 = 128;
 /// The listening sockets, each with the tasks that serve it.
 pub(crate) struct Listeners {
     dns: Arc<Dns>,
-    wanted: Vec<NamesAt>,
+    desired: Vec<DnsListener>,
     open: BTreeMap<IpAddr, Listener>,
     /// Sockets from the previous gateway that are not in use yet.
     inherited: Vec<Sockets>,
 }
 
 struct Listener {
-    at: NamesAt,
+    at: DnsListener,
     udp: std::net::UdpSocket,
     tcp: std::net::TcpListener,
     /// Aborted when the listener is dropped.
@@ -34,23 +34,23 @@ struct Listener {
 
 impl Listeners {
     pub fn new(dns: Arc<Dns>, inherited: Vec<Sockets>) -> Self {
-        Self { dns, wanted: Vec::new(), open: BTreeMap::new(), inherited }
+        Self { dns, desired: Vec::new(), open: BTreeMap::new(), inherited }
     }
 
     /// Listens on exactly these addresses.
-    pub fn want(&mut self, wanted: Vec<NamesAt>) {
+    pub fn set_addresses(&mut self, wanted: Vec<DnsListener>) {
         self.open.retain(|_, listener| wanted.contains(&listener.at));
-        self.wanted = wanted;
-        self.open_free();
+        self.desired = wanted;
+        self.bind_missing();
         self.inherited.clear();
-        self.dns.listens_at(self.open.keys().copied().collect());
+        self.dns.set_own_addresses(self.open.keys().copied().collect());
     }
 
     /// Retries the addresses that are not bound yet, since another process may have exited. Returns
     /// whether anything changed.
-    pub fn open_free(&mut self) -> bool {
+    pub fn bind_missing(&mut self) -> bool {
         let before = self.open.len();
-        for at in &self.wanted {
+        for at in &self.desired {
             if self.open.contains_key(&at.ip) {
                 continue;
             }
@@ -60,20 +60,20 @@ impl Listeners {
             }
         }
         if self.open.len() != before {
-            self.dns.listens_at(self.open.keys().copied().collect());
+            self.dns.set_own_addresses(self.open.keys().copied().collect());
         }
         self.open.len() != before
     }
 
     /// Returns whether any desired address is not bound.
-    pub fn lacks(&self) -> bool {
-        self.open.len() < self.wanted.len()
+    pub fn has_unbound(&self) -> bool {
+        self.open.len() < self.desired.len()
     }
 
     /// Returns the report for the agent: which addresses the gateway has bound, and which are in
     /// use by other processes.
-    pub fn told(&self) -> FromGateway {
-        let taken = self.wanted.iter().map(|at| at.ip).filter(|ip| !self.open.contains_key(ip));
+    pub fn status(&self) -> FromGateway {
+        let taken = self.desired.iter().map(|at| at.ip).filter(|ip| !self.open.contains_key(ip));
         FromGateway::Listens { at: self.open.keys().copied().collect(), taken: taken.collect() }
     }
 
@@ -87,7 +87,7 @@ impl Listeners {
     }
 }
 
-fn listener(at: NamesAt, dns: &Arc<Dns>, inherited: &mut Vec<Sockets>) -> io::Result<Listener> {
+fn listener(at: DnsListener, dns: &Arc<Dns>, inherited: &mut Vec<Sockets>) -> io::Result<Listener> {
     let address = SocketAddr::new(at.ip, DNS_PORT);
     let known = inherited.iter().position(|sockets| sockets.address == address);
     let (udp, tcp): (OwnedFd, OwnedFd) = match known.map(|known| inherited.swap_remove(known)) {

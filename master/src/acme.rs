@@ -9,12 +9,12 @@ use crate::dispatcher::{Dispatcher, Origin};
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::Time;
-use bramble_core::services::HostProof;
+use bramble_core::services::AcmeChallenge;
 use bramble_net::validity;
 use bramble_protocol::ACME_ACCOUNT;
 use bramble_protocol::native::HostCertificate;
 use bramble_protocol::secret::Secret;
-use bramble_protocol::{API_HOST, ordered_certificate, timestamp};
+use bramble_protocol::{API_HOST, acme_certificate_secret, timestamp};
 use client::Client;
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, ChallengeType, Identifier, NewAccount,
@@ -30,13 +30,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for one order.
-const ORDER_MAX: Duration = Duration::from_secs(120);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Backoff after the first failure for a host; each consecutive failure multiplies it by five.
 /// Public ACME servers block accounts that fail more often.
-const PAUSE_MIN: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+const BACKOFF_MIN: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Interval between checks for certificates that are due for renewal.
-const LOOK_EVERY: Duration = Duration::from_secs(3600);
+const POLL_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The configured ACME server.
 #[derive(Clone, Debug)]
@@ -58,9 +58,9 @@ enum OrderError {
     #[error("the ACME server does not offer the HTTP-01 challenge")]
     NoHttp,
     #[error("the HTTP-01 challenge failed: {0}")]
-    NotProven(String),
+    ChallengeFailed(String),
     #[error("the ACME order timed out")]
-    Slow,
+    Timeout,
     #[error(transparent)]
     Vault(#[from] VaultError),
     #[error("failed to read the ACME account: {0}")]
@@ -68,10 +68,10 @@ enum OrderError {
 }
 
 /// The last failed order for a host, and when to retry.
-struct Refusal {
-    why: String,
+struct OrderFailure {
+    reason: String,
     failures: u32,
-    again: Instant,
+    retry_at: Instant,
 }
 
 /// Orders and renews ACME certificates. Runs on the leader.
@@ -80,7 +80,7 @@ pub struct Acme {
     dispatcher: Arc<Dispatcher>,
     store: Arc<Store>,
     vault: Arc<Vault>,
-    refused: Mutex<BTreeMap<String, Refusal>>,
+    refused: Mutex<BTreeMap<String, OrderFailure>>,
 }
 
 impl Acme {
@@ -95,12 +95,12 @@ impl Acme {
 
     /// Returns the certificates that gateways serve, with the last order error for each host.
     pub fn certificates(&self) -> Vec<HostCertificate> {
-        let present = self.dispatcher.certificates().present().borrow().clone();
+        let present = self.dispatcher.certificates().subscribe().borrow().clone();
         let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let one = |(host, (origin, pem)): (&String, &(Origin, Secret))| {
             let (origin, secret) = match origin {
                 Origin::Secret(name) => ("secret", Some(name.clone())),
-                Origin::Ordered => ("acme", None),
+                Origin::Acme => ("acme", None),
                 Origin::Cluster => ("cluster", None),
             };
             let until = validity(pem.expose()).and_then(|(_, until)| u64::try_from(until).ok());
@@ -109,7 +109,7 @@ impl Acme {
                 origin: origin.into(),
                 secret,
                 valid_until: until.map(|seconds| timestamp::format(Time(seconds * 1000))),
-                problem: refused.get(host).map(|refusal| refusal.why.clone()),
+                problem: refused.get(host).map(|refusal| refusal.reason.clone()),
             }
         };
         present.iter().filter(|(host, _)| *host != API_HOST).map(one).collect()
@@ -120,21 +120,21 @@ impl Acme {
         let Some(server) = &self.server else { return };
         self.refused.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let orders = async {
-            let mut present = self.dispatcher.certificates().present();
+            let mut present = self.dispatcher.certificates().subscribe();
             loop {
                 let known = present.borrow_and_update().clone();
                 let wait = match self.next(&known) {
-                    Next::Order(host) => {
-                        if let Some(certificate) = self.try_for(server, &host).await {
+                    NextAction::Order(host) => {
+                        if let Some(certificate) = self.try_order(server, &host).await {
                             // Wait until the certificate is in use, or it would be ordered again.
                             let shown = present.wait_for(|present| {
                                 present.get(&host).is_some_and(|(_, one)| *one == certificate)
                             });
-                            let _ = timeout(PAUSE_MIN, shown).await;
+                            let _ = timeout(BACKOFF_MIN, shown).await;
                         }
                         continue;
                     }
-                    Next::Wait(wait) => wait,
+                    NextAction::Wait(wait) => wait,
                 };
                 tokio::select! {
                     changed = present.changed() => if changed.is_err() { return },
@@ -146,41 +146,41 @@ impl Acme {
             () = stop.cancelled() => {}
             () = orders => {}
         }
-        self.dispatcher.stop_proving();
+        self.dispatcher.clear_challenge();
     }
 
-    fn next(&self, present: &BTreeMap<String, (Origin, Secret)>) -> Next {
+    fn next(&self, present: &BTreeMap<String, (Origin, Secret)>) -> NextAction {
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         refused.retain(|host, _| present.contains_key(host));
         let now = i64::try_from(self.store.now().0 / 1000).unwrap_or_default();
-        let mut look = LOOK_EVERY;
+        let mut look = POLL_INTERVAL;
         for (host, (origin, certificate)) in present {
             let renewal = match origin {
                 Origin::Cluster if can_be_certified(host) => Duration::ZERO,
                 Origin::Secret(_) | Origin::Cluster => continue,
-                Origin::Ordered => due_in(certificate, now),
+                Origin::Acme => due_in(certificate, now),
             };
-            let refused = refused.get(host).map(|refusal| refusal.again - Instant::now());
+            let refused = refused.get(host).map(|refusal| refusal.retry_at - Instant::now());
             match renewal.max(refused.unwrap_or_default()) {
-                Duration::ZERO => return Next::Order(host.clone()),
+                Duration::ZERO => return NextAction::Order(host.clone()),
                 wait => look = look.min(wait),
             }
         }
-        Next::Wait(look)
+        NextAction::Wait(look)
     }
 
     /// Orders a certificate, stores it and returns it. Schedules a retry on failure.
-    async fn try_for(&self, server: &AcmeServer, host: &str) -> Option<Secret> {
-        let ordered = timeout(ORDER_MAX, self.order(server, host)).await;
-        self.dispatcher.stop_proving();
+    async fn try_order(&self, server: &AcmeServer, host: &str) -> Option<Secret> {
+        let ordered = timeout(ORDER_TIMEOUT, self.order(server, host)).await;
+        self.dispatcher.clear_challenge();
         let done = match ordered {
             Ok(Ok(certificate)) => {
-                let name = ordered_certificate(host);
+                let name = acme_certificate_secret(host);
                 let put = self.vault.put(&name, &certificate).await;
                 put.map(|()| certificate).map_err(OrderError::Vault)
             }
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(OrderError::Slow),
+            Err(_) => Err(OrderError::Timeout),
         };
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let error = match done {
@@ -192,10 +192,11 @@ impl Acme {
             Err(error) => error,
         };
         let failures = refused.get(host).map_or(0, |before| before.failures);
-        let pause = PAUSE_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(PAUSE_MAX);
+        let pause = BACKOFF_MIN.saturating_mul(5_u32.saturating_pow(failures)).min(BACKOFF_MAX);
         tracing::warn!(host, %error, seconds = pause.as_secs(), "failed to order ACME certificate, will retry");
         let again = Instant::now() + pause;
-        let refusal = Refusal { why: error.to_string(), failures: failures + 1, again };
+        let refusal =
+            OrderFailure { reason: error.to_string(), failures: failures + 1, retry_at: again };
         refused.insert(host.into(), refusal);
         None
     }
@@ -214,14 +215,16 @@ impl Acme {
             let challenge = authorization.challenge(ChallengeType::Http01);
             let mut challenge = challenge.ok_or(OrderError::NoHttp)?;
             let thumbprint = account.key_thumbprint().to_string();
-            self.dispatcher.prove(HostProof { host: host.to_string(), thumbprint }).await;
+            self.dispatcher
+                .publish_challenge(AcmeChallenge { host: host.to_string(), thumbprint })
+                .await;
             challenge.set_ready().await?;
         }
-        let patience = RetryPolicy::default().timeout(ORDER_MAX);
+        let patience = RetryPolicy::default().timeout(ORDER_TIMEOUT);
         if order.poll_ready(&patience).await? != OrderStatus::Ready {
             // The reason is only available after fetching the authorization again.
             let order = account.order(order.url().to_string()).await?;
-            return Err(OrderError::NotProven(why(order).await));
+            return Err(OrderError::ChallengeFailed(challenge_error(order).await));
         }
         let key = order.finalize().await?;
         let chain = order.poll_certificate(&patience).await?;
@@ -233,7 +236,7 @@ impl Acme {
         let client = || Client::new(server.authority.as_deref()).map(Box::new);
         let known = self.store.read(|state| self.vault.open(state, ACME_ACCOUNT))?;
         if let Some(known) = known {
-            let kept: Kept = serde_json::from_slice(known.expose())?;
+            let kept: StoredAccount = serde_json::from_slice(known.expose())?;
             if kept.server == server.directory {
                 let builder = Account::builder_with_http(client()?);
                 return Ok(builder.from_credentials(kept.account).await?);
@@ -250,7 +253,7 @@ impl Acme {
         };
         let builder = Account::builder_with_http(client()?);
         let (account, credentials) = builder.create(&new, server.directory.clone(), None).await?;
-        let kept = Kept { server: server.directory.clone(), account: credentials };
+        let kept = StoredAccount { server: server.directory.clone(), account: credentials };
         self.vault.put(ACME_ACCOUNT, &Secret::new(serde_json::to_vec(&kept)?)).await?;
         Ok(account)
     }
@@ -258,13 +261,13 @@ impl Acme {
 
 /// The ACME account as stored in its secret.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Kept {
+struct StoredAccount {
     /// The server's directory URL.
     server: String,
     account: AccountCredentials,
 }
 
-enum Next {
+enum NextAction {
     Order(String),
     /// Nothing is due for this long.
     Wait(Duration),
@@ -282,7 +285,7 @@ fn can_be_certified(host: &str) -> bool {
     host.contains('.') && !host.contains('*') && host.parse::<IpAddr>().is_err()
 }
 
-async fn why(mut order: instant_acme::Order) -> String {
+async fn challenge_error(mut order: instant_acme::Order) -> String {
     let mut authorizations = order.authorizations();
     while let Some(Ok(authorization)) = authorizations.next().await {
         let errors = authorization.challenges.iter().filter_map(|one| one.error.as_ref());
@@ -296,7 +299,7 @@ async fn why(mut order: instant_acme::Order) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_names_of_hosts_are_certified() {
+    fn only_dns_names_are_certified() {
         for (host, can) in [
             ("shop.example.com", true),
             ("shop", false),

@@ -124,7 +124,7 @@ impl Artifacts {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let path = self.incoming.join(number.to_string());
         let mut incoming =
-            Incoming { store: self.clone(), path, file: None, bytes: 0, kept: false };
+            Incoming { store: self.clone(), path, file: None, bytes: 0, committed: false };
         let file = tokio::fs::File::create(&incoming.path).await;
         incoming.file = Some(file.map_err(io_error("create"))?);
         Ok(incoming)
@@ -141,7 +141,7 @@ impl Artifacts {
             }
             _ => ArtifactError::Io { doing: "open", source: error },
         };
-        let file = tokio::fs::File::open(self.place(path)).await.map_err(unknown)?;
+        let file = tokio::fs::File::open(self.file_path(path)).await.map_err(unknown)?;
         let about = file.metadata().await.map_err(io_error("read"))?;
         match about.is_file() {
             true => Ok((file, about.len())),
@@ -155,7 +155,7 @@ impl Artifacts {
     /// There is no such file, or it cannot be removed.
     pub fn remove(&self, path: &ArtifactPath) -> Result<(), ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = self.place(path);
+        let place = self.file_path(path);
         let length = existing(&place).ok_or_else(|| ArtifactError::Unknown(path.clone()))?;
         fs::remove_file(&place).map_err(io_error("remove"))?;
         self.release(counted(length));
@@ -169,7 +169,7 @@ impl Artifacts {
         Ok(())
     }
 
-    fn place(&self, path: &ArtifactPath) -> PathBuf {
+    fn file_path(&self, path: &ArtifactPath) -> PathBuf {
         self.files.join(path.as_str())
     }
 
@@ -187,9 +187,9 @@ impl Artifacts {
     }
 
     /// Move a complete file to its path; returns whether it replaced one.
-    fn keep(&self, from: &Path, path: &ArtifactPath) -> Result<bool, ArtifactError> {
+    fn commit(&self, from: &Path, path: &ArtifactPath) -> Result<bool, ArtifactError> {
         let _tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = self.place(path);
+        let place = self.file_path(path);
         let parent = place.parent().unwrap_or(&self.files);
         let taken = |error: io::Error| match error.kind() {
             io::ErrorKind::NotADirectory
@@ -213,7 +213,7 @@ pub struct Incoming {
     path: PathBuf,
     file: Option<tokio::fs::File>,
     bytes: u64,
-    kept: bool,
+    committed: bool,
 }
 
 impl Incoming {
@@ -236,25 +236,25 @@ impl Incoming {
     ///
     /// # Errors
     /// The path is taken by a directory, or writing fails.
-    pub async fn keep(mut self, path: ArtifactPath) -> Result<bool, ArtifactError> {
+    pub async fn commit(mut self, path: ArtifactPath) -> Result<bool, ArtifactError> {
         if let Some(mut file) = self.file.take() {
             file.flush().await.map_err(io_error("write"))?;
             file.sync_all().await.map_err(io_error("write"))?;
         }
         let (store, from) = (self.store.clone(), self.path.clone());
-        let kept = tokio::task::spawn_blocking(move || store.keep(&from, &path)).await;
+        let kept = tokio::task::spawn_blocking(move || store.commit(&from, &path)).await;
         let kept = kept.map_err(|error| ArtifactError::Io {
             doing: "store",
             source: io::Error::other(error),
         })?;
-        self.kept = kept.is_ok();
+        self.committed = kept.is_ok();
         kept
     }
 }
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        if !self.kept {
+        if !self.committed {
             self.store.release(counted(self.bytes));
             // The next start removes it at the latest.
             let _ = fs::remove_file(&self.path);
@@ -297,7 +297,7 @@ mod tests {
     async fn put(store: &Arc<Artifacts>, at: &str, bytes: &[u8]) -> Result<bool, ArtifactError> {
         let mut incoming = store.begin().await?;
         incoming.write(bytes).await?;
-        incoming.keep(path(at)).await
+        incoming.commit(path(at)).await
     }
 
     #[test]
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_come_whole_are_replaced_and_leave_nothing() {
+    async fn uploads_are_atomic_and_removal_cleans_up() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Artifacts::open(dir.path()).unwrap());
         assert!(!put(&store, "a/b/c.txt", b"one").await.unwrap());
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_is_bounded() {
+    async fn storage_is_bounded() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Artifacts::open(dir.path()).unwrap());
         store.used.store(ARTIFACTS_BYTES_MAX - 2 * FILE_BYTES_MIN, Ordering::Relaxed);

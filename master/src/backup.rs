@@ -13,9 +13,9 @@ pub use automatic::AutomaticBackups;
 pub use file::{BACKUP_BYTES_MAX, Header, is_sealed, open, seal};
 pub use restore::{Restored, restore};
 
-use crate::consensus::{Consensus, ConsensusError, Image};
-use crate::membership::authority::{Authority, AuthorityRoomError};
-use crate::membership::founding::FoundingError;
+use crate::consensus::{Consensus, ConsensusError, StateSnapshot};
+use crate::membership::authority::{Authority, ClusterKeysError};
+use crate::membership::founding::BootstrapError;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::Time;
 use bramble_net::{AuthorityError, IdentityError, SealError, TokenError};
@@ -50,19 +50,19 @@ pub enum BackupError {
     #[error("failed to decode the backup")]
     Decode(#[source] CodecError),
     #[error("cannot restore the backup: it contains no {0}")]
-    Lacks(&'static str),
+    Missing(&'static str),
     #[error("failed to access the cluster state")]
     State(#[from] ConsensusError),
     #[error("failed to read the cluster's data key")]
     DataKey(#[from] VaultError),
     #[error("failed to read the cluster's CA key or join token")]
-    OwnKeys(#[from] AuthorityRoomError),
+    OwnKeys(#[from] ClusterKeysError),
     #[error("this node is not a master. Run `bramble backup` on a master")]
     NoMaster,
     #[error("the cluster is not bootstrapped yet")]
-    NotFounded,
+    NotBootstrapped,
     #[error("the cluster's data key changed during the backup. Try again")]
-    Meanwhile,
+    DataKeyChanged,
     #[error("failed to encrypt the data key for the new node")]
     Copy(#[source] SealError),
     #[error("invalid cluster CA in the backup")]
@@ -72,7 +72,7 @@ pub enum BackupError {
     #[error("failed to create a key for this node")]
     Key(#[from] IdentityError),
     #[error("failed to write the node's keys")]
-    Keys(#[from] FoundingError),
+    Keys(#[from] BootstrapError),
 }
 
 /// The content of a backup. Field names are the format; only optional ones may be added.
@@ -126,15 +126,15 @@ impl Backups {
     /// # Errors
     /// This master cannot decrypt the data key, or is shutting down.
     pub fn make(&self) -> Result<Vec<u8>, BackupError> {
-        let snapshot = self.consensus.image()?;
-        let image = Image::decode(&snapshot)?;
+        let snapshot = self.consensus.export_snapshot()?;
+        let image = StateSnapshot::decode(&snapshot)?;
         let state = image.state();
-        let cluster = state.cluster.as_ref().ok_or(BackupError::NotFounded)?;
+        let cluster = state.cluster.as_ref().ok_or(BackupError::NotBootstrapped)?;
         let (ca, token) = (self.authority.ca()?, self.authority.token()?);
         let shared = self.vault.share()?;
         let known = shared.as_ref().map(|(id, _)| id);
         if known != state.data_key.as_ref().map(|stored| &stored.id) {
-            return Err(BackupError::Meanwhile);
+            return Err(BackupError::DataKeyChanged);
         }
         let backup = Backup {
             cluster_id: cluster.id.clone(),

@@ -19,13 +19,13 @@ use tokio::time::Instant;
 /// Largest number of links stored for each node; more than a node needs.
 const LINKS_MAX: usize = 16;
 /// Timeout for a response from the previous process.
-const SIGN_MAX: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks for that response.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a detected clone is rejected without another probe.
-const VERDICT_HOLDS: Duration = Duration::from_secs(2);
+const CLONE_CACHE_TTL: Duration = Duration::from_secs(2);
 /// How long a clone is shown after its last contact.
-const SHOWN: Duration = Duration::from_secs(600);
+const CLONE_RETENTION: Duration = Duration::from_secs(600);
 
 /// The open links and the accepted incarnation of each node.
 #[derive(Default)]
@@ -33,19 +33,19 @@ pub struct Callers {
     links: Mutex<BTreeMap<NodeId, Vec<Caller>>>,
     clones: Mutex<BTreeMap<NodeId, Clone>>,
     /// The latest accepted incarnation of each node. It outlives the node's links.
-    lives: Mutex<BTreeMap<NodeId, u64>>,
+    incarnations: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 struct Caller {
     connection: Connection,
     /// The incarnation number, or 0 if it was not sent or is not confirmed yet.
-    life: u64,
+    incarnation: u64,
 }
 
 /// The latest clone detected for a node.
 #[derive(Clone, Copy, Debug)]
 struct Clone {
-    life: u64,
+    incarnation: u64,
     first: SocketAddr,
     second: SocketAddr,
     at: Instant,
@@ -53,37 +53,40 @@ struct Clone {
 
 impl Callers {
     /// Store a link that a node has opened.
-    pub fn enter(&self, node: &NodeId, connection: &Connection) {
+    pub fn register(&self, node: &NodeId, connection: &Connection) {
         let mut links = self.links();
         let known = links.entry(node.clone()).or_default();
         known.retain(|caller| caller.connection.close_reason().is_none());
         if known.len() < LINKS_MAX {
-            known.push(Caller { connection: connection.clone(), life: 0 });
+            known.push(Caller { connection: connection.clone(), incarnation: 0 });
         }
     }
 
     /// Closes every link of a node.
-    pub fn end(&self, node: &NodeId, dismissal: Dismissal) {
+    pub fn disconnect(&self, node: &NodeId, dismissal: Dismissal) {
         let ended = self.links().remove(node).unwrap_or_default();
         ended.iter().for_each(|caller| dismissal.close(&caller.connection));
     }
 
     /// Returns whether the process behind a link may act for its node, which requires that no other
     /// process does.
-    pub async fn is_the_one(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
+    pub async fn accept_incarnation(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
         if life == 0 {
             return true;
         }
         let accepted = self.is_unique(node, life, link).await;
         if accepted {
-            self.lives.lock().unwrap_or_else(PoisonError::into_inner).insert(node.clone(), life);
+            self.incarnations
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(node.clone(), life);
         }
         accepted
     }
 
     /// Returns the incarnation that last acted for a node.
-    pub fn life(&self, node: &NodeId) -> Option<u64> {
-        self.lives.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
+    pub fn incarnation(&self, node: &NodeId) -> Option<u64> {
+        self.incarnations.lock().unwrap_or_else(PoisonError::into_inner).get(node).copied()
     }
 
     async fn is_unique(&self, node: &NodeId, life: u64, link: &Connection) -> bool {
@@ -92,19 +95,20 @@ impl Callers {
             return true;
         }
         let clone = self.clones().get(node).copied();
-        if clone.is_some_and(|seen| seen.life == life && seen.at.elapsed() < VERDICT_HOLDS) {
+        if clone.is_some_and(|seen| seen.incarnation == life && seen.at.elapsed() < CLONE_CACHE_TTL)
+        {
             return false;
         }
-        let Some(first) = answering(&others).await else {
+        let Some(first) = responding_address(&others).await else {
             // The earlier process has died unnoticed: close its links, so that they do not block
             // the new one.
             others.iter().for_each(|gone| gone.close(1u32.into(), b"another process took over"));
             return self.others(node, life, link).is_empty();
         };
         let second = link.remote_address();
-        let seen = Clone { life, first, second, at: Instant::now() };
+        let seen = Clone { incarnation: life, first, second, at: Instant::now() };
         let before = self.clones().insert(node.clone(), seen);
-        if before.is_none_or(|before| before.life != life) {
+        if before.is_none_or(|before| before.incarnation != life) {
             tracing::error!(node_id = %node, %first, %second,
                 "rejected a second host that uses this node's key (cloned disk?); run \
                  `bramble reset-identity` on the second host");
@@ -121,7 +125,9 @@ impl Callers {
         // A node has one port: a process that sends from there has replaced the earlier one.
         let here = link.remote_address();
         let other = |caller: &&Caller| {
-            caller.life != 0 && caller.life != life && caller.connection.remote_address() != here
+            caller.incarnation != 0
+                && caller.incarnation != life
+                && caller.connection.remote_address() != here
         };
         let others: Vec<Connection> =
             known.iter().filter(other).map(|caller| caller.connection.clone()).collect();
@@ -130,9 +136,9 @@ impl Callers {
         }
         let id = link.stable_id();
         if let Some(caller) = known.iter_mut().find(|c| c.connection.stable_id() == id) {
-            caller.life = life;
+            caller.incarnation = life;
         } else if known.len() < LINKS_MAX {
-            known.push(Caller { connection: link.clone(), life });
+            known.push(Caller { connection: link.clone(), incarnation: life });
         }
         others
     }
@@ -140,7 +146,7 @@ impl Callers {
     /// Returns the recently detected clones.
     pub fn cloned(&self, name: impl Fn(&NodeId) -> String) -> Vec<CloneView> {
         let mut clones = self.clones();
-        clones.retain(|_, seen| seen.at.elapsed() < SHOWN);
+        clones.retain(|_, seen| seen.at.elapsed() < CLONE_RETENTION);
         let view = |(id, seen): (&NodeId, &Clone)| CloneView {
             id: id.to_string(),
             name: name(id),
@@ -162,10 +168,10 @@ impl Callers {
 
 /// Returns the address of a process that still responds on one of these links. QUIC acknowledges a
 /// datagram even if the application never reads it, so the peer needs no handler.
-async fn answering(links: &[Connection]) -> Option<SocketAddr> {
+async fn responding_address(links: &[Connection]) -> Option<SocketAddr> {
     let received = |link: &Connection| link.stats().udp_rx.datagrams;
     let before: Vec<u64> = links.iter().map(received).collect();
-    let until = Instant::now() + SIGN_MAX;
+    let until = Instant::now() + PROBE_TIMEOUT;
     while Instant::now() < until {
         for (link, before) in links.iter().zip(&before) {
             if link.close_reason().is_none() && received(link) > *before {
@@ -177,7 +183,7 @@ async fn answering(links: &[Connection]) -> Option<SocketAddr> {
         if links.iter().all(|link| link.close_reason().is_some()) {
             return None;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     None
 }

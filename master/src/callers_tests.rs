@@ -14,7 +14,7 @@ struct Lab {
 
 impl Lab {
     fn new() -> Lab {
-        let ca = ClusterCa::mint("c1").unwrap();
+        let ca = ClusterCa::generate("c1").unwrap();
         let master = endpoint(&ca, NodeKey::generate().unwrap());
         Lab { ca, key: NodeKey::generate().unwrap(), master }
     }
@@ -43,16 +43,16 @@ fn endpoint(ca: &ClusterCa, key: NodeKey) -> Endpoint {
 }
 
 #[tokio::test]
-async fn a_second_life_is_refused_while_the_first_answers() {
+async fn a_clone_is_rejected_while_the_original_responds() {
     let (lab, callers) = (Lab::new(), Callers::default());
     let (first, second) = (lab.process(), lab.process());
     let (dialled, one) = lab.link(&first).await;
-    callers.enter(&lab.node(), &one);
-    assert!(callers.is_the_one(&lab.node(), 1, &one).await);
+    callers.register(&lab.node(), &one);
+    assert!(callers.accept_incarnation(&lab.node(), 1, &one).await);
     let (_other_dialled, other) = lab.link(&second).await;
-    callers.enter(&lab.node(), &other);
-    assert!(!callers.is_the_one(&lab.node(), 2, &other).await, "the first one answers");
-    assert!(callers.is_the_one(&lab.node(), 1, &one).await, "and goes on");
+    callers.register(&lab.node(), &other);
+    assert!(!callers.accept_incarnation(&lab.node(), 2, &other).await, "the first one answers");
+    assert!(callers.accept_incarnation(&lab.node(), 1, &one).await, "and goes on");
     let clones = callers.cloned(|_| "pi".into());
     assert_eq!(clones.len(), 1);
     assert_eq!(clones[0].address, one.remote_address().to_string());
@@ -60,29 +60,29 @@ async fn a_second_life_is_refused_while_the_first_answers() {
 
     dialled.close(0u32.into(), b"gone");
     one.closed().await;
-    assert!(callers.is_the_one(&lab.node(), 2, &other).await, "nobody else is there");
+    assert!(callers.accept_incarnation(&lab.node(), 2, &other).await, "nobody else is there");
 }
 
 #[tokio::test]
-async fn a_restart_is_no_clone() {
+async fn a_restart_is_not_a_clone() {
     let (lab, callers) = (Lab::new(), Callers::default());
     let process = lab.process();
     let (_dialled, one) = lab.link(&process).await;
-    assert!(callers.is_the_one(&lab.node(), 1, &one).await);
+    assert!(callers.accept_incarnation(&lab.node(), 1, &one).await);
     // The node reconnects from the same port, as after a kill, while the old connection still
     // appears open.
     let (_again, two) = lab.link(&process).await;
-    assert!(callers.is_the_one(&lab.node(), 2, &two).await);
-    assert!(callers.is_the_one(&lab.node(), 0, &two).await, "one that tells no life");
+    assert!(callers.accept_incarnation(&lab.node(), 2, &two).await);
+    assert!(callers.accept_incarnation(&lab.node(), 0, &two).await, "one that tells no life");
     assert!(callers.cloned(|_| String::new()).is_empty());
 }
 
 #[tokio::test]
-async fn links_of_a_removed_node_end_with_the_reason() {
+async fn connections_of_a_removed_node_close_with_the_reason() {
     let (lab, callers) = (Lab::new(), Callers::default());
     let process = lab.process();
     let (dialled, one) = lab.link(&process).await;
-    callers.enter(&lab.node(), &one);
-    callers.end(&lab.node(), Dismissal::Removed);
+    callers.register(&lab.node(), &one);
+    callers.disconnect(&lab.node(), Dismissal::Removed);
     assert_eq!(Dismissal::of(&dialled.closed().await), Some(Dismissal::Removed));
 }

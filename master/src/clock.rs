@@ -9,7 +9,7 @@
 //! - A clock that shows a time before the first release of bramble is not set yet (a Raspberry Pi
 //!   at boot). When it is set, the leader's time jumps forward to it, once.
 //! - A master that has followed a live leader takes the time from that leader, and uses its own
-//!   wall clock only if it is ahead by at most [`LEAP_MAX`]. Otherwise, electing a master whose
+//!   wall clock only if it is ahead by at most [`CLOCK_SKEW_MAX`]. Otherwise, electing a master whose
 //!   clock is decades ahead would expire every deadline.
 
 use bramble_core::model::Time;
@@ -19,11 +19,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 
 /// 2026-01-01T00:00:00Z, before the first release: a clock that is set never shows an earlier time.
-const FIRST_BELIEVABLE: Time = Time(1_767_225_600_000);
+const EARLIEST_VALID_TIME: Time = Time(1_767_225_600_000);
 /// How far a new leader's wall clock may be ahead of the time that it knows as a follower: more
 /// than the time between two commands in an idle cluster, less than the error of a clock that is
 /// really wrong.
-const LEAP_MAX: Duration = Duration::from_secs(24 * 3600);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(24 * 3600);
 /// For tests only: seconds added to this process's wall clock, may be negative.
 const OFFSET_VARIABLE: &str = "BRAMBLE_TEST_CLOCK_OFFSET_S";
 
@@ -46,7 +46,7 @@ impl WallClock {
 impl Default for WallClock {
     /// Returns the host's clock.
     fn default() -> Self {
-        Self::new(machine_time)
+        Self::new(host_time)
     }
 }
 
@@ -57,7 +57,7 @@ impl fmt::Debug for WallClock {
 }
 
 /// Returns the host's current time, or 1970 if its clock shows an earlier time.
-fn machine_time() -> Time {
+fn host_time() -> Time {
     static OFFSET_S: OnceLock<i64> = OnceLock::new();
     let offset = *OFFSET_S.get_or_init(|| {
         let given = std::env::var(OFFSET_VARIABLE).ok();
@@ -80,11 +80,11 @@ struct Inner {
     base: Time,
     since: Instant,
     /// Whether the base is a leader's time: this master's or another one's.
-    told: bool,
+    synced: bool,
     /// The wall clock was not set when the base was taken from it.
     awaits_wall: bool,
     /// Whether the wall clock is good enough for dates.
-    dates: bool,
+    wall_is_trusted: bool,
 }
 
 impl Inner {
@@ -106,9 +106,9 @@ impl ClusterClock {
         let inner = Inner {
             base: read.max(recovered),
             since: Instant::now(),
-            told: false,
-            awaits_wall: read < FIRST_BELIEVABLE,
-            dates: read >= FIRST_BELIEVABLE,
+            synced: false,
+            awaits_wall: read < EARLIEST_VALID_TIME,
+            wall_is_trusted: read >= EARLIEST_VALID_TIME,
         };
         Self { wall, inner: Mutex::new(inner) }
     }
@@ -118,9 +118,9 @@ impl ClusterClock {
         let mut inner = self.lock();
         if inner.awaits_wall {
             let read = self.wall.now();
-            if read >= FIRST_BELIEVABLE {
+            if read >= EARLIEST_VALID_TIME {
                 inner.awaits_wall = false;
-                inner.dates = true;
+                inner.wall_is_trusted = true;
                 if read > inner.now() {
                     tracing::info!(?read, "wall clock was set, advancing cluster time");
                     inner.rebase(read);
@@ -135,7 +135,7 @@ impl ClusterClock {
     /// was off by more than a day when this master became the leader.
     pub fn date(&self) -> Time {
         let now = self.now();
-        if self.lock().dates { self.wall.now() } else { now }
+        if self.lock().wall_is_trusted { self.wall.now() } else { now }
     }
 
     /// Records that an entry with this time was applied.
@@ -150,21 +150,25 @@ impl ClusterClock {
     pub(crate) fn follow(&self, applied: Time) {
         let mut inner = self.lock();
         inner.awaits_wall = false;
-        if !inner.told {
-            inner.told = true;
+        if !inner.synced {
+            inner.synced = true;
             inner.rebase(applied);
         }
     }
 
     /// Records that this master became the leader.
-    pub(crate) fn lead(&self) {
+    pub(crate) fn become_leader(&self) {
         let mut inner = self.lock();
         let (known, read) = (inner.now(), self.wall.now());
-        inner.awaits_wall &= read < FIRST_BELIEVABLE;
+        inner.awaits_wall &= read < EARLIEST_VALID_TIME;
         let off = read.since_ms(known).max(known.since_ms(read));
-        inner.dates = read >= FIRST_BELIEVABLE && !(inner.told && off > leap_max_ms());
+        inner.wall_is_trusted =
+            read >= EARLIEST_VALID_TIME && !(inner.synced && off > clock_skew_max_ms());
         if read <= known {
-            if !inner.told && read >= FIRST_BELIEVABLE && known.since_ms(read) > leap_max_ms() {
+            if !inner.synced
+                && read >= EARLIEST_VALID_TIME
+                && known.since_ms(read) > clock_skew_max_ms()
+            {
                 tracing::warn!(
                     ?known,
                     ?read,
@@ -172,7 +176,7 @@ impl ClusterClock {
                      cluster time"
                 );
             }
-        } else if inner.told && read.since_ms(known) > leap_max_ms() {
+        } else if inner.synced && read.since_ms(known) > clock_skew_max_ms() {
             tracing::warn!(
                 ?known,
                 ?read,
@@ -181,7 +185,7 @@ impl ClusterClock {
         } else {
             inner.rebase(read);
         }
-        inner.told = true;
+        inner.synced = true;
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -189,8 +193,8 @@ impl ClusterClock {
     }
 }
 
-fn leap_max_ms() -> u64 {
-    u64::try_from(LEAP_MAX.as_millis()).unwrap_or(u64::MAX)
+fn clock_skew_max_ms() -> u64 {
+    u64::try_from(CLOCK_SKEW_MAX.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -199,7 +203,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
-    const RIGHT: Time = Time(FIRST_BELIEVABLE.0 + YEAR_MS);
+    const RIGHT: Time = Time(EARLIEST_VALID_TIME.0 + YEAR_MS);
 
     /// A wall clock that a test sets.
     fn settable(at: Time) -> (Arc<AtomicU64>, WallClock) {
@@ -213,11 +217,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn jumps_of_the_wall_clock_move_nothing() {
+    async fn wall_clock_jumps_do_not_affect_cluster_time() {
         let (hand, wall) = settable(RIGHT);
         let clock = ClusterClock::new(wall, Time(0));
-        clock.lead();
-        for jump in [RIGHT.0 + 73 * YEAR_MS, 0, FIRST_BELIEVABLE.0, RIGHT.0 - 1, u64::MAX] {
+        clock.become_leader();
+        for jump in [RIGHT.0 + 73 * YEAR_MS, 0, EARLIEST_VALID_TIME.0, RIGHT.0 - 1, u64::MAX] {
             let before = clock.now();
             hand.store(jump, Ordering::SeqCst);
             assert_eq!(clock.now(), before, "{jump}");
@@ -227,11 +231,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_from_the_future_goes_on_under_a_right_clock() {
+    async fn cluster_time_ahead_of_the_wall_clock_keeps_advancing() {
         let future = RIGHT.plus_ms(73 * YEAR_MS);
         for wall in [RIGHT, Time(0), future.plus_ms(1)] {
             let clock = ClusterClock::new(settable(wall).1, future);
-            clock.lead();
+            clock.become_leader();
             let began = clock.now();
             assert_eq!(began, future.max(wall));
             pass(60).await;
@@ -243,7 +247,7 @@ mod tests {
     async fn a_clock_that_is_set_late_moves_time_once() {
         let (hand, wall) = settable(Time(1000));
         let clock = ClusterClock::new(wall, Time(0));
-        clock.lead();
+        clock.become_leader();
         pass(30).await;
         assert_eq!(clock.now(), Time(31_000), "without a clock time passes all the same");
         hand.store(RIGHT.0, Ordering::SeqCst);
@@ -253,7 +257,7 @@ mod tests {
         // A later time in the log does not end the wait for a clock that is not set.
         let (hand, wall) = settable(Time(1000));
         let clock = ClusterClock::new(wall, RIGHT);
-        clock.lead();
+        clock.become_leader();
         hand.store(RIGHT.0 + YEAR_MS, Ordering::SeqCst);
         assert_eq!(clock.now(), RIGHT.plus_ms(YEAR_MS));
     }
@@ -262,7 +266,7 @@ mod tests {
     async fn a_follower_learns_the_time_and_keeps_it_when_it_leads() {
         let cases = [
             ("decades ahead", RIGHT.plus_ms(73 * YEAR_MS), 0),
-            ("behind", Time(FIRST_BELIEVABLE.0), 0),
+            ("behind", Time(EARLIEST_VALID_TIME.0), 0),
             ("not set", Time(0), 0),
             ("ahead by a little", RIGHT.plus_ms(3_600_000), 3_600_000),
         ];
@@ -273,7 +277,7 @@ mod tests {
             pass(10).await;
             clock.follow(RIGHT);
             assert_eq!(clock.now(), RIGHT.plus_ms(10_000), "{name}: as the leader's goes on");
-            clock.lead();
+            clock.become_leader();
             let expected = RIGHT.plus_ms(10_000.max(ahead));
             assert_eq!(clock.now(), expected, "{name}");
             pass(10).await;
@@ -285,7 +289,7 @@ mod tests {
     async fn dates_follow_a_clock_that_was_right() {
         let (hand, wall) = settable(Time(1000));
         let clock = ClusterClock::new(wall.clone(), Time(0));
-        clock.lead();
+        clock.become_leader();
         assert_eq!(clock.date(), Time(1000));
         for date in [RIGHT, RIGHT.plus_ms(YEAR_MS), RIGHT.plus_ms(5)] {
             hand.store(date.0, Ordering::SeqCst);
@@ -296,13 +300,13 @@ mod tests {
             let (_, wall) = settable(RIGHT.plus_ms(at));
             let clock = ClusterClock::new(wall, Time(0));
             clock.follow(RIGHT);
-            clock.lead();
+            clock.become_leader();
             assert_eq!(clock.date() == RIGHT.plus_ms(at), believed, "{at}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_applied_is_never_in_the_future() {
+    async fn applied_entries_are_never_in_the_future() {
         let clock = ClusterClock::new(settable(RIGHT).1, Time(0));
         clock.observe(RIGHT.plus_ms(YEAR_MS));
         assert_eq!(clock.now(), RIGHT.plus_ms(YEAR_MS));

@@ -1,16 +1,16 @@
 //! Diagnostics about apps that the leader's control loops provide to the API. Never replicated.
 
 use bramble_core::model::{AgentId, AppId, Offer, Time};
-use bramble_core::place::{Reason, Refused};
+use bramble_core::place::{Reason, Unplaced};
 use std::collections::BTreeMap;
 
 /// Filled by the loops; the API uses it as `Arc<dyn Findings>`.
-pub trait Findings: Send + Sync + 'static {
+pub trait AppDiagnostics: Send + Sync + 'static {
     /// Why instances of an app were not placed; `None`: they were not refused recently.
     fn refusals(&self, app_id: &AppId) -> Option<QueueEntry>;
 
     /// Returns the error from reading an autoscaled app's custom metric.
-    fn unread_metric(&self, app_id: &AppId) -> Option<String>;
+    fn metric_error(&self, app_id: &AppId) -> Option<String>;
 }
 
 /// The refusals of one app since it began to wait.
@@ -32,7 +32,7 @@ pub struct QueueEntry {
 
 impl QueueEntry {
     /// Record that an instance fits none of the `offers`.
-    pub fn refuse(&mut self, refused: &Refused, offers: &[Offer], now: Time) {
+    pub fn refuse(&mut self, refused: &Unplaced, offers: &[Offer], now: Time) {
         let looked_at = offers.len() as u64;
         self.processed_offers += looked_at;
         self.unused_offers += looked_at;
@@ -88,7 +88,7 @@ mod tests {
     fn an_offer_is_declined_by_its_first_reason_alone() {
         let cpus = Reason::InsufficientCpus { need_milli: 2, free_milli: 1 };
         let memory = Reason::InsufficientMemory { need_bytes: 2, free_bytes: 1 };
-        let refused = Refused {
+        let refused = Unplaced {
             instance_id: InstanceId::new("i"),
             app_id: AppId::new("/a"),
             per_agent: vec![
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn no_offer_is_no_unused_offer() {
-        let refused = Refused {
+        let refused = Unplaced {
             instance_id: InstanceId::new("i"),
             app_id: AppId::new("/a"),
             per_agent: vec![],

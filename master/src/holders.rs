@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of holders in one response. The requesting agent tries them in order.
-const HOLDERS_TOLD_MAX: usize = 16;
+const HOLDERS_PER_RESPONSE_MAX: usize = 16;
 
 /// Images by agent.
 #[derive(Debug, Default)]
-pub struct HolderBook {
+pub struct ImageLocations {
     held: Mutex<BTreeMap<AgentId, Vec<HeldImage>>>,
 }
 
-impl HolderBook {
+impl ImageLocations {
     fn held(&self) -> MutexGuard<'_, BTreeMap<AgentId, Vec<HeldImage>>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,7 +66,11 @@ impl HolderBook {
         let turn = found.partition_point(|(_, agent_id)| *agent_id < asking);
         found.rotate_left(turn);
         found.sort_by_key(|(at, _)| Reverse(*at));
-        found.into_iter().take(HOLDERS_TOLD_MAX).map(|(_, agent_id)| agent_id.clone()).collect()
+        found
+            .into_iter()
+            .take(HOLDERS_PER_RESPONSE_MAX)
+            .map(|(_, agent_id)| agent_id.clone())
+            .collect()
     }
 }
 
@@ -78,14 +82,19 @@ mod tests {
         HeldImage { reference: reference.into(), digests: vec![digest.into()], created_unix_s }
     }
 
-    fn of(book: &HolderBook, reference: &str, digest: Option<&str>, asking: &str) -> Vec<String> {
+    fn of(
+        book: &ImageLocations,
+        reference: &str,
+        digest: Option<&str>,
+        asking: &str,
+    ) -> Vec<String> {
         let found = book.of(reference, digest, &AgentId::new(asking));
         found.iter().map(ToString::to_string).collect()
     }
 
     #[test]
-    fn the_latest_image_of_a_name_is_named_first_and_equals_in_turn() {
-        let book = HolderBook::default();
+    fn the_newest_image_is_listed_first_and_ties_rotate() {
+        let book = ImageLocations::default();
         for (agent, created) in [("a", 5), ("b", 7), ("c", 5), ("d", 5)] {
             book.put(&AgentId::new(agent), vec![image("x:1", "sha256:1", created)]);
         }
@@ -99,14 +108,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_and_told_is_bounded() {
-        let book = HolderBook::default();
+    fn stored_images_and_responses_are_bounded() {
+        let book = ImageLocations::default();
         let many = |n: usize| image(&format!("x:{n}"), "sha256:1", 1);
         book.put(&AgentId::new("a"), (0..HELD_IMAGES_MAX + 5).map(many).collect());
         assert_eq!(book.held()[&AgentId::new("a")].len(), HELD_IMAGES_MAX);
-        for n in 0..HOLDERS_TOLD_MAX + 5 {
+        for n in 0..HOLDERS_PER_RESPONSE_MAX + 5 {
             book.put(&AgentId::new(format!("n{n}")), vec![many(0)]);
         }
-        assert_eq!(of(&book, "x:0", None, "z").len(), HOLDERS_TOLD_MAX);
+        assert_eq!(of(&book, "x:0", None, "z").len(), HOLDERS_PER_RESPONSE_MAX);
     }
 }

@@ -4,9 +4,9 @@ use bramble_core::model::NodeId;
 use tokio::time::Instant;
 
 /// Reports when each master last responded, and its feature level.
-pub trait LastAnswers: Send + Sync + 'static {
+pub trait PeerContacts: Send + Sync + 'static {
     /// Returns when a master last responded.
-    fn of(&self, node: &NodeId) -> Option<Instant>;
+    fn last_contact(&self, node: &NodeId) -> Option<Instant>;
 
     /// Returns a master's feature level, or 0 if it has not responded or predates feature levels.
     fn level(&self, node: &NodeId) -> u32;

@@ -67,7 +67,7 @@ pub trait LogLevels: Send + Sync {
     fn all(&self) -> BTreeMap<String, LogLevel>;
 
     /// Returns the most verbose level in this build. More verbose levels are compiled out.
-    fn most(&self) -> LogLevel;
+    fn max_level(&self) -> LogLevel;
 
     /// Change a logger's level, permanently or for `lasting`.
     ///

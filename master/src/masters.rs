@@ -1,16 +1,16 @@
 //! Tells the API which masters can serve requests and how to connect to them, so that it does not
 //! depend on consensus or the network.
 //!
-//! The trait has two implementations: [`Others`] on a master, and [`Distant`] on any other node.
+//! The trait has two implementations: [`PeerMasters`] on a master, and [`RemoteMasters`] on any other node.
 
 mod answer;
 mod distant;
 mod others;
 mod pipe;
 
-pub use answer::answer;
-pub use distant::Distant;
-pub use others::{Others, Ping};
+pub use answer::serve_forwarded;
+pub use distant::RemoteMasters;
+pub use others::{PeerMasters, Ping};
 
 use bramble_core::model::NodeId;
 use std::future::Future;
@@ -29,25 +29,25 @@ pub type BoxPipe = Box<dyn Pipe>;
 
 /// The masters that can currently serve requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Lead {
+pub enum LeaderRoute {
     /// This node is the leader in this term, and its state is up to date.
-    Here { term: u64 },
+    Local { term: u64 },
     /// Another master is the leader.
-    At(NodeId),
+    Remote(NodeId),
     /// No leader is known to this master.
     #[default]
-    Nobody,
+    NoLeader,
     /// This node is not a master; these nodes are, the best first.
     Masters(Vec<NodeId>),
 }
 
-impl Lead {
+impl LeaderRoute {
     /// Whether requests may go to `node`.
-    pub fn is_through(&self, node: &NodeId) -> bool {
+    pub fn routes_to(&self, node: &NodeId) -> bool {
         match self {
-            Lead::At(leader) => leader == node,
-            Lead::Masters(masters) => masters.contains(node),
-            Lead::Here { .. } | Lead::Nobody => false,
+            LeaderRoute::Remote(leader) => leader == node,
+            LeaderRoute::Masters(masters) => masters.contains(node),
+            LeaderRoute::Local { .. } | LeaderRoute::NoLeader => false,
         }
     }
 }
@@ -61,12 +61,12 @@ pub struct OpenError {
 }
 
 pub type OpenFuture<'a> = Pin<Box<dyn Future<Output = Result<BoxPipe, OpenError>> + Send + 'a>>;
-pub type AbsenceFuture<'a> = Pin<Box<dyn Future<Output = String> + Send + 'a>>;
+pub type UnavailableReasonFuture<'a> = Pin<Box<dyn Future<Output = String> + Send + 'a>>;
 
 /// The masters of the cluster, as this node sees them.
 pub trait Masters: Send + Sync + 'static {
     /// Subscribes to changes of the leader.
-    fn lead(&self) -> watch::Receiver<Lead>;
+    fn leader_route(&self) -> watch::Receiver<LeaderRoute>;
 
     /// Connect to the API of a master.
     fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a>;
@@ -78,7 +78,7 @@ pub trait Masters: Send + Sync + 'static {
 
     /// Explains to users why no master can serve requests, for example `no leader: 1 of 3 masters
     /// is reachable`.
-    fn absence(&self) -> AbsenceFuture<'_>;
+    fn unavailable_reason(&self) -> UnavailableReasonFuture<'_>;
 }
 
 /// A connection from another node, for the API.

@@ -20,7 +20,7 @@ pub struct Pending {
 }
 
 #[derive(Debug, Default)]
-struct Seat {
+struct AgentOffer {
     offer: Option<Offer>,
     pending: Vec<Pending>,
     /// Offers below this generation come from before the session's first complete set.
@@ -30,7 +30,7 @@ struct Seat {
 /// Offers by agent.
 #[derive(Debug)]
 pub struct OfferBook {
-    seats: Mutex<BTreeMap<AgentId, Seat>>,
+    agents: Mutex<BTreeMap<AgentId, AgentOffer>>,
     changed: watch::Sender<u64>,
     #[cfg(feature = "simulation")]
     trusting: bool,
@@ -39,7 +39,7 @@ pub struct OfferBook {
 impl Default for OfferBook {
     fn default() -> Self {
         Self {
-            seats: Mutex::default(),
+            agents: Mutex::default(),
             changed: watch::Sender::new(0),
             #[cfg(feature = "simulation")]
             trusting: false,
@@ -56,8 +56,8 @@ impl OfferBook {
 }
 
 impl OfferBook {
-    fn seats(&self) -> MutexGuard<'_, BTreeMap<AgentId, Seat>> {
-        self.seats.lock().unwrap_or_else(PoisonError::into_inner)
+    fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, AgentOffer>> {
+        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notifies whenever an offer was added or removed.
@@ -68,19 +68,19 @@ impl OfferBook {
     /// Starts tracking an agent when its session begins. Offers older than generation `floor` are
     /// ignored.
     pub fn open(&self, agent_id: &AgentId, floor: u64) {
-        self.seats().insert(agent_id.clone(), Seat { floor, ..Seat::default() });
+        self.agents().insert(agent_id.clone(), AgentOffer { floor, ..AgentOffer::default() });
     }
 
     /// Drops an agent's offer when its session ends.
     pub fn close(&self, agent_id: &AgentId) {
-        self.seats().remove(agent_id);
+        self.agents().remove(agent_id);
         self.changed.send_modify(|n| *n += 1);
     }
 
     /// Replace an agent's offer. An offer without a session, or from before it, is dropped.
     pub fn put(&self, offer: Offer) {
         {
-            let mut seats = self.seats();
+            let mut seats = self.agents();
             let Some(seat) = seats.get_mut(&offer.agent_id) else { return };
             if offer.generation < seat.floor {
                 return;
@@ -97,7 +97,7 @@ impl OfferBook {
         if self.trusting {
             return;
         }
-        if let Some(seat) = self.seats().get_mut(agent_id) {
+        if let Some(seat) = self.agents().get_mut(agent_id) {
             let known = seat.offer.as_ref().map_or(0, |o| o.generation);
             if pending.index > known {
                 seat.pending.push(pending);
@@ -107,11 +107,11 @@ impl OfferBook {
 
     /// The offers that can be used now, in agent order.
     pub fn current(&self) -> Vec<Offer> {
-        self.seats().values().filter_map(Seat::effective).collect()
+        self.agents().values().filter_map(AgentOffer::effective).collect()
     }
 }
 
-impl Seat {
+impl AgentOffer {
     fn effective(&self) -> Option<Offer> {
         let mut offer = self.offer.clone()?;
         let mut ports = Vec::new();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_placed_since_the_offer_is_subtracted_once() {
+    fn later_placements_are_subtracted_once() {
         let book = OfferBook::default();
         let agent = AgentId::new("a");
         book.put(offer(1000, 5));

@@ -3,8 +3,8 @@
 use crate::store::Store;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::State;
-use bramble_net::{WebAuthority, WebAuthorityError, web_server_with};
-use bramble_protocol::HTTPS_AUTHORITY;
+use bramble_net::{HttpsCa, HttpsCaError, web_server_with};
+use bramble_protocol::HTTPS_CA_SECRET;
 use nix::ifaddrs::getifaddrs;
 use rustls::ServerConfig;
 use std::net::{IpAddr, Ipv6Addr};
@@ -18,10 +18,10 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 #[derive(Debug, Error)]
 pub enum HttpsError {
     #[error(transparent)]
-    Authority(#[from] WebAuthorityError),
+    Authority(#[from] HttpsCaError),
     #[error(transparent)]
     Vault(#[from] VaultError),
-    #[error("the secret {HTTPS_AUTHORITY} was deleted concurrently")]
+    #[error("the secret {HTTPS_CA_SECRET} was deleted concurrently")]
     Gone,
 }
 
@@ -29,59 +29,59 @@ pub enum HttpsError {
 ///
 /// # Errors
 /// The CA cannot be read or created.
-pub async fn authority(store: &Store, vault: &Vault) -> Result<(u64, WebAuthority), HttpsError> {
+pub async fn authority(store: &Store, vault: &Vault) -> Result<(u64, HttpsCa), HttpsError> {
     let find = |state: &State| {
-        let version = state.secrets.get(HTTPS_AUTHORITY).map(|secret| secret.version);
-        (version.unwrap_or_default(), vault.open(state, HTTPS_AUTHORITY))
+        let version = state.secrets.get(HTTPS_CA_SECRET).map(|secret| secret.version);
+        (version.unwrap_or_default(), vault.open(state, HTTPS_CA_SECRET))
     };
     let (mut version, mut found) = store.read(find);
     if let Ok(None) = found {
         let cluster = store.read(|state| state.cluster.as_ref().map(|c| c.id.clone()));
-        let made = WebAuthority::mint(&cluster.unwrap_or_default())?;
-        vault.put(HTTPS_AUTHORITY, &made).await?;
+        let made = HttpsCa::generate(&cluster.unwrap_or_default())?;
+        vault.put(HTTPS_CA_SECRET, &made).await?;
         (version, found) = store.read(find);
     }
     let found = found?.ok_or(HttpsError::Gone)?;
-    Ok((version, WebAuthority::open(&found)?))
+    Ok((version, HttpsCa::open(&found)?))
 }
 
 /// Issues and caches the API's certificate.
-pub struct OwnHttps {
+pub struct ApiTls {
     pub store: Arc<Store>,
     pub vault: Arc<Vault>,
     /// The node's name.
     pub name: String,
-    pub made: Mutex<Option<Made>>,
+    pub cached: Mutex<Option<CachedTlsConfig>>,
 }
 
 /// The current TLS configuration and the inputs it was built from.
-pub struct Made {
+pub struct CachedTlsConfig {
     from: (u64, Vec<String>, u64),
     config: Arc<ServerConfig>,
 }
 
-impl OwnHttps {
+impl ApiTls {
     /// Returns the TLS configuration for a new connection, or `None` until the cluster has an HTTPS
     /// CA, which is created with the first user.
     pub fn config(&self) -> Option<Arc<ServerConfig>> {
         let now = self.store.now().0;
         let (version, authority) = self.store.read(|state| {
-            let version = state.secrets.get(HTTPS_AUTHORITY)?.version;
-            Some((version, self.vault.open(state, HTTPS_AUTHORITY)))
+            let version = state.secrets.get(HTTPS_CA_SECRET)?.version;
+            Some((version, self.vault.open(state, HTTPS_CA_SECRET)))
         })?;
         let from = (version, names_of(&self.name, own_addresses()), now / DAY_MS / RENEW_DAYS);
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(made) = made.as_ref().filter(|made| made.from == from) {
             return Some(made.config.clone());
         }
         let seconds = i64::try_from(now / 1000).unwrap_or_default();
-        let issued = WebAuthority::open(&authority.ok()??)
-            .and_then(|one| one.issue_for_api(&from.1, seconds));
+        let issued =
+            HttpsCa::open(&authority.ok()??).and_then(|one| one.issue_for_api(&from.1, seconds));
         let issued = issued.inspect_err(
             |error| tracing::warn!(%error, "failed to issue HTTPS certificate for the API"),
         );
         let config = web_server_with(issued.ok()?.expose()).ok()?;
-        *made = Some(Made { from, config: config.clone() });
+        *made = Some(CachedTlsConfig { from, config: config.clone() });
         Some(config)
     }
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 pub type ProofFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
 /// Confirms leadership with a quorum, because the local view may be stale.
-pub trait Proof: Send + Sync {
+pub trait LeadershipProof: Send + Sync {
     /// Prove that this master was the leader at some moment after the call, and that its store
     /// holds everything that was committed until then. `false` if that is not possible.
     fn prove(&self) -> ProofFuture<'_>;
@@ -28,5 +28,5 @@ pub type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<(), ReadError>> + S
 /// Decides when the local state is current enough for reads.
 pub trait ReadGate: Send + Sync + 'static {
     /// Returns once the local state contains every change that was acknowledged before the call.
-    fn fresh(&self) -> ReadFuture<'_>;
+    fn read_barrier(&self) -> ReadFuture<'_>;
 }

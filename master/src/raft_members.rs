@@ -1,7 +1,7 @@
 //! The trait with which the master's loops read and change Raft's membership. Implemented by the
 //! module `consensus`.
 
-use bramble_core::autopilot::{Change, Standing};
+use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::model::NodeId;
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -13,7 +13,7 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: NodeId,
-    pub standing: Standing,
+    pub raft_role: RaftRole,
     /// Number of entries by which the member lags behind the leader; `None` if it has not
     /// responded.
     pub lag: Option<u64>,
@@ -22,7 +22,7 @@ pub struct Member {
 #[derive(Debug, Error)]
 pub enum MembershipError {
     #[error("this master is not the leader")]
-    NotLeading,
+    NotLeader,
     #[error("timed out waiting for a quorum to commit the membership change")]
     TimedOut,
     #[error("failed to change the Raft membership: {0}")]
@@ -32,7 +32,7 @@ pub enum MembershipError {
 pub type ChangeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), MembershipError>> + Send + 'a>>;
 
 /// Resolves to whether another master became the leader.
-pub type HandOver<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
+pub type TransferFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
 /// Reads and changes the Raft membership.
 pub trait Membership: Send + Sync + 'static {
@@ -54,12 +54,12 @@ pub trait Membership: Send + Sync + 'static {
     }
 
     /// Make one change and wait until it is in effect.
-    fn change(&self, change: Change) -> ChangeFuture<'_>;
+    fn change(&self, change: MembershipChange) -> ChangeFuture<'_>;
 
     /// Transfers leadership to another voter, waiting at most `most`. This master does not campaign
-    /// again until [`Membership::stand_again`] is called.
-    fn hand_over(&self, most: Duration) -> HandOver<'_>;
+    /// again until [`Membership::resume_campaigning`] is called.
+    fn transfer_leadership(&self, most: Duration) -> TransferFuture<'_>;
 
     /// Allow this master to be a candidate again.
-    fn stand_again(&self);
+    fn resume_campaigning(&self);
 }

@@ -3,11 +3,12 @@
 //! Its only state is the node's own tasks, which it serves only while no master is reachable.
 
 use crate::api::{
-    self, Abdicate, Api, ApiConfig, Listeners, OwnState, RELAYED_WAITING_MAX, ServeError, TlsSource,
+    self, Api, ApiConfig, Listeners, LocalStateSource, RELAYED_WAITING_MAX, ServeError, StepDown,
+    TlsSource,
 };
 use crate::backup::BackupError;
 use crate::events::Hub;
-use crate::findings::{Findings, QueueEntry};
+use crate::findings::{AppDiagnostics, QueueEntry};
 use crate::log_levels::LogLevels;
 use crate::masters::Masters;
 use crate::offers::OfferBook;
@@ -35,7 +36,7 @@ pub struct RelayConfig<'a> {
     /// The links with which this node reaches its own agent.
     pub links: Arc<Links>,
     /// The state that this node knows by itself.
-    pub own: OwnState,
+    pub own: LocalStateSource,
     pub levels: Arc<dyn LogLevels>,
     /// The reason why the cluster refuses this node.
     pub verdict: watch::Receiver<Option<Dismissal>>,
@@ -52,8 +53,8 @@ impl Relay {
     /// Starts serving the API. Must be called inside a tokio runtime.
     pub fn start(config: RelayConfig<'_>) -> Relay {
         let store = Arc::new(Store::new(State::default()));
-        let nobody = Arc::new(Nobody);
-        let abdicate: Abdicate = Arc::new(|| {});
+        let nobody = Arc::new(NoMaster);
+        let abdicate: StepDown = Arc::new(|| {});
         let api = Api {
             node_id: config.key.node_id(),
             store: store.clone(),
@@ -68,9 +69,9 @@ impl Relay {
             token: Arc::new(|| None),
             masters: config.masters,
             gate: nobody,
-            own: Some(config.own),
+            local_state: Some(config.own),
             has_state: false,
-            abdicate,
+            step_down: abdicate,
             backup: Arc::new(|| Err(BackupError::NoMaster)),
             levels: config.levels,
             administration: None,
@@ -97,16 +98,16 @@ impl Relay {
 }
 
 /// Replaces the modules of a master on a node without one.
-struct Nobody;
+struct NoMaster;
 
-impl Propose for Nobody {
+impl Propose for NoMaster {
     fn propose_for(&self, _: Command, _: Option<Requester>) -> ProposeFuture<'_> {
         Box::pin(std::future::ready(Err(ProposeError::NotLeader)))
     }
 }
 
-impl ReadGate for Nobody {
-    fn fresh(&self) -> ReadFuture<'_> {
+impl ReadGate for NoMaster {
+    fn read_barrier(&self) -> ReadFuture<'_> {
         Box::pin(std::future::ready(Err(ReadError::NotLeader)))
     }
 }
@@ -120,9 +121,11 @@ struct OwnAgent {
 impl OpenStream for OwnAgent {
     fn open(&self, agent: &AgentId, request: StreamRequest) -> StreamFuture<'_> {
         if *agent != self.node.agent() {
-            return Box::pin(std::future::ready(Err(StreamError::AgentAway(agent.clone()))));
+            return Box::pin(std::future::ready(Err(StreamError::AgentNotConnected(
+                agent.clone(),
+            ))));
         }
-        Box::pin(AgentStream::of_machine(&self.links, &self.node, request))
+        Box::pin(AgentStream::open_to_node(&self.links, &self.node, request))
     }
 
     fn connected(&self) -> Vec<AgentId> {
@@ -130,12 +133,12 @@ impl OpenStream for OwnAgent {
     }
 }
 
-impl Findings for Nobody {
+impl AppDiagnostics for NoMaster {
     fn refusals(&self, _app: &AppId) -> Option<QueueEntry> {
         None
     }
 
-    fn unread_metric(&self, _app: &AppId) -> Option<String> {
+    fn metric_error(&self, _app: &AppId) -> Option<String> {
         None
     }
 }

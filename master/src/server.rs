@@ -2,27 +2,27 @@
 //! everything again.
 
 use crate::acme::{Acme, AcmeServer};
-use crate::api::{self, Api, ApiConfig, Listeners, OwnState, ServeError};
+use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
 use crate::backup::{AutomaticBackups, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
-use crate::control::{self, Control, LoopFindings};
+use crate::control::{self, Control, LoopDiagnostics};
 use crate::dispatcher::Dispatcher;
 use crate::events::{self, Hub};
 use crate::log_levels::LogLevels;
-use crate::masters::{self, Others, Relayed};
+use crate::masters::{self, PeerMasters, Relayed};
 use crate::membership::administration::Administration;
 use crate::membership::admission::{Admission, Connected};
-use crate::membership::answering::Answering;
+use crate::membership::answering::PeerServer;
 use crate::membership::authority::Authority;
 use crate::membership::certification::Certification;
-use crate::membership::founding::{FoundingError, Keys};
+use crate::membership::founding::{BootstrapError, Keys};
 use crate::membership::links::MemberLinks;
 use crate::membership::provisional::Provisional;
 use crate::membership::revocation::Revocation;
 use crate::membership::roster::Roster;
 use crate::offers::OfferBook;
-use crate::own_https::OwnHttps;
+use crate::own_https::ApiTls;
 use crate::peers::Peers;
 use crate::propose::{Propose, ProposeError};
 use crate::raft_members::Membership;
@@ -33,7 +33,7 @@ use crate::webhook::Webhook;
 use bramble_core::command::{Command, Rejection};
 use bramble_core::level::LEVEL;
 use bramble_core::model::{NodeId, NodeRole, State};
-use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, answer_join};
+use bramble_net::{Alpn, Endpoint, JoinToken, Link, Links, serve_join};
 use bramble_protocol::rest::event::EventBody;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -45,22 +45,22 @@ use tokio_util::sync::CancellationToken;
 
 /// Delay between responding to a step-down request and stepping down, so that the response reaches
 /// the client.
-const ABDICATE_AFTER: Duration = Duration::from_millis(500);
+const STEP_DOWN_DELAY: Duration = Duration::from_millis(500);
 /// A master that responded within this time counts as connected.
-const PRESENT: Duration = Duration::from_secs(5);
+const CONNECTED_WINDOW: Duration = Duration::from_secs(5);
 /// How long a single voter waits to elect itself at startup before the start fails.
-const LEADER_WAIT: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping leader waits for a new leader.
-const HAND_OVER_MAX: Duration = Duration::from_secs(3);
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Error)]
 pub enum MasterError {
     #[error("failed to start the replicated log")]
     Consensus(#[from] ConsensusError),
     #[error("failed to read the node's keys")]
-    Keys(#[source] Box<FoundingError>),
+    Keys(#[source] Box<BootstrapError>),
     #[error("failed to bootstrap the cluster")]
-    Found(#[source] ProposeError),
+    Bootstrap(#[source] ProposeError),
     #[error("cluster mismatch: {data_dir} contains the keys of cluster {keys} but the Raft log \
          of cluster {log}", data_dir = .data_dir.display())]
     OtherCluster { data_dir: PathBuf, keys: String, log: String },
@@ -78,7 +78,7 @@ pub struct MasterConfig {
     pub keys: Keys,
     pub levels: Arc<dyn LogLevels>,
     /// The tasks as the agent on the same node reports them.
-    pub own: Option<OwnState>,
+    pub own: Option<LocalStateSource>,
     /// How long an agent may be without a session before its tasks count as unreachable.
     pub agent_timeout: Duration,
     /// Whether this master, while it leads, moves tasks onto agents that arrived recently.
@@ -98,7 +98,7 @@ pub struct Master {
     consensus: Arc<Consensus>,
     dispatcher: Arc<Dispatcher>,
     authority: Arc<Authority>,
-    answering: Arc<Answering>,
+    peer_server: Arc<PeerServer>,
     provisional: Arc<Provisional>,
     callers: Arc<Callers>,
     member_links: MemberLinks,
@@ -126,28 +126,28 @@ impl Master {
         let callers = Arc::new(Callers::default());
         let peers = Arc::new(Peers::new(own.clone(), config.links.clone(), callers.clone()));
         let mut log = ConsensusConfig::of_node(&config.data_dir, own.clone());
-        log.founds = config.keys.founding.is_some();
+        log.bootstraps = config.keys.bootstrap.is_some();
         let (consensus, store) = Consensus::open(log, peers.clone()).await?;
         let propose: Arc<dyn Propose> = consensus.clone();
-        if config.keys.founding.is_some() {
-            consensus.found().await?;
+        if config.keys.bootstrap.is_some() {
+            consensus.bootstrap().await?;
         }
-        if consensus.is_alone() {
-            consensus.wait_for_leader(LEADER_WAIT).await?;
+        if consensus.is_single_voter() {
+            consensus.wait_for_leader(LEADER_TIMEOUT).await?;
         }
-        found(&config, &store, &consensus).await?;
+        bootstrap_cluster(&config, &store, &consensus).await?;
 
         let stop = CancellationToken::new();
         let leadership = consensus.leadership();
         let directory = config.links.directory().clone();
         let offers = Arc::new(OfferBook::default());
-        let view = Arc::new(LoopFindings::default());
+        let view = Arc::new(LoopDiagnostics::default());
         let vault = Arc::new(Vault::new(&key, store.clone(), propose.clone()));
         let authority = Arc::new(Authority {
             store: store.clone(),
             propose: propose.clone(),
             vault: vault.clone(),
-            founding: config.keys.founding.take(),
+            bootstrap_keys: config.keys.bootstrap.take(),
             peers: Some(peers.clone()),
         });
         let dispatcher = Dispatcher::new(
@@ -159,8 +159,8 @@ impl Master {
             leadership.clone(),
             directory.clone(),
         );
-        let dispatcher = dispatcher.certifying_with(authority.clone(), callers.clone());
-        let dispatcher = Arc::new(dispatcher.looking_with(config.links.clone(), own.clone()));
+        let dispatcher = dispatcher.with_authority(authority.clone(), callers.clone());
+        let dispatcher = Arc::new(dispatcher.with_links(config.links.clone(), own.clone()));
         let membership: Arc<dyn Membership> = Arc::new(Members(consensus.clone()));
         let administration = Arc::new(Administration {
             own: own.clone(),
@@ -175,7 +175,7 @@ impl Master {
         let roster = Arc::new(Roster {
             own: own.clone(),
             membership: membership.clone(),
-            heard: peers.clone(),
+            contacts: peers.clone(),
             directory: directory.clone(),
             leadership: leadership.clone(),
         });
@@ -199,7 +199,7 @@ impl Master {
             provisional: provisional.clone(),
             connected: connected(dispatcher.clone(), peers.clone()),
         });
-        let answering = Arc::new(Answering {
+        let answering = Arc::new(PeerServer {
             store: store.clone(),
             consensus: consensus.clone(),
             vault: vault.clone(),
@@ -207,8 +207,8 @@ impl Master {
             directory,
             administration: administration.clone(),
             callers: callers.clone(),
-            life: config.endpoint.life(),
-            unread: <_>::default(),
+            incarnation: config.endpoint.incarnation(),
+            decode_errors: <_>::default(),
         });
         let control = Control {
             store: store.clone(),
@@ -218,7 +218,7 @@ impl Master {
             streams: dispatcher.clone(),
             own: own.clone(),
             membership,
-            heard: peers.clone(),
+            contacts: peers.clone(),
             voter_grace: config.voter_grace,
             update_grace: config.update_grace,
             rebalance: config.rebalance,
@@ -227,7 +227,7 @@ impl Master {
         let acme = Arc::new(acme);
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let webhook = Webhook { url: config.webhook, store: store.clone(), offers: offers.clone() };
-        let leading = Leading {
+        let leading = LeaderLoops {
             consensus: consensus.clone(),
             control,
             dispatcher: dispatcher.clone(),
@@ -238,7 +238,7 @@ impl Master {
             hub: hub.clone(),
             address: format!("{}:{}", config.api.hostname, config.listeners.http().port()),
         };
-        let verdict = config.endpoint.verdict();
+        let verdict = config.endpoint.dismissal();
         let certification = Certification {
             store: store.clone(),
             authority: authority.clone(),
@@ -260,19 +260,20 @@ impl Master {
             tokio::spawn(certification.run(stop.clone())),
             tokio::spawn(consensus.clone().watch_election_timing(stop.clone())),
             tokio::spawn(provisional.clone().watch(store.clone(), stop.clone())),
-            tokio::spawn(make_known(peers, config.endpoint, answering.clone(), stop.clone())),
+            tokio::spawn(run_peer_tasks(peers, config.endpoint, answering.clone(), stop.clone())),
         ];
         let led = consensus.clone();
-        let others = Others::new(own.clone(), config.links, store.clone(), leadership, |pipe| {
-            Box::pin(api::answers(pipe))
-        });
+        let others =
+            PeerMasters::new(own.clone(), config.links, store.clone(), leadership, |pipe| {
+                Box::pin(api::is_responsive(pipe))
+            });
         let (relay, relayed) = mpsc::channel(api::RELAYED_WAITING_MAX);
         let tokens = authority.clone();
-        let https = OwnHttps {
+        let https = ApiTls {
             store: store.clone(),
             vault: vault.clone(),
             name: config.name.clone(),
-            made: Mutex::default(),
+            cached: Mutex::default(),
         };
         let api = Api {
             node_id: own,
@@ -288,10 +289,10 @@ impl Master {
             token: Arc::new(move || tokens.token().ok().map(|token| token.to_string())),
             masters: Arc::new(others),
             gate: consensus.clone(),
-            own: config.own,
+            local_state: config.own,
             has_state: true,
             backup: Arc::new(move || backups.make()),
-            abdicate: Arc::new(move || drop(tokio::spawn(abdicate(led.clone())))),
+            step_down: Arc::new(move || drop(tokio::spawn(step_down(led.clone())))),
             levels: config.levels,
             administration: Some(administration),
             roster: Some(roster),
@@ -306,7 +307,7 @@ impl Master {
             consensus,
             dispatcher,
             authority,
-            answering,
+            peer_server: answering,
             provisional,
             callers,
             member_links,
@@ -318,14 +319,14 @@ impl Master {
 
     /// Returns whether a link is authorized. An authorized link is closed when its node is removed;
     /// any other link is closed immediately.
-    pub fn lets_in(&self, link: &Link) -> bool {
+    pub fn authorize(&self, link: &Link) -> bool {
         let Some(peer) = &link.peer else { return true };
-        if !self.member_links.lets_in(link, &peer.node_id) {
+        if !self.member_links.authorize(link, &peer.node_id) {
             return false;
         }
-        self.callers.enter(&peer.node_id, &link.connection);
+        self.callers.register(&peer.node_id, &link.connection);
         let address = link.connection.remote_address();
-        self.answering.directory.note(&peer.node_id, peer.role, address);
+        self.peer_server.directory.record(&peer.node_id, peer.role, address);
         true
     }
 
@@ -334,13 +335,13 @@ impl Master {
     pub fn is_master(&self, link: &Link) -> bool {
         let Some(peer) = &link.peer else { return false };
         let role = |state: &State| state.nodes.get(&peer.node_id).map(|node| node.role);
-        let role = self.answering.store.read(role);
+        let role = self.peer_server.store.read(role);
         peer.is_master() && matches!(role, Some(NodeRole::Full | NodeRole::Master))
     }
 
     /// Dispatches an incoming link to the handler for its protocol.
-    pub async fn answer(&self, link: Link) {
-        if !self.lets_in(&link) {
+    pub async fn handle_link(&self, link: Link) {
+        if !self.authorize(&link) {
             return;
         }
         match link.alpn {
@@ -349,19 +350,19 @@ impl Master {
                 tokio::spawn(async move { dispatcher.serve(link).await });
             }
             Alpn::Raft => {
-                tokio::spawn(self.answering.clone().serve(link, self.stop.clone()));
+                tokio::spawn(self.peer_server.clone().serve(link, self.stop.clone()));
             }
             Alpn::Join => {
-                let admission = self.answering.admission.clone();
+                let admission = self.peer_server.admission.clone();
                 tokio::spawn(async move {
-                    if let Err(error) = answer_join(link, admission.as_ref()).await {
+                    if let Err(error) = serve_join(link, admission.as_ref()).await {
                         tracing::info!(%error, "node failed to join");
                     }
                 });
             }
             Alpn::Api => {
-                let store = self.answering.store.clone();
-                tokio::spawn(masters::answer(link, store, self.relay.clone()));
+                let store = self.peer_server.store.clone();
+                tokio::spawn(masters::serve_forwarded(link, store, self.relay.clone()));
             }
             Alpn::Peer => {
                 link.connection.close(1u32.into(), b"this node does not answer that yet");
@@ -381,7 +382,7 @@ impl Master {
 
     /// Whether a node belongs to the cluster, according to this master's state.
     pub fn knows(&self, node_id: &NodeId) -> bool {
-        self.answering.store.read(|state| state.nodes.contains_key(node_id))
+        self.peer_server.store.read(|state| state.nodes.contains_key(node_id))
     }
 
     /// Returns the reason if the master cannot continue and the process should restart.
@@ -393,7 +394,7 @@ impl Master {
     pub async fn stop(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(Running { api, tasks }) = running else { return };
-        self.consensus.leave(HAND_OVER_MAX).await;
+        self.consensus.transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT).await;
         self.stop.cancel();
         match api.await {
             Ok(Ok(())) => {}
@@ -413,13 +414,13 @@ impl Master {
 fn connected(dispatcher: Arc<Dispatcher>, peers: Arc<Peers>) -> Connected {
     Arc::new(move || {
         let agents = dispatcher.connected().into_iter().map(|id| NodeId::new(id.as_str()));
-        agents.chain(peers.answered_within(PRESENT)).collect()
+        agents.chain(peers.responded_within(CONNECTED_WINDOW)).collect()
     })
 }
 
-async fn abdicate(consensus: Arc<Consensus>) {
-    tokio::time::sleep(ABDICATE_AFTER).await;
-    match consensus.abdicate().await {
+async fn step_down(consensus: Arc<Consensus>) {
+    tokio::time::sleep(STEP_DOWN_DELAY).await;
+    match consensus.step_down().await {
         Ok(()) => tracing::info!("stepped down as leader on request"),
         Err(error) => {
             let error = &error as &dyn std::error::Error;
@@ -429,7 +430,7 @@ async fn abdicate(consensus: Arc<Consensus>) {
 }
 
 /// Writes the bootstrap entry to a new log, or checks that an existing log belongs to this cluster.
-async fn found(
+async fn bootstrap_cluster(
     config: &MasterConfig,
     store: &Store,
     consensus: &Consensus,
@@ -443,27 +444,27 @@ async fn found(
     }
     // Only the leader can write the bootstrap entry. A bootstrap node that is not the leader
     // receives it from the other masters.
-    let Some(founding) = config.keys.founding.as_ref().filter(|_| consensus.is_leader()) else {
+    let Some(founding) = config.keys.bootstrap.as_ref().filter(|_| consensus.is_leader()) else {
         return Ok(());
     };
     let role = config.keys.role().map_err(|e| MasterError::Keys(Box::new(e)))?;
-    let founder = founding.founder(&config.keys.identity, &config.name, role);
+    let founder = founding.bootstrap_node(&config.keys.identity, &config.name, role);
     let command = Command::Found { cluster: founding.cluster(&config.keys.cluster_id), founder };
     match consensus.propose(command).await {
         Ok(_) => {}
         Err(ProposeError::Rejected(Rejection::AlreadyFounded)) => return Ok(()),
-        Err(error) => return Err(MasterError::Found(error)),
+        Err(error) => return Err(MasterError::Bootstrap(error)),
     }
     // A new cluster has no masters that run an older version.
     let raised = consensus.propose(Command::RaiseLevel { level: LEVEL }).await;
-    raised.map(|_| ()).map_err(MasterError::Found)
+    raised.map(|_| ()).map_err(MasterError::Bootstrap)
 }
 
 /// Greet the other masters, and keep a copy of the data key.
-async fn make_known(
+async fn run_peer_tasks(
     peers: Arc<Peers>,
     endpoint: Arc<Endpoint>,
-    own: Arc<Answering>,
+    own: Arc<PeerServer>,
     stop: CancellationToken,
 ) {
     let leadership = own.consensus.leadership();
@@ -472,18 +473,18 @@ async fn make_known(
     let mut elections = leadership.clone();
     let announce = stop.run_until_cancelled(async {
         while elections.changed().await.is_ok() {
-            elections.borrow().leader.iter().for_each(|leader| own.directory.note_leader(leader));
+            elections.borrow().leader.iter().for_each(|leader| own.directory.set_leader(leader));
         }
     });
     tokio::join!(
         announce,
         peers.greet(endpoint, leadership.clone(), stop.clone()),
-        peers.keep_copy(&own.store, &own.vault, consensus, leadership, stop.clone()),
+        peers.sync_data_key(&own.store, &own.vault, consensus, leadership, stop.clone()),
     );
 }
 
 /// The loops that a master runs while it leads.
-struct Leading {
+struct LeaderLoops {
     consensus: Arc<Consensus>,
     control: Control,
     dispatcher: Arc<Dispatcher>,
@@ -496,28 +497,28 @@ struct Leading {
     address: String,
 }
 
-impl Leading {
+impl LeaderLoops {
     /// Run the leader's loops while this master leads.
     async fn run(self, stop: CancellationToken) {
         let mut leadership = self.consensus.leadership();
         loop {
             let own = tokio::select! {
                 () = stop.cancelled() => return,
-                led = leadership.wait_for(|seen| seen.here) => match led {
+                led = leadership.wait_for(|seen| seen.is_leader) => match led {
                     Ok(seen) => seen.term,
                     Err(_) => return,
                 },
             };
             let term = stop.child_token();
             let loops = self.begin(&term);
-            events::leads(&self.hub, &self.control.store, &self.address);
+            events::announce_leader(&self.hub, &self.control.store, &self.address);
             tokio::select! {
                 () = stop.cancelled() => {}
                 // A later term means that this master did not lead for a moment.
-                _ = leadership.wait_for(|seen| !seen.here || seen.term != own) => {}
+                _ = leadership.wait_for(|seen| !seen.is_leader || seen.term != own) => {}
             }
             term.cancel();
-            self.dispatcher.dismiss();
+            self.dispatcher.end_all_sessions();
             for (what, running) in loops {
                 if let Err(error) = running.await {
                     tracing::error!(%error, what, "leader task panicked");
@@ -539,7 +540,10 @@ impl Leading {
             ("control loops", tokio::spawn(control::run(self.control.clone(), term.clone()))),
             ("agent liveness", tokio::spawn(async move { dispatcher.watch(timeout, ended).await })),
             ("event delivery", tokio::spawn(events::deliver(hub, store, term.clone()))),
-            ("CA maintenance", tokio::spawn(async move { authority.provide(provided).await })),
+            (
+                "CA maintenance",
+                tokio::spawn(async move { authority.maintain_keys(provided).await }),
+            ),
             ("image replication", tokio::spawn(copies)),
             ("webhook", tokio::spawn(webhook)),
             ("ACME orders", tokio::spawn(async move { acme.run(ordering).await })),

@@ -18,7 +18,7 @@ pub struct AgentStream {
 #[derive(Debug, Error)]
 pub enum StreamError {
     #[error("agent {0} is not connected")]
-    AgentAway(AgentId),
+    AgentNotConnected(AgentId),
     #[error("{0}")]
     NotFound(String),
     #[error("{0}")]
@@ -28,12 +28,12 @@ pub enum StreamError {
 impl AgentStream {
     /// Send a request on a new stream. `framed` is the request in the form that the other side
     /// expects.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         (mut send, mut receive): (quinn::SendStream, quinn::RecvStream),
         framed: &impl serde::Serialize,
         agent: &AgentId,
     ) -> Result<AgentStream, StreamError> {
-        let failed = |what: &dyn std::fmt::Display| StreamError::silent(agent, what);
+        let failed = |what: &dyn std::fmt::Display| StreamError::no_response(agent, what);
         write_frame(&mut send, framed).await.map_err(|error| failed(&error))?;
         match read_frame(&mut receive).await.map_err(|error| failed(&error))? {
             Some(StreamReply::Ready) => Ok(AgentStream { send, receive }),
@@ -44,7 +44,7 @@ impl AgentStream {
     }
 
     /// Reads the agent's single-frame response.
-    pub(crate) async fn answer<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
+    pub(crate) async fn read_response<T: DeserializeOwned>(mut self) -> Result<T, StreamError> {
         let failed = |reason: String| StreamError::Failed(reason);
         let answer = read_frame(&mut self.receive).await.map_err(|error| failed(error.to_string()));
         answer?.ok_or_else(|| failed("the agent sent no response".into()))
@@ -52,20 +52,20 @@ impl AgentStream {
 
     /// Sends a request to a node that has no agent session with this node: a master without an
     /// agent, or this node itself.
-    pub(crate) async fn of_machine(
+    pub(crate) async fn open_to_node(
         links: &Links,
         node: &NodeId,
         request: StreamRequest,
     ) -> Result<AgentStream, StreamError> {
         let agent = node.agent();
         let opened = links.open(node, Alpn::Peer).await;
-        let streams = opened.map_err(|error| StreamError::silent(&agent, &error))?;
-        AgentStream::ask(streams, &PeerRequest::Machine(request), &agent).await
+        let streams = opened.map_err(|error| StreamError::no_response(&agent, &error))?;
+        AgentStream::request(streams, &PeerRequest::Machine(request), &agent).await
     }
 }
 
 impl StreamError {
-    pub(crate) fn silent(agent: &AgentId, what: &dyn std::fmt::Display) -> StreamError {
+    pub(crate) fn no_response(agent: &AgentId, what: &dyn std::fmt::Display) -> StreamError {
         StreamError::Failed(format!("agent {agent} did not respond: {what}"))
     }
 }

@@ -48,27 +48,27 @@ pub struct Vault {
     copies: SealingKey,
     store: Arc<Store>,
     propose: Arc<dyn Propose>,
-    known: Mutex<Option<Known>>,
+    cached: Mutex<Option<DecryptedKey>>,
     /// Locked while the data key is made, so that two requests do not make two keys.
     making: tokio::sync::Mutex<()>,
 }
 
 /// The decrypted data key.
 #[derive(Clone)]
-struct Known {
+struct DecryptedKey {
     id: String,
     bytes: Secret,
     key: Arc<SealingKey>,
 }
 
 /// A new data key that the cluster does not use yet.
-pub struct Drawn {
+pub struct NewDataKey {
     pub id: String,
     pub bytes: Secret,
     key: SealingKey,
 }
 
-impl Drawn {
+impl NewDataKey {
     /// Seal one of the cluster's own secrets with this key.
     ///
     /// # Errors
@@ -86,7 +86,7 @@ impl Vault {
             copies: key.sealing_key(COPY_PURPOSE),
             store,
             propose,
-            known: Mutex::default(),
+            cached: Mutex::default(),
             making: tokio::sync::Mutex::default(),
         }
     }
@@ -159,10 +159,10 @@ impl Vault {
     ///
     /// # Errors
     /// The system provides no randomness.
-    pub fn draw(&self) -> Result<Drawn, VaultError> {
-        let bytes = SealingKey::draw().map_err(VaultError::Make)?;
+    pub fn generate_key(&self) -> Result<NewDataKey, VaultError> {
+        let bytes = SealingKey::generate().map_err(VaultError::Make)?;
         let key = SealingKey::new(&bytes).map_err(VaultError::Make)?;
-        Ok(Drawn { id: Uuid::new_v4().to_string(), bytes, key })
+        Ok(NewDataKey { id: Uuid::new_v4().to_string(), bytes, key })
     }
 
     /// Every secret, sealed with another data key, with the version from which it was read.
@@ -172,7 +172,7 @@ impl Vault {
     pub fn reseal(
         &self,
         state: &State,
-        drawn: &Drawn,
+        drawn: &NewDataKey,
     ) -> Result<BTreeMap<String, (u64, Sealed)>, VaultError> {
         let mut resealed = BTreeMap::new();
         for (name, record) in &state.secrets {
@@ -202,13 +202,13 @@ impl Vault {
     }
 
     /// The cluster's data key, which is made now if there is none.
-    async fn data_key(&self) -> Result<Known, VaultError> {
+    async fn data_key(&self) -> Result<DecryptedKey, VaultError> {
         let _one_at_a_time = self.making.lock().await;
         if let Some(known) = self.current()? {
             return Ok(known);
         }
         let (id, bytes) =
-            (Uuid::new_v4().to_string(), SealingKey::draw().map_err(VaultError::Make)?);
+            (Uuid::new_v4().to_string(), SealingKey::generate().map_err(VaultError::Make)?);
         let copy = self.copy(&id, &bytes)?;
         let command = Command::KeepDataKey { id, node_id: self.node_id.clone(), copy };
         match self.propose.propose(command).await {
@@ -219,26 +219,26 @@ impl Vault {
         self.current()?.ok_or(VaultError::NoCopy)
     }
 
-    fn current(&self) -> Result<Option<Known>, VaultError> {
+    fn current(&self) -> Result<Option<DecryptedKey>, VaultError> {
         let stored = self.store.read(|state| state.data_key.clone());
         stored.as_ref().map(|stored| self.opened(stored)).transpose()
     }
 
-    fn opened(&self, stored: &DataKey) -> Result<Known, VaultError> {
-        if let Some(known) = self.known().as_ref().filter(|known| known.id == stored.id) {
+    fn opened(&self, stored: &DataKey) -> Result<DecryptedKey, VaultError> {
+        if let Some(known) = self.cached().as_ref().filter(|known| known.id == stored.id) {
             return Ok(known.clone());
         }
         let copy: &Sealed = stored.copies.get(&self.node_id).ok_or(VaultError::NoCopy)?;
         let bytes = self.copies.open(&copy_context(&stored.id, &self.node_id), copy);
         let bytes = bytes.map_err(VaultError::Copy)?;
         let key = SealingKey::new(&bytes).map_err(VaultError::Copy)?;
-        let known = Known { id: stored.id.clone(), bytes, key: Arc::new(key) };
-        *self.known() = Some(known.clone());
+        let known = DecryptedKey { id: stored.id.clone(), bytes, key: Arc::new(key) };
+        *self.cached() = Some(known.clone());
         Ok(known)
     }
 
-    fn known(&self) -> MutexGuard<'_, Option<Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached(&self) -> MutexGuard<'_, Option<DecryptedKey>> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -268,7 +268,7 @@ mod tests {
     use crate::api::testing::Node;
 
     #[tokio::test]
-    async fn another_life_of_the_node_opens_and_another_node_does_not() {
+    async fn only_the_same_node_decrypts_after_a_restart() {
         let node = Node::start().await;
         let key = NodeKey::generate().expect("a key");
         let vault = || Vault::new(&key, node.store.clone(), node.memory.clone());

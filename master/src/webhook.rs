@@ -3,9 +3,9 @@
 
 use crate::offers::OfferBook;
 use crate::store::Store;
-use bramble_core::attention::{Attention, Concern, attention};
+use bramble_core::attention::{Alert, AlertKind, active_alerts};
 use bramble_net::{Trust, http_client};
-use bramble_protocol::native::AttentionView;
+use bramble_protocol::native::AlertView;
 use reqwest::{Client, StatusCode};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a problem must persist before it is reported, so that a reboot does not trigger an
 /// alert.
-const LASTS: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const ALERT_DELAY: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest time for one request.
-const REQUEST_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a request that failed is repeated.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Longest text of one request, in UTF-16 code units: Discord rejects a longer one.
 const TEXT_UNITS_MAX: usize = 2000;
 
@@ -35,29 +35,29 @@ pub struct Webhook {
 
 /// The body of a request.
 #[derive(Serialize)]
-struct News<'a> {
+struct WebhookPayload<'a> {
     /// Human-readable text, which Slack, Mattermost and others display.
     text: String,
     /// The same text under the field name that Discord expects.
     content: &'a str,
     cluster: Option<String>,
-    problems: Vec<AttentionView>,
+    problems: Vec<AlertView>,
 }
 
 /// When each alert was first seen, and whether it has been delivered.
-type Known = BTreeMap<Attention, (Instant, bool)>;
+type TrackedAlerts = BTreeMap<Alert, (Instant, bool)>;
 
 impl Webhook {
     /// Delivers each alert once, until `stop`. A new leader delivers the active alerts again.
     pub async fn run(self, stop: CancellationToken) {
         let Some(url) = &self.url else { return };
-        let client = match http_client(Trust::System).timeout(REQUEST_MAX).build() {
+        let client = match http_client(Trust::System).timeout(REQUEST_TIMEOUT).build() {
             Ok(client) => client,
             Err(error) => {
                 return tracing::error!(%error, "failed to create HTTP client for the webhook");
             }
         };
-        let mut known = Known::new();
+        let mut known = TrackedAlerts::new();
         loop {
             let mut due = self.due(&mut known);
             // The remaining alerts follow in the next passes.
@@ -67,9 +67,9 @@ impl Webhook {
                 true => {
                     due.into_iter()
                         .for_each(|one| drop(known.entry(one).and_modify(|k| k.1 = true)));
-                    LOOK_EVERY
+                    POLL_INTERVAL
                 }
-                false => AGAIN,
+                false => RETRY_DELAY,
             };
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -79,28 +79,28 @@ impl Webhook {
     }
 
     /// Returns the alerts that have persisted long enough and are not delivered yet.
-    fn due(&self, known: &mut Known) -> Vec<Attention> {
+    fn due(&self, known: &mut TrackedAlerts) -> Vec<Alert> {
         let offers = self.offers.current().into_iter();
         let vitals = offers.map(|offer| (offer.agent_id, offer.vitals)).collect();
         let now = self.store.now();
-        let present = self.store.read(|state| attention(state, &vitals, now));
+        let present = self.store.read(|state| active_alerts(state, &vitals, now));
         known.retain(|one, _| present.contains(one));
         for one in present {
             known.entry(one).or_insert((Instant::now(), false));
         }
         // A failed job does not resolve itself, so it is reported immediately.
-        let lasts = |one: &Attention, since: &Instant| {
-            one.concern == Concern::JobFailed || since.elapsed() >= LASTS
+        let lasts = |one: &Alert, since: &Instant| {
+            one.concern == AlertKind::JobFailed || since.elapsed() >= ALERT_DELAY
         };
         let due = known.iter().filter(|(one, (since, told))| !told && lasts(one, since));
         due.map(|(one, _)| one.clone()).collect()
     }
 
     /// Returns `false` if the request should be retried.
-    async fn post(&self, client: &Client, url: &str, text: String, due: &[Attention]) -> bool {
+    async fn post(&self, client: &Client, url: &str, text: String, due: &[Alert]) -> bool {
         let cluster = self.store.read(|state| state.cluster.as_ref().map(|one| one.id.clone()));
-        let problems = due.iter().map(AttentionView::from).collect();
-        let news = News { content: &text.clone(), text, cluster, problems };
+        let problems = due.iter().map(AlertView::from).collect();
+        let news = WebhookPayload { content: &text.clone(), text, cluster, problems };
         let Ok(body) = serde_json::to_vec(&news) else { return true };
         let request = client.post(url).header("Content-Type", "application/json").body(body);
         match request.send().await.and_then(reqwest::Response::error_for_status) {
@@ -121,7 +121,7 @@ fn is_retryable(status: StatusCode) -> bool {
         || [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
 }
 
-fn line(alert: &Attention) -> String {
+fn line(alert: &Alert) -> String {
     format!("{}: {} ({})", alert.subject.name(), alert.describe(), alert.remedy())
 }
 

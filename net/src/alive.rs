@@ -5,11 +5,11 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 /// Idle time before the first probe, and the interval between probes.
-const SILENCE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Enables keepalive, so that the kernel closes a connection whose peer lost power. Errors are
 /// ignored: a closed connection fails on the next read.
 pub fn keep_alive(stream: &impl AsFd) {
-    let asks = TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE);
+    let asks = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     let _ = SockRef::from(stream).set_tcp_keepalive(&asks);
 }

@@ -79,7 +79,7 @@ pub struct ClusterCa {
 
 /// The CA file. The field names are part of the format.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredCa {
     /// The unencrypted key, as early versions wrote it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pkcs8: Vec<u8>,
@@ -93,9 +93,9 @@ impl ClusterCa {
     ///
     /// # Errors
     /// When the system provides no randomness or signing fails.
-    pub fn mint(cluster_id: &str) -> Result<ClusterCa, AuthorityError> {
+    pub fn generate(cluster_id: &str) -> Result<ClusterCa, AuthorityError> {
         let key = NodeKey::generate().map_err(AuthorityError::Key)?;
-        let mut params = dated();
+        let mut params = base_params();
         params.distinguished_name.push(DnType::CommonName, CA_NAME);
         params.distinguished_name.push(DnType::OrganizationName, cluster_id);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -146,7 +146,7 @@ impl ClusterCa {
     ) -> Result<Vec<u8>, AuthorityError> {
         let subject_key = SubjectPublicKeyInfo::from_der(public_key_spki)
             .map_err(|source| AuthorityError::PublicKey { bytes: public_key_spki.len(), source })?;
-        let mut params = dated();
+        let mut params = base_params();
         params.distinguished_name.push(DnType::CommonName, node_id.as_str());
         params.distinguished_name.push(DnType::OrganizationalUnitName, role_text(role));
         params.is_ca = IsCa::ExplicitNoCa;
@@ -168,7 +168,7 @@ impl ClusterCa {
     pub fn save(&self, path: &Path, node: &NodeKey) -> Result<(), AuthorityError> {
         let sealing = node.sealing_key(SEALING_PURPOSE);
         let sealed = sealing.seal(&[], self.key.pkcs8()).map_err(AuthorityError::Seal)?;
-        let stored = Stored {
+        let stored = StoredCa {
             pkcs8: Vec::new(),
             certificate: self.certificate.clone(),
             sealed: Some(sealed),
@@ -185,7 +185,7 @@ impl ClusterCa {
     pub fn load(path: &Path, node: &NodeKey) -> Result<ClusterCa, AuthorityError> {
         let bytes = fs::read(path)
             .map_err(|source| AuthorityError::Read { path: path.to_path_buf(), source })?;
-        let stored: Stored = from_bytes(&bytes).map_err(AuthorityError::Decode)?;
+        let stored: StoredCa = from_bytes(&bytes).map_err(AuthorityError::Decode)?;
         let pkcs8 = match &stored.sealed {
             Some(sealed) => {
                 let opened = node.sealing_key(SEALING_PURPOSE).open(&[], sealed);
@@ -204,7 +204,7 @@ impl ClusterCa {
     }
 }
 
-fn dated() -> CertificateParams {
+fn base_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.not_before = date_time_ymd(YEAR_FIRST, 1, 1);
@@ -223,8 +223,8 @@ mod tests {
     use crate::certificate::peer_of;
 
     #[test]
-    fn certificates_say_node_and_role() {
-        let ca = ClusterCa::mint("3f1c").expect("mints");
+    fn certificates_contain_node_id_and_role() {
+        let ca = ClusterCa::generate("3f1c").expect("mints");
         assert_eq!(ca.cluster_id().expect("named"), "3f1c");
         let key = NodeKey::generate().expect("a key");
         for role in [NodeRole::Full, NodeRole::Master, NodeRole::Agent] {
@@ -241,10 +241,10 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_survives_its_file() {
+    fn a_ca_round_trips_through_its_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("ca");
-        let ca = ClusterCa::mint("c1").expect("mints");
+        let ca = ClusterCa::generate("c1").expect("mints");
         let node = NodeKey::generate().expect("a key");
         ca.save(&path, &node).expect("saves");
         let holds_key = || {
@@ -257,7 +257,7 @@ mod tests {
         let other = NodeKey::generate().expect("a key");
         let refused = ClusterCa::load(&path, &other);
         assert!(matches!(refused, Err(AuthorityError::Open { .. })));
-        let early = Stored {
+        let early = StoredCa {
             pkcs8: ca.key.pkcs8().to_vec(),
             certificate: ca.certificate.clone(),
             sealed: None,
@@ -278,4 +278,4 @@ mod tests {
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(stored_ca: Stored);
+bramble_golden::encodings!(stored_ca: StoredCa);

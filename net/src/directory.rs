@@ -4,7 +4,7 @@
 //! there has proven its key. It must never be written to the replicated log.
 
 use bramble_core::model::{NodeId, NodeRole};
-use bramble_protocol::message::Sighting;
+use bramble_protocol::message::NodeObservation;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,18 +20,18 @@ const NODES_MAX: usize = 4096;
 /// The addresses of nodes that this node knows.
 #[derive(Debug)]
 pub struct Directory {
-    book: Mutex<Book>,
+    book: Mutex<AddressBook>,
     changed: watch::Sender<u64>,
     /// The leader, as far as a master in this process knows it.
     leader: watch::Sender<Option<NodeId>>,
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct AddressBook {
     nodes: BTreeMap<NodeId, Entry>,
     seeds: VecDeque<SocketAddr>,
     /// Nodes that were removed from the cluster. Their addresses are not stored.
-    refused: BTreeSet<NodeId>,
+    removed: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -40,10 +40,10 @@ struct Entry {
     addresses: VecDeque<SocketAddr>,
 }
 
-impl Book {
-    fn takes(&self, node_id: &NodeId) -> bool {
+impl AddressBook {
+    fn can_store(&self, node_id: &NodeId) -> bool {
         let room = self.nodes.contains_key(node_id) || self.nodes.len() < NODES_MAX;
-        room && !self.refused.contains(node_id)
+        room && !self.removed.contains(node_id)
     }
 }
 
@@ -59,7 +59,7 @@ impl Default for Directory {
 
 impl Directory {
     /// Records the result of an election.
-    pub fn note_leader(&self, leader: &NodeId) {
+    pub fn set_leader(&self, leader: &NodeId) {
         self.leader
             .send_if_modified(|known| known.replace(leader.clone()).as_ref() != Some(leader));
     }
@@ -79,9 +79,9 @@ impl Directory {
     }
 
     /// Records that a node was seen at an address, which is then tried first.
-    pub fn note(&self, node_id: &NodeId, role: NodeRole, address: SocketAddr) {
+    pub fn record(&self, node_id: &NodeId, role: NodeRole, address: SocketAddr) {
         let mut book = self.book();
-        if !book.takes(node_id) {
+        if !book.can_store(node_id) {
             return;
         }
         let entry = book
@@ -96,9 +96,9 @@ impl Directory {
     }
 
     /// Records addresses that another node reported. They are tried after those seen by this node.
-    pub fn hear(&self, sighting: &Sighting) {
+    pub fn record_gossip(&self, sighting: &NodeObservation) {
         let mut book = self.book();
-        if !book.takes(&sighting.node_id) {
+        if !book.can_store(&sighting.node_id) {
             return;
         }
         let entry = book
@@ -136,12 +136,12 @@ impl Directory {
 
     /// Sets the nodes that were removed from the cluster, drops their addresses and ignores new
     /// ones. The list is complete: a node that is not in it is accepted again.
-    pub fn refuse(&self, removed: BTreeSet<NodeId>) {
+    pub fn set_removed(&self, removed: BTreeSet<NodeId>) {
         let mut book = self.book();
         let before = book.nodes.len();
         book.nodes.retain(|id, _| !removed.contains(id));
         let fewer = book.nodes.len() < before;
-        book.refused = removed;
+        book.removed = removed;
         drop(book);
         if fewer {
             self.changed.send_modify(|n| *n += 1);
@@ -149,8 +149,8 @@ impl Directory {
     }
 
     /// Returns whether a node was removed from the cluster, as far as this node knows.
-    pub fn refuses(&self, node_id: &NodeId) -> bool {
-        self.book().refused.contains(node_id)
+    pub fn is_removed(&self, node_id: &NodeId) -> bool {
+        self.book().removed.contains(node_id)
     }
 
     /// Returns the addresses to try for a node: first its own, then the seeds.
@@ -187,9 +187,9 @@ impl Directory {
     }
 
     /// Returns all known nodes, ordered by ID.
-    pub fn sightings(&self) -> Vec<Sighting> {
+    pub fn observations(&self) -> Vec<NodeObservation> {
         let book = self.book();
-        let sighting = |(node_id, entry): (&NodeId, &Entry)| Sighting {
+        let sighting = |(node_id, entry): (&NodeId, &Entry)| NodeObservation {
             node_id: node_id.clone(),
             role: entry.role,
             addresses: entry.addresses.iter().copied().collect(),
@@ -199,19 +199,19 @@ impl Directory {
 
     /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted
     /// unless that node is on the same host, where they may be the only ones.
-    pub fn gossip(&self, to: &NodeId) -> Vec<Sighting> {
+    pub fn gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
         let near =
             self.addresses_seen(to).first().is_some_and(|address| address.ip().is_loopback());
-        let mut all = self.sightings();
+        let mut all = self.observations();
         for sighting in &mut all {
-            sighting.addresses.retain(|address| near || !is_of_this_machine(address));
+            sighting.addresses.retain(|address| near || !is_host_local(address));
         }
         all.retain(|sighting| !sighting.addresses.is_empty());
         all
     }
 
     /// Returns the masters from [`Directory::gossip`].
-    pub fn gossip_of_masters(&self, to: &NodeId) -> Vec<Sighting> {
+    pub fn gossip_of_masters(&self, to: &NodeId) -> Vec<NodeObservation> {
         let mut all = self.gossip(to);
         all.retain(|sighting| sighting.role != NodeRole::Agent);
         all
@@ -222,12 +222,12 @@ impl Directory {
         self.changed.subscribe()
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn book(&self) -> MutexGuard<'_, AddressBook> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn is_of_this_machine(address: &SocketAddr) -> bool {
+fn is_host_local(address: &SocketAddr) -> bool {
     // The scope of a link-local address is an interface index on this host.
     let link_local = matches!(address, SocketAddr::V6(v6) if v6.ip().is_unicast_link_local());
     address.ip().is_loopback() || link_local
@@ -257,12 +257,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_last_is_tried_first_and_seeds_last() {
+    fn the_latest_address_is_tried_first_and_seeds_last() {
         let book = Directory::default();
         book.seed(at(1));
-        book.note(&node("a"), NodeRole::Full, at(2));
-        book.note(&node("a"), NodeRole::Full, at(3));
-        book.note(&node("a"), NodeRole::Full, at(2));
+        book.record(&node("a"), NodeRole::Full, at(2));
+        book.record(&node("a"), NodeRole::Full, at(3));
+        book.record(&node("a"), NodeRole::Full, at(2));
         assert_eq!(book.addresses(&node("a")), [at(2), at(3), at(1)]);
         assert_eq!(book.addresses(&node("b")), [at(1)]);
         book.forget(&node("a"));
@@ -270,27 +270,30 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_learnt_of_removed_nodes_until_they_are_welcome_again() {
+    fn removed_nodes_are_ignored_until_they_are_readmitted() {
         let book = Directory::default();
-        book.note(&node("a"), NodeRole::Full, at(1));
-        book.refuse([node("a")].into());
-        let heard =
-            Sighting { node_id: node("a"), role: NodeRole::Full, addresses: vec![at(2), at(3)] };
-        book.note(&node("a"), NodeRole::Full, at(1));
-        book.hear(&heard);
-        assert!(book.refuses(&node("a")) && book.sightings().is_empty());
-        book.refuse([].into());
-        book.hear(&heard);
+        book.record(&node("a"), NodeRole::Full, at(1));
+        book.set_removed([node("a")].into());
+        let heard = NodeObservation {
+            node_id: node("a"),
+            role: NodeRole::Full,
+            addresses: vec![at(2), at(3)],
+        };
+        book.record(&node("a"), NodeRole::Full, at(1));
+        book.record_gossip(&heard);
+        assert!(book.is_removed(&node("a")) && book.observations().is_empty());
+        book.set_removed([].into());
+        book.record_gossip(&heard);
         assert_eq!(book.addresses(&node("a")), [at(2), at(3)]);
     }
 
     #[test]
-    fn addresses_of_one_machine_are_for_nodes_on_it() {
+    fn loopback_addresses_are_gossiped_only_to_nodes_on_the_same_host() {
         let book = Directory::default();
         let here = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
-        book.note(&node("near"), NodeRole::Full, here(1));
-        book.note(&node("other"), NodeRole::Full, here(2));
-        book.note(&node("far"), NodeRole::Full, at(3));
+        book.record(&node("near"), NodeRole::Full, here(1));
+        book.record(&node("other"), NodeRole::Full, here(2));
+        book.record(&node("far"), NodeRole::Full, at(3));
         let told = |to: &str| -> Vec<String> {
             book.gossip(&node(to)).into_iter().map(|seen| seen.node_id.to_string()).collect()
         };
@@ -299,12 +302,12 @@ mod tests {
     }
 
     #[test]
-    fn masters_come_one_address_each_before_second_ones() {
+    fn master_addresses_are_interleaved() {
         let book = Directory::default();
-        book.note(&node("a"), NodeRole::Full, at(1));
-        book.note(&node("a"), NodeRole::Full, at(2));
-        book.note(&node("b"), NodeRole::Master, at(3));
-        book.note(&node("c"), NodeRole::Agent, at(4));
+        book.record(&node("a"), NodeRole::Full, at(1));
+        book.record(&node("a"), NodeRole::Full, at(2));
+        book.record(&node("b"), NodeRole::Master, at(3));
+        book.record(&node("c"), NodeRole::Agent, at(4));
         book.seed(at(2));
         book.seed(at(5));
         let ports: Vec<u16> = book.masters().iter().map(|(_, a)| a.port()).collect();
@@ -312,24 +315,24 @@ mod tests {
     }
 
     #[test]
-    fn hearsay_comes_after_what_was_seen_and_everything_is_bounded() {
+    fn gossip_ranks_below_observed_addresses_and_lists_are_bounded() {
         let book = Directory::default();
         let mut changes = book.changes();
-        book.note(&node("a"), NodeRole::Full, at(1));
+        book.record(&node("a"), NodeRole::Full, at(1));
         assert!(changes.has_changed().expect("it lives"));
         changes.mark_unchanged();
-        book.note(&node("a"), NodeRole::Full, at(1));
+        book.record(&node("a"), NodeRole::Full, at(1));
         assert!(!changes.has_changed().expect("it lives"), "nothing new");
-        let heard = |addresses: Vec<SocketAddr>| Sighting {
+        let heard = |addresses: Vec<SocketAddr>| NodeObservation {
             node_id: node("a"),
             role: NodeRole::Full,
             addresses,
         };
-        book.hear(&heard((100..200).map(at).collect()));
+        book.record_gossip(&heard((100..200).map(at).collect()));
         let all = book.addresses(&node("a"));
         assert_eq!((all.len(), all[0]), (ADDRESSES_MAX, at(1)));
         for port in 1000..1100 {
-            book.note(&node("a"), NodeRole::Full, at(port));
+            book.record(&node("a"), NodeRole::Full, at(port));
         }
         assert_eq!(book.addresses(&node("a")).len(), ADDRESSES_MAX);
     }

@@ -5,10 +5,10 @@
 
 mod founding_candidates;
 
-pub use founding_candidates::{FoundingCandidate, FoundingCandidates};
+pub use founding_candidates::{BootstrapCandidate, BootstrapCandidates};
 
 use super::certificate::{role_from_text, role_text};
-use super::own_addresses::OwnAddresses;
+use super::own_addresses::AddressWatcher;
 use bramble_core::model::{NodeId, NodeRole};
 use mdns_sd::{
     DaemonEvent, Error, IP_CHECK_INTERVAL_IN_SECS_DEFAULT, IfKind, IfPredicate, Receiver,
@@ -24,25 +24,25 @@ use tokio::sync::watch;
 pub const SERVICE_TYPE: &str = "_bramble._udp.local.";
 
 /// The service type of the web UI, so that browsers and phones list the node.
-const PAGE_TYPE: &str = "_http._tcp.local.";
+const WEB_UI_TYPE: &str = "_http._tcp.local.";
 
 /// Number of attempts while the daemon's queue is full, and the delay between them.
-const TRIES_MAX: u32 = 50;
-const TRY_AGAIN: Duration = Duration::from_millis(20);
+const ATTEMPTS_MAX: u32 = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Digits of the node id in the announced name: enough to be unique, few enough to read.
 const NAME_ID_DIGITS: usize = 12;
 /// Maximum bytes of the node name in the announced name. A DNS label holds 63.
 const NAME_BYTES_MAX: usize = 48;
-const NO_TEXT: [(&str, &str); 0] = [];
+const NO_TXT_RECORDS: [(&str, &str); 0] = [];
 /// Seconds between the daemon's checks of the host's addresses: right after a change, and otherwise
 /// (the kernel reports changes).
-const LOOK_SOON_S: u32 = 1;
-const LOOK_S: u32 = 60;
+const FAST_POLL_INTERVAL_S: u32 = 1;
+const POLL_INTERVAL_S: u32 = 60;
 /// How long the daemon polls quickly after a change, because IPv6 addresses take a moment to be
 /// ready.
-const CHANGING: Duration = Duration::from_millis(3_500);
+const FAST_POLL_DURATION: Duration = Duration::from_millis(3_500);
 /// Timeout for withdrawing the announcements at shutdown.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
 pub enum DiscoveryError {
@@ -73,7 +73,7 @@ pub struct Announcement {
 
 /// A node found through its announcement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DiscoveredNode {
     pub cluster: String,
     pub node_id: NodeId,
     pub role: NodeRole,
@@ -85,12 +85,12 @@ pub struct Found {
 pub struct Discovery {
     daemon: ServiceDaemon,
     /// When this node's bootstrap candidacy was first announced on a network.
-    said: watch::Receiver<Option<Instant>>,
+    announced_at: watch::Receiver<Option<Instant>>,
     ipv4_only: bool,
 }
 
 /// Keeps an announcement active. Dropping the guard withdraws it.
-pub struct Announced {
+pub struct AnnouncementGuard {
     daemon: ServiceDaemon,
     full_name: String,
 }
@@ -120,12 +120,12 @@ impl Discovery {
         let daemon = ServiceDaemon::new().map_err(DiscoveryError::Start)?;
         let skip = Arc::new(skip);
         let watched = skip.clone();
-        match OwnAddresses::watch(move |name: &str| watched(name)) {
-            Ok(own) => drop(tokio::spawn(follow_moves(own, daemon.clone()))),
+        match AddressWatcher::watch(move |name: &str| watched(name)) {
+            Ok(own) => drop(tokio::spawn(watch_address_changes(own, daemon.clone()))),
             Err(error) => tracing::debug!(%error, "failed to watch for address changes"),
         }
         let (saying, said) = watch::channel(None);
-        let discovery = Discovery { daemon, said, ipv4_only: own.is_ipv4() };
+        let discovery = Discovery { daemon, announced_at: said, ipv4_only: own.is_ipv4() };
         let mut skipped = vec![
             IfKind::LoopbackV4,
             IfKind::LoopbackV6,
@@ -134,11 +134,12 @@ impl Discovery {
         if discovery.ipv4_only {
             skipped.push(IfKind::IPv6);
         }
-        again(|| discovery.daemon.disable_interface(skipped.clone()))
+        retry_while_busy(|| discovery.daemon.disable_interface(skipped.clone()))
             .await
             .map_err(DiscoveryError::Start)?;
-        let events = again(|| discovery.daemon.monitor()).await.map_err(DiscoveryError::Start)?;
-        tokio::spawn(follow(events, saying));
+        let events =
+            retry_while_busy(|| discovery.daemon.monitor()).await.map_err(DiscoveryError::Start)?;
+        tokio::spawn(monitor_daemon(events, saying));
         Ok(discovery)
     }
 
@@ -146,7 +147,7 @@ impl Discovery {
     ///
     /// # Errors
     /// When the text does not fit in a DNS record or the daemon has stopped.
-    pub async fn announce(&self, own: Announcement) -> Result<Announced, DiscoveryError> {
+    pub async fn announce(&self, own: Announcement) -> Result<AnnouncementGuard, DiscoveryError> {
         let name = instance_name(&own);
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{}.local.", id_digits(&own.node_id));
@@ -165,19 +166,23 @@ impl Discovery {
     ///
     /// # Errors
     /// As [`Discovery::announce`].
-    pub async fn announce_page(&self, name: &str, port: u16) -> Result<Announced, DiscoveryError> {
+    pub async fn announce_web_ui(
+        &self,
+        name: &str,
+        port: u16,
+    ) -> Result<AnnouncementGuard, DiscoveryError> {
         let failed = |source| DiscoveryError::Announce { name: name.into(), source };
         let host = format!("{name}.local.");
-        let service =
-            ServiceInfo::new(PAGE_TYPE, name, &host, "", port, &NO_TEXT[..]).map_err(failed)?;
+        let service = ServiceInfo::new(WEB_UI_TYPE, name, &host, "", port, &NO_TXT_RECORDS[..])
+            .map_err(failed)?;
         self.register(service).await.map_err(failed)
     }
 
-    async fn register(&self, service: ServiceInfo) -> Result<Announced, Error> {
+    async fn register(&self, service: ServiceInfo) -> Result<AnnouncementGuard, Error> {
         let service = service.enable_addr_auto();
         let full_name = service.get_fullname().to_string();
-        again(|| self.daemon.register(service.clone())).await?;
-        Ok(Announced { daemon: self.daemon.clone(), full_name })
+        retry_while_busy(|| self.daemon.register(service.clone())).await?;
+        Ok(AnnouncementGuard { daemon: self.daemon.clone(), full_name })
     }
 
     /// Browses for nodes, starting with those in the daemon's cache.
@@ -185,8 +190,9 @@ impl Discovery {
     /// # Errors
     /// When the daemon has stopped.
     pub async fn browse(&self) -> Result<Browse, DiscoveryError> {
-        let events =
-            again(|| self.daemon.browse(SERVICE_TYPE)).await.map_err(DiscoveryError::Browse)?;
+        let events = retry_while_busy(|| self.daemon.browse(SERVICE_TYPE))
+            .await
+            .map_err(DiscoveryError::Browse)?;
         Ok(Browse { daemon: self.daemon.clone(), events, ipv4_only: self.ipv4_only })
     }
 
@@ -195,16 +201,16 @@ impl Discovery {
     ///
     /// # Errors
     /// When the daemon has stopped.
-    pub async fn look_again(&self) -> Result<(), DiscoveryError> {
+    pub async fn query_now(&self) -> Result<(), DiscoveryError> {
         // This browse replaces the earlier reader, which then restarts by itself.
         self.browse().await.map(drop)
     }
 
     /// Withdraws all announcements and stops, waiting at most a second.
     pub async fn shutdown(self) {
-        if let Ok(status) = again(|| self.daemon.shutdown()).await {
+        if let Ok(status) = retry_while_busy(|| self.daemon.shutdown()).await {
             // The withdrawal is not essential: without it, the records time out.
-            let _ = tokio::time::timeout(SHUTDOWN_MAX, status.recv_async()).await;
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, status.recv_async()).await;
         }
     }
 }
@@ -216,7 +222,7 @@ impl Drop for Discovery {
     }
 }
 
-impl Drop for Announced {
+impl Drop for AnnouncementGuard {
     fn drop(&mut self) {
         // If other nodes miss the withdrawal, the records time out.
         let _ = self.daemon.unregister(&self.full_name);
@@ -226,7 +232,7 @@ impl Drop for Announced {
 impl Browse {
     /// Returns the next discovered node. A node is returned again when its addresses change.
     /// Returns `None` once discovery has stopped.
-    pub async fn next(&mut self) -> Option<Found> {
+    pub async fn next(&mut self) -> Option<DiscoveredNode> {
         loop {
             match self.events.recv_async().await {
                 Ok(ServiceEvent::ServiceResolved(service)) => {
@@ -238,7 +244,7 @@ impl Browse {
                 // The daemon drops slow readers. Browse again to get the results from its cache.
                 Err(_) => {
                     let daemon = &self.daemon;
-                    self.events = again(|| daemon.browse(SERVICE_TYPE)).await.ok()?;
+                    self.events = retry_while_busy(|| daemon.browse(SERVICE_TYPE)).await.ok()?;
                 }
             }
         }
@@ -246,16 +252,19 @@ impl Browse {
 }
 
 /// Makes the daemon check the host's addresses when they change, and rarely otherwise.
-async fn follow_moves(mut own: OwnAddresses<impl Fn(&str) -> bool>, daemon: ServiceDaemon) {
+async fn watch_address_changes(
+    mut own: AddressWatcher<impl Fn(&str) -> bool>,
+    daemon: ServiceDaemon,
+) {
     let mut calm = true;
     loop {
-        let every = if calm { LOOK_S } else { LOOK_SOON_S };
-        if again(|| daemon.set_ip_check_interval(every)).await.is_err() {
+        let every = if calm { POLL_INTERVAL_S } else { FAST_POLL_INTERVAL_S };
+        if retry_while_busy(|| daemon.set_ip_check_interval(every)).await.is_err() {
             return;
         }
         let changed = match calm {
             true => own.changed().await,
-            false => match tokio::time::timeout(CHANGING, own.changed()).await {
+            false => match tokio::time::timeout(FAST_POLL_DURATION, own.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
                     calm = true;
@@ -266,23 +275,26 @@ async fn follow_moves(mut own: OwnAddresses<impl Fn(&str) -> bool>, daemon: Serv
         if changed.is_none() {
             tracing::debug!("stopped receiving address changes from the kernel");
             // Fall back to the daemon's default interval.
-            let _ = again(|| daemon.set_ip_check_interval(IP_CHECK_INTERVAL_IN_SECS_DEFAULT)).await;
+            let _ = retry_while_busy(|| {
+                daemon.set_ip_check_interval(IP_CHECK_INTERVAL_IN_SECS_DEFAULT)
+            })
+            .await;
             return;
         }
         calm = false;
         // With an empty list, this call only picks up new addresses immediately. The next check
         // removes old ones.
-        if again(|| daemon.enable_interface(Vec::<IfKind>::new())).await.is_err() {
+        if retry_while_busy(|| daemon.enable_interface(Vec::<IfKind>::new())).await.is_err() {
             return;
         }
     }
 }
 
 /// Retries a call while the daemon's queue is full.
-async fn again<T>(mut call: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
-    for _ in 1..TRIES_MAX {
+async fn retry_while_busy<T>(mut call: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+    for _ in 1..ATTEMPTS_MAX {
         match call() {
-            Err(Error::Again) => tokio::time::sleep(TRY_AGAIN).await,
+            Err(Error::Again) => tokio::time::sleep(RETRY_DELAY).await,
             other => return other,
         }
     }
@@ -290,7 +302,7 @@ async fn again<T>(mut call: impl FnMut() -> Result<T, Error>) -> Result<T, Error
 }
 
 /// Handles the daemon's events. Only the first error is logged as a warning.
-async fn follow(events: Receiver<DaemonEvent>, saying: watch::Sender<Option<Instant>>) {
+async fn monitor_daemon(events: Receiver<DaemonEvent>, saying: watch::Sender<Option<Instant>>) {
     let mut warned = false;
     while let Ok(event) = events.recv_async().await {
         match event {
@@ -329,7 +341,7 @@ fn instance_name(own: &Announcement) -> String {
 }
 
 /// Parses an announcement. Returns `None` if it is incomplete.
-fn read_service(service: &ResolvedService, ipv4_only: bool) -> Option<Found> {
+fn read_service(service: &ResolvedService, ipv4_only: bool) -> Option<DiscoveredNode> {
     let cluster = service.get_property_val_str("cluster")?.to_string();
     let node_id = NodeId::new(service.get_property_val_str("id")?);
     let role = role_from_text(service.get_property_val_str("role")?)?;
@@ -345,7 +357,7 @@ fn read_service(service: &ResolvedService, ipv4_only: bool) -> Option<Found> {
     if addresses.is_empty() {
         return None;
     }
-    Some(Found { cluster, node_id, role, addresses })
+    Some(DiscoveredNode { cluster, node_id, role, addresses })
 }
 
 fn address(ip: &ScopedIp, port: u16) -> SocketAddr {

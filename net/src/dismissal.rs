@@ -17,8 +17,8 @@ const CODE_CLONED: u32 = 72;
 /// Many link closures use this code. Nodes of the first format recognize this closure by its
 /// reason, byte for byte, so neither the code nor the reason may change, even if the user-facing
 /// text does.
-const CODE_TURNED_AWAY: u32 = 1;
-const REASON_TURNED_AWAY: &[u8] = b"this node was removed from the cluster";
+const CODE_REJECTED: u32 = 1;
+const REASON_REJECTED: &[u8] = b"this node was removed from the cluster";
 
 impl Dismissal {
     fn code(self) -> u32 {
@@ -37,7 +37,7 @@ impl Dismissal {
     }
 
     /// Returns the reason followed by advice for the node's operator.
-    pub fn told(self) -> String {
+    pub fn message(self) -> String {
         let advice = match self {
             Dismissal::Removed => {
                 "to rejoin, run `bramble reset-identity` on this node and join with the \
@@ -55,14 +55,14 @@ impl Dismissal {
 
     /// Closes the link to a node that this node believes was removed. This is not authoritative:
     /// only the leader decides.
-    pub fn turn_away(connection: &Connection) {
-        connection.close(VarInt::from_u32(CODE_TURNED_AWAY), REASON_TURNED_AWAY);
+    pub fn reject_unconfirmed(connection: &Connection) {
+        connection.close(VarInt::from_u32(CODE_REJECTED), REASON_REJECTED);
     }
 
-    /// Returns whether a link was closed with [`Dismissal::turn_away`].
-    pub fn is_hearsay(error: &ConnectionError) -> bool {
+    /// Returns whether a link was closed with [`Dismissal::reject_unconfirmed`].
+    pub fn is_unconfirmed_rejection(error: &ConnectionError) -> bool {
         let ConnectionError::ApplicationClosed(close) = error else { return false };
-        close.error_code == VarInt::from_u32(CODE_TURNED_AWAY) && close.reason == REASON_TURNED_AWAY
+        close.error_code == VarInt::from_u32(CODE_REJECTED) && close.reason == REASON_REJECTED
     }
 
     /// Returns the dismissal that closed a link, if any.
@@ -85,17 +85,17 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_is_told_from_what_another_has_heard() {
+    fn a_dismissal_is_distinguished_from_an_unconfirmed_rejection() {
         let rows = [
             (closed(CODE_REMOVED, b"any words"), Some(Dismissal::Removed), false),
             (closed(CODE_CLONED, b""), Some(Dismissal::Cloned), false),
-            (closed(CODE_TURNED_AWAY, b"this node was removed from the cluster"), None, true),
-            (closed(CODE_TURNED_AWAY, b"this node does not answer that"), None, false),
+            (closed(CODE_REJECTED, b"this node was removed from the cluster"), None, true),
+            (closed(CODE_REJECTED, b"this node does not answer that"), None, false),
             (ConnectionError::TimedOut, None, false),
         ];
         for (error, verdict, hearsay) in rows {
             assert_eq!(Dismissal::of(&error), verdict, "{error:?}");
-            assert_eq!(Dismissal::is_hearsay(&error), hearsay, "{error:?}");
+            assert_eq!(Dismissal::is_unconfirmed_rejection(&error), hearsay, "{error:?}");
         }
     }
 }

@@ -48,7 +48,7 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
     fs::create_dir_all(parent)
         .map_err(|source| DurableError::CreateDirectory { path: parent.to_path_buf(), source })?;
     let aside = parent.join(format!(".{}.new", name.to_string_lossy()));
-    let written = write_aside(&aside, bytes);
+    let written = write_temporary(&aside, bytes);
     if let Err(source) = written {
         // The first error is the one to report; the next attempt overwrites a leftover file.
         let _ = fs::remove_file(&aside);
@@ -59,7 +59,7 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
         .map_err(|source| DurableError::Rename { path: path.to_path_buf(), source })
 }
 
-fn write_aside(aside: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_temporary(aside: &Path, bytes: &[u8]) -> io::Result<()> {
     // A file left by a crash may have another mode, and `mode` only applies to new files.
     match fs::remove_file(aside) {
         Ok(()) => {}

@@ -17,7 +17,7 @@ const IPV4_HEAD_BYTES: usize = 20;
 /// Bytes of an echo message without data.
 const ECHO_BYTES: usize = 8;
 /// Size of the receive buffer.
-const HEARD_BYTES_MAX: usize = 128;
+const RECEIVE_BYTES_MAX: usize = 128;
 
 /// Resolves when the host accepts or refuses a TCP connection on this port. Otherwise it never
 /// resolves.
@@ -51,7 +51,7 @@ async fn echo(address: IpAddr) -> io::Result<()> {
     let socket = UdpSocket::from_std(socket.into())?;
     let id: u16 = rand::random();
     socket.send(&message(ask, id)).await?;
-    let mut buffer = [0; HEARD_BYTES_MAX];
+    let mut buffer = [0; RECEIVE_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
         let heard = &buffer[..length];
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_port_and_an_open_one_are_answers() {
+    async fn open_and_closed_ports_both_prove_that_the_host_is_up() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
         let address = listener.local_addr().expect("bound");
         timeout(Duration::from_secs(5), tcp(address)).await.expect("taken");
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn this_machine_answers_pings() {
+    async fn localhost_replies_to_pings() {
         if Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4)).is_err() {
             eprintln!("not root: pings are not tested");
             return;

@@ -9,7 +9,7 @@ use super::certificate::{CertificateError, Peer, peer_of};
 use super::dismissal::Dismissal;
 use super::identity::{Identity, IdentityError};
 use super::port::Port;
-use super::tls::{self, Believed, SERVER_NAME, TlsError, Trust};
+use super::tls::{self, NodeTrustStore, SERVER_NAME, TlsError, Trust};
 use super::transport;
 use bramble_core::model::NodeId;
 use quinn::{ConnectError, ConnectionError, VarInt};
@@ -26,15 +26,15 @@ use tokio::task::JoinHandle;
 /// Maximum number of concurrent incoming handshakes. Further ones are refused.
 const HANDSHAKES_MAX: usize = 256;
 /// Above this many concurrent handshakes, a peer must first validate its address with a QUIC retry.
-const HANDSHAKES_CALM: usize = 32;
+const HANDSHAKES_RETRY_THRESHOLD: usize = 32;
 /// Maximum number of concurrent links from joining nodes, which are unauthenticated until admitted.
 const JOINS_MAX: usize = 32;
 /// Maximum number of established links waiting for [`Endpoint::accept`].
 const READY_LINKS_MAX: usize = 64;
 /// Handshake timeout, for both incoming and outgoing links.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for notifying peers that this endpoint is closing.
-const CLOSE_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// QUIC application error codes with which this side closes a link.
 const CLOSE_DONE: u32 = 0;
@@ -71,7 +71,7 @@ pub enum EndpointError {
         #[source]
         source: ConnectionError,
     },
-    #[error("{addr} did not complete the handshake within {} s", HANDSHAKE_MAX.as_secs())]
+    #[error("{addr} did not complete the handshake within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     TimedOut { addr: SocketAddr },
     #[error("{addr} presented no certificate")]
     NoCertificate { addr: SocketAddr },
@@ -170,23 +170,23 @@ impl Default for EndpointOptions {
 pub struct Endpoint {
     quic: quinn::Endpoint,
     options: EndpointOptions,
-    identity: RwLock<Option<Arc<Dialler>>>,
+    identity: RwLock<Option<Arc<ClientConfigs>>>,
     ready: Mutex<mpsc::Receiver<Link>>,
     acceptor: JoinHandle<()>,
-    life: u64,
-    verdict: watch::Sender<Option<Dismissal>>,
+    incarnation: u64,
+    dismissal: watch::Sender<Option<Dismissal>>,
     /// The CAs and keys that this endpoint trusts in addition to its own CA.
-    believed: RwLock<Believed>,
+    trust_store: RwLock<NodeTrustStore>,
     /// Held while the trust store or the identity is updated and saved, because both the node's
     /// master and its agent can update them.
-    believing: std::sync::Mutex<()>,
+    trust_update: std::sync::Mutex<()>,
     /// Directory in which a renewed identity is stored.
     directory: OnceLock<PathBuf>,
 }
 
 /// An identity and the client configurations derived from it.
 #[derive(Debug)]
-struct Dialler {
+struct ClientConfigs {
     identity: Identity,
     agent: quinn::ClientConfig,
     raft: quinn::ClientConfig,
@@ -213,14 +213,14 @@ impl Endpoint {
         identity: Option<Identity>,
         options: EndpointOptions,
     ) -> Result<Endpoint, EndpointError> {
-        Endpoint::at(Port::take(addr)?, identity, options)
+        Endpoint::from_port(Port::bind(addr)?, identity, options)
     }
 
     /// Like [`Endpoint::bind_with`], with a port that is already bound.
     ///
     /// # Errors
     /// When the socket is unusable or the identity is invalid.
-    pub fn at(
+    pub fn from_port(
         port: Port,
         identity: Option<Identity>,
         options: EndpointOptions,
@@ -229,17 +229,17 @@ impl Endpoint {
         let quic = quinn::Endpoint::new(config, None, port.0, Arc::new(quinn::TokioRuntime))
             .map_err(EndpointError::Socket)?;
         let (sender, ready) = mpsc::channel(READY_LINKS_MAX);
-        let acceptor = tokio::spawn(answer_all(quic.clone(), sender));
+        let acceptor = tokio::spawn(accept_loop(quic.clone(), sender));
         let endpoint = Endpoint {
             quic,
             options,
             identity: RwLock::new(None),
             ready: Mutex::new(ready),
             acceptor,
-            life: rand::random::<u64>().max(1),
-            verdict: watch::Sender::new(None),
-            believed: RwLock::default(),
-            believing: std::sync::Mutex::default(),
+            incarnation: rand::random::<u64>().max(1),
+            dismissal: watch::Sender::new(None),
+            trust_store: RwLock::default(),
+            trust_update: std::sync::Mutex::default(),
             directory: OnceLock::new(),
         };
         if let Some(identity) = identity {
@@ -250,24 +250,24 @@ impl Endpoint {
 
     /// Returns this process's random, nonzero incarnation number, which distinguishes it from other
     /// processes with the same key.
-    pub fn life(&self) -> u64 {
-        self.life
+    pub fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
     /// Returns a receiver for the reason why the cluster dismissed this node, if it did.
-    pub fn verdict(&self) -> watch::Receiver<Option<Dismissal>> {
-        self.verdict.subscribe()
+    pub fn dismissal(&self) -> watch::Receiver<Option<Dismissal>> {
+        self.dismissal.subscribe()
     }
 
     /// Records whether the cluster has dismissed this node; `None` means that it is accepted. A new
     /// dismissal is logged once, regardless of which component learns of it first.
-    pub fn judged(&self, verdict: Option<Dismissal>) {
+    pub fn set_dismissal(&self, verdict: Option<Dismissal>) {
         let news =
-            self.verdict.send_if_modified(|known| std::mem::replace(known, verdict) != verdict);
+            self.dismissal.send_if_modified(|known| std::mem::replace(known, verdict) != verdict);
         if news && let Some(dismissal) = verdict {
             tracing::error!(
                 "the cluster rejected this node, stopping its tasks: {}",
-                dismissal.told()
+                dismissal.message()
             );
         }
     }
@@ -323,7 +323,7 @@ impl Endpoint {
     pub async fn close(&self) {
         self.quic.close(VarInt::from_u32(CLOSE_DONE), b"closing");
         // A peer that misses the close notices it through its idle timeout.
-        let _ = tokio::time::timeout(CLOSE_MAX, self.quic.wait_idle()).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.quic.wait_idle()).await;
     }
 
     fn client_config(
@@ -348,11 +348,11 @@ impl Endpoint {
             .quic
             .connect_with(config, addr, SERVER_NAME)
             .map_err(|source| EndpointError::Dial { addr, source })?;
-        let connection = tokio::time::timeout(HANDSHAKE_MAX, connecting)
+        let connection = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
             .await
             .map_err(|_| EndpointError::TimedOut { addr })?
             .map_err(|source| EndpointError::Handshake { addr, source })?;
-        let peer = peer_behind(&connection)?.ok_or(EndpointError::NoCertificate { addr })?;
+        let peer = authenticated_peer(&connection)?.ok_or(EndpointError::NoCertificate { addr })?;
         if let Some(expected) = expect.filter(|expected| **expected != peer.node_id) {
             connection.close(VarInt::from_u32(CLOSE_OTHER_NODE), b"another node was expected");
             let expected = expected.clone();
@@ -362,7 +362,7 @@ impl Endpoint {
             connection.close(VarInt::from_u32(CLOSE_ROLE), b"role");
             return Err(EndpointError::Role { addr, peer, alpn });
         }
-        transport::open_up(&connection, alpn, true);
+        transport::raise_limits(&connection, alpn, true);
         Ok(Link { connection, alpn, peer: Some(peer), _join_permit: None })
     }
 }
@@ -375,17 +375,20 @@ impl Drop for Endpoint {
 }
 
 fn own_ca(identity: &Identity) -> Trust {
-    Trust::Nodes(Arc::new(Believed { cas: vec![identity.ca.clone()], ..Believed::default() }))
+    Trust::Nodes(Arc::new(NodeTrustStore {
+        cas: vec![identity.ca.clone()],
+        ..NodeTrustStore::default()
+    }))
 }
 
 /// Returns whether the peer's certificate was issued by this CA (DER).
 pub fn issued_by(connection: &quinn::Connection, ca: &[u8]) -> bool {
-    let shown = certificates_behind(connection);
+    let shown = peer_certificates(connection);
     shown.first().is_some_and(|own| tls::verify_issued(own, ca).is_ok())
 }
 
 /// Accepts connections and runs each handshake in its own task.
-async fn answer_all(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
+async fn accept_loop(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let joins = Arc::new(Semaphore::new(JOINS_MAX));
     while let Some(incoming) = quic.accept().await {
@@ -393,7 +396,7 @@ async fn answer_all(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
             incoming.refuse();
             continue;
         };
-        let busy = HANDSHAKES_MAX - handshakes.available_permits() > HANDSHAKES_CALM;
+        let busy = HANDSHAKES_MAX - handshakes.available_permits() > HANDSHAKES_RETRY_THRESHOLD;
         if busy && !incoming.remote_address_validated() && incoming.may_retry() {
             // Fails only if `may_retry` is false.
             let _ = incoming.retry();
@@ -402,7 +405,7 @@ async fn answer_all(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
         let (ready, joins) = (ready.clone(), joins.clone());
         tokio::spawn(async move {
             let addr = incoming.remote_address();
-            match answer(incoming, addr, joins).await {
+            match accept_link(incoming, addr, joins).await {
                 // Fails only when the endpoint is closed; then the link is not needed.
                 Ok(link) => drop(ready.send(link).await),
                 Err(error) => {
@@ -415,21 +418,21 @@ async fn answer_all(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
     }
 }
 
-async fn answer(
+async fn accept_link(
     incoming: quinn::Incoming,
     addr: SocketAddr,
     joins: Arc<Semaphore>,
 ) -> Result<Link, EndpointError> {
     let handshake = |source| EndpointError::Handshake { addr, source };
     let connecting = incoming.accept().map_err(handshake)?;
-    let connection = tokio::time::timeout(HANDSHAKE_MAX, connecting)
+    let connection = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
         .await
         .map_err(|_| EndpointError::TimedOut { addr })?
         .map_err(handshake)?;
     let close = |code, reason: &str| connection.close(VarInt::from_u32(code), reason.as_bytes());
-    let alpn = agreed_protocol(&connection).ok_or(EndpointError::NoProtocol { addr })?;
+    let alpn = negotiated_protocol(&connection).ok_or(EndpointError::NoProtocol { addr })?;
     let mut join_permit = None;
-    let behind = peer_behind(&connection)?;
+    let behind = authenticated_peer(&connection)?;
     let peer = match (alpn, behind) {
         (Alpn::Join, _) => {
             join_permit = Some(joins.try_acquire_owned().map_err(|_| {
@@ -448,18 +451,18 @@ async fn answer(
         }
         (_, Some(peer)) => Some(peer),
     };
-    transport::open_up(&connection, alpn, false);
+    transport::raise_limits(&connection, alpn, false);
     Ok(Link { connection, alpn, peer, _join_permit: join_permit })
 }
 
-fn agreed_protocol(connection: &quinn::Connection) -> Option<Alpn> {
+fn negotiated_protocol(connection: &quinn::Connection) -> Option<Alpn> {
     let data = connection.handshake_data()?;
     let data = data.downcast::<quinn::crypto::rustls::HandshakeData>().ok()?;
     Alpn::of(&data.protocol?)
 }
 
 /// Returns the peer's verified certificate chain, leaf first.
-pub(super) fn certificates_behind(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+pub(super) fn peer_certificates(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
     connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok())
@@ -467,9 +470,9 @@ pub(super) fn certificates_behind(connection: &quinn::Connection) -> Vec<Certifi
         .unwrap_or_default()
 }
 
-fn peer_behind(connection: &quinn::Connection) -> Result<Option<Peer>, EndpointError> {
+fn authenticated_peer(connection: &quinn::Connection) -> Result<Option<Peer>, EndpointError> {
     let addr = connection.remote_address();
-    certificates_behind(connection)
+    peer_certificates(connection)
         .first()
         .map(|own| peer_of(own).map_err(|source| EndpointError::Certificate { addr, source }))
         .transpose()

@@ -59,7 +59,7 @@ impl Firewall {
     }
 
     /// Whether the rules have been read at all.
-    pub fn is_known(&self) -> bool {
+    pub fn is_loaded(&self) -> bool {
         self.read.is_some()
     }
 

@@ -36,8 +36,8 @@ const BUFFER_BYTES: usize = 64 * 1024;
 ///
 /// # Errors
 /// When the kernel has no conntrack support or the dump fails.
-pub fn forget_flows(address: Ipv4Addr) -> io::Result<usize> {
-    forget(|end| end.ip == address)
+pub fn delete_flows(address: Ipv4Addr) -> io::Result<usize> {
+    delete_matching(|end| end.ip == address)
 }
 
 /// Deletes the UDP flows that match the predicate, which receives the original destination port and
@@ -45,22 +45,22 @@ pub fn forget_flows(address: Ipv4Addr) -> io::Result<usize> {
 /// entry.
 ///
 /// # Errors
-/// As [`forget_flows`].
-pub fn forget_datagrams(gone: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<usize> {
-    forget(|end| end.udp && gone(end.asked, SocketAddrV4::new(end.ip, end.port)))
+/// As [`delete_flows`].
+pub fn delete_udp_flows(gone: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<usize> {
+    delete_matching(|end| end.udp && gone(end.original_port, SocketAddrV4::new(end.ip, end.port)))
 }
 
 /// The replying end of a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct End {
+struct FlowEndpoint {
     ip: Ipv4Addr,
     udp: bool,
     port: u16,
     /// The original destination port.
-    asked: u16,
+    original_port: u16,
 }
 
-fn forget(wanted: impl Fn(&End) -> bool) -> io::Result<usize> {
+fn delete_matching(wanted: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usize> {
     let netlink = socket(
         AddressFamily::Netlink,
         SockType::Raw,
@@ -132,7 +132,7 @@ fn aligned(length: usize) -> usize {
 }
 
 /// Returns the replying end of a flow, and the raw bytes of its original tuple.
-fn flow(message: &[u8]) -> Option<(End, Vec<u8>)> {
+fn flow(message: &[u8]) -> Option<(FlowEndpoint, Vec<u8>)> {
     let all = message.get(FAMILY_BYTES..)?;
     let find = |bytes, wanted| attributes(bytes).find(move |(kind, ..)| *kind == wanted);
     let (_, reply, _) = find(all, REPLY)?;
@@ -147,11 +147,11 @@ fn flow(message: &[u8]) -> Option<(End, Vec<u8>)> {
         let port = part(direction, wanted).and_then(|port| port.try_into().ok());
         port.map(u16::from_be_bytes).unwrap_or_default()
     };
-    let end = End {
+    let end = FlowEndpoint {
         ip: <[u8; 4]>::try_from(source).ok()?.into(),
         udp: part(reply, PROTOCOL_NUMBER) == Some(&[nix::libc::IPPROTO_UDP as u8]),
         port: port(reply, SOURCE_PORT),
-        asked: port(asked, TARGET_PORT),
+        original_port: port(asked, TARGET_PORT),
     };
     Some((end, original.to_vec()))
 }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn flows_are_known_by_who_answers() {
+    fn flows_are_identified_by_their_reply_address() {
         let nested = 0x8000;
         let direction = |kind: u16, from: [u8; 4], port: u16, to: u16| {
             let addresses = attribute(nested | ADDRESSES, &attribute(SOURCE, &from));
@@ -183,7 +183,7 @@ mod tests {
         let original = direction(ORIGINAL, client, 5000, 10_053);
         let reply = direction(REPLY, container, 53, 5000);
         let message = [vec![2, 0, 0, 0], original.clone(), reply].concat();
-        let end = End { ip: container.into(), udp: true, port: 53, asked: 10_053 };
+        let end = FlowEndpoint { ip: container.into(), udp: true, port: 53, original_port: 10_053 };
         assert_eq!(flow(&message), Some((end, original)));
         assert_eq!(flow(&message[..9]), None);
     }

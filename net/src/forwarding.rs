@@ -7,21 +7,21 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-const SWITCH: &str = "/proc/sys/net/ipv4/ip_forward";
+const IP_FORWARD_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
 /// File in the run directory that records that bramble enabled forwarding. A reboot resets both.
-const MARK: &str = "forwarding";
+const MARKER_FILE: &str = "forwarding";
 /// Enables IP forwarding.
 ///
 /// # Errors
 /// When the sysctl or the marker file cannot be accessed.
-pub fn turn_on_forwarding(run_dir: &Path) -> io::Result<()> {
+pub fn enable_forwarding(run_dir: &Path) -> io::Result<()> {
     // In a container the file may be read-only.
-    if fs::read_to_string(SWITCH)?.trim() == "1" {
+    if fs::read_to_string(IP_FORWARD_SYSCTL)?.trim() == "1" {
         return Ok(());
     }
-    fs::write(SWITCH, "1")?;
+    fs::write(IP_FORWARD_SYSCTL, "1")?;
     fs::create_dir_all(run_dir)?;
-    fs::write(run_dir.join(MARK), "")
+    fs::write(run_dir.join(MARKER_FILE), "")
 }
 
 /// Disables IP forwarding if bramble enabled it, unless other software may need it by now. Returns
@@ -30,15 +30,15 @@ pub fn turn_on_forwarding(run_dir: &Path) -> io::Result<()> {
 /// # Errors
 /// When the links cannot be listed or the sysctl cannot be written.
 pub async fn restore_forwarding(run_dir: &Path) -> io::Result<bool> {
-    if !run_dir.join(MARK).exists() || others_forward().await? {
+    if !run_dir.join(MARKER_FILE).exists() || has_bridges_or_tunnels().await? {
         return Ok(false);
     }
-    fs::write(SWITCH, "0").map(|()| true)
+    fs::write(IP_FORWARD_SYSCTL, "0").map(|()| true)
 }
 
 /// Returns whether any bridge or tunnel exists. Once bramble's bridge is gone, these belong to
 /// other software.
-async fn others_forward() -> io::Result<bool> {
+async fn has_bridges_or_tunnels() -> io::Result<bool> {
     let (connection, handle, _) = new_connection()?;
     let serving = tokio::spawn(connection);
     let links = handle.link().get().execute().try_collect::<Vec<LinkMessage>>().await;

@@ -31,7 +31,7 @@ const CHECKSUM: &str = "checksum";
 const FIX: &str = "copy it again from the host where `bramble cluster new` created it";
 
 #[derive(Debug, Error)]
-pub enum FoundingFileError {
+pub enum BootstrapFileError {
     #[error("failed to read bootstrap file {}", path.display())]
     Read {
         path: PathBuf,
@@ -40,12 +40,12 @@ pub enum FoundingFileError {
     },
     #[error("{} is not a bootstrap file: it does not start with \"{HEAD}{VERSION}\"; {FIX}",
         path.display())]
-    Foreign { path: PathBuf },
+    NotABootstrapFile { path: PathBuf },
     #[error("bootstrap file {} has version {version}, but this bramble supports only version \
          {VERSION}. Upgrade bramble", path.display())]
     Version { path: PathBuf, version: String },
     #[error("bootstrap file {} is corrupt: {what}; {FIX}", path.display())]
-    Damaged { path: PathBuf, what: String },
+    Corrupt { path: PathBuf, what: String },
     #[error(
         "invalid cluster name {0:?}: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' \
          and '.', starting with a letter or digit"
@@ -60,7 +60,7 @@ pub enum FoundingFileError {
 }
 
 /// The definition of a cluster before any of its nodes exists.
-pub struct FoundingFile {
+pub struct BootstrapFile {
     /// The cluster's display name.
     pub name: String,
     pub cluster_id: String,
@@ -68,19 +68,19 @@ pub struct FoundingFile {
     pub token: JoinToken,
 }
 
-impl FoundingFile {
+impl BootstrapFile {
     /// Creates the CA and the join token of a new cluster.
     ///
     /// # Errors
     /// When the name is not valid for a file and a cluster, or the system provides no randomness.
-    pub fn mint(name: &str) -> Result<FoundingFile, FoundingFileError> {
-        if !is_name(name) {
-            return Err(FoundingFileError::Name(name.into()));
+    pub fn generate(name: &str) -> Result<BootstrapFile, BootstrapFileError> {
+        if !is_valid_name(name) {
+            return Err(BootstrapFileError::Name(name.into()));
         }
-        let cluster_id = new_id().map_err(FoundingFileError::Id)?;
-        let ca = ClusterCa::mint(&cluster_id).map_err(FoundingFileError::Authority)?;
-        let token = JoinToken::mint(ca.certificate()).map_err(FoundingFileError::Token)?;
-        Ok(FoundingFile { name: name.into(), cluster_id, ca, token })
+        let cluster_id = new_id().map_err(BootstrapFileError::Id)?;
+        let ca = ClusterCa::generate(&cluster_id).map_err(BootstrapFileError::Authority)?;
+        let token = JoinToken::generate(ca.certificate()).map_err(BootstrapFileError::Token)?;
+        Ok(BootstrapFile { name: name.into(), cluster_id, ca, token })
     }
 
     /// Returns the text of the file.
@@ -116,19 +116,19 @@ impl FoundingFile {
     ///
     /// # Errors
     /// When the file cannot be read, has another version, or is corrupt.
-    pub fn read(path: &Path) -> Result<FoundingFile, FoundingFileError> {
-        let failed = |source| FoundingFileError::Read { path: path.into(), source };
+    pub fn read(path: &Path) -> Result<BootstrapFile, BootstrapFileError> {
+        let failed = |source| BootstrapFileError::Read { path: path.into(), source };
         let mut bytes = Vec::new();
         let file = File::open(path).map_err(failed)?;
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
         let bytes = Secret::new(bytes);
-        FoundingFile::parse(path, bytes.expose())
+        BootstrapFile::parse(path, bytes.expose())
     }
 
-    fn parse(path: &Path, bytes: &[u8]) -> Result<FoundingFile, FoundingFileError> {
+    fn parse(path: &Path, bytes: &[u8]) -> Result<BootstrapFile, BootstrapFileError> {
         let damaged =
-            |what: &str| FoundingFileError::Damaged { path: path.into(), what: what.into() };
-        let foreign = || FoundingFileError::Foreign { path: path.into() };
+            |what: &str| BootstrapFileError::Corrupt { path: path.into(), what: what.into() };
+        let foreign = || BootstrapFileError::NotABootstrapFile { path: path.into() };
         let head = bytes.get(..HEAD.len()).ok_or_else(foreign)?;
         if head != HEAD.as_bytes() {
             return Err(foreign());
@@ -138,7 +138,7 @@ impl FoundingFile {
         let version = lines.next().and_then(|line| line.strip_prefix(HEAD)).unwrap_or_default();
         if version.trim() != VERSION {
             let version = version.trim().to_string();
-            return Err(FoundingFileError::Version { path: path.into(), version });
+            return Err(BootstrapFileError::Version { path: path.into(), version });
         }
         let fields: Vec<(&str, &str)> =
             lines.filter_map(|line| line.split_once(':').map(|(k, v)| (k, v.trim()))).collect();
@@ -164,14 +164,14 @@ impl FoundingFile {
             token.parse().map_err(|e| damaged(&format!("its token is invalid: {e}")))?;
         let named = ca.cluster_id().ok().as_deref() == Some(cluster_id.as_str());
         let hashed = <[u8; 32]>::from(Sha256::digest(ca.certificate()));
-        if !named || token.ca_sha256 != hashed || !is_name(&name) {
+        if !named || token.ca_sha256 != hashed || !is_valid_name(&name) {
             return Err(damaged("its fields are inconsistent"));
         }
-        Ok(FoundingFile { name, cluster_id, ca, token })
+        Ok(BootstrapFile { name, cluster_id, ca, token })
     }
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let first = name.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
     first && name.len() <= NAME_BYTES_MAX && name.chars().all(good)

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_follow_each_other_to_a_clean_end() {
+    async fn consecutive_frames_are_read_until_eof() {
         let mut wire = Vec::new();
         for text in ["one", "", "three"] {
             write_frame(&mut wire, &text.to_string()).await.expect("writes");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bad_heads_and_bodies_are_refused() {
+    async fn invalid_headers_and_bodies_are_rejected() {
         let huge = [0xff, 0xff, 0xff, 0xff, FRAME_VERSION];
         let read = read_frame::<String>(&mut &huge[..]).await;
         assert!(matches!(read, Err(FrameError::Codec(CodecError::TooLarge { .. }))), "{read:?}");

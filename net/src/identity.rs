@@ -27,7 +27,7 @@ const CA_FILE: &str = "ca.crt";
 /// Journal file with the certificate and CA that are about to replace the two files.
 const RENEWED_FILE: &str = "renewed";
 /// DER prefix of every Ed25519 SubjectPublicKeyInfo (RFC 8410); 32 key bytes follow.
-const SPKI_HEAD: [u8; 12] =
+const SPKI_PREFIX: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 /// Bytes of a raw Ed25519 public key.
 const KEY_BYTES: usize = 32;
@@ -69,7 +69,7 @@ pub fn node_id_of(public_key_spki: &[u8]) -> NodeId {
 
 /// Verifies an Ed25519 signature with a public key in SPKI DER.
 pub(super) fn verify_signature(public_key_spki: &[u8], message: &[u8], signature: &[u8]) -> bool {
-    match public_key_spki.strip_prefix(&SPKI_HEAD) {
+    match public_key_spki.strip_prefix(&SPKI_PREFIX) {
         Some(raw) if raw.len() == KEY_BYTES => {
             UnparsedPublicKey::new(&ED25519, raw).verify(message, signature).is_ok()
         }
@@ -105,7 +105,7 @@ impl NodeKey {
     pub fn load_or_create(path: &Path) -> Result<NodeKey, IdentityError> {
         match fs::read(path) {
             Ok(pkcs8) => {
-                protect(path)?;
+                restrict_permissions(path)?;
                 NodeKey::from_pkcs8(pkcs8)
                     .map_err(|reason| IdentityError::NotAKey { path: path.to_path_buf(), reason })
             }
@@ -130,7 +130,7 @@ impl NodeKey {
 
     fn from_pkcs8(pkcs8: Vec<u8>) -> Result<NodeKey, ring::error::KeyRejected> {
         let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pkcs8)?;
-        let mut spki = SPKI_HEAD.to_vec();
+        let mut spki = SPKI_PREFIX.to_vec();
         spki.extend_from_slice(pair.public_key().as_ref());
         let node_id = node_id_of(&spki);
         Ok(NodeKey { pkcs8: pkcs8.into(), pair: Arc::new(pair), spki, node_id })
@@ -171,7 +171,7 @@ impl fmt::Debug for NodeKey {
 
 /// Resets the key file's mode to 0600 if other users have access. This is not an error, because the
 /// file may have been restored that way from a backup.
-fn protect(path: &Path) -> Result<(), IdentityError> {
+fn restrict_permissions(path: &Path) -> Result<(), IdentityError> {
     let mode = fs::metadata(path)
         .map_err(|source| IdentityError::Read { path: path.to_path_buf(), source })?
         .mode();
@@ -236,7 +236,7 @@ impl Identity {
     /// # Errors
     /// When a file cannot be written.
     pub fn replace(&self, directory: &Path) -> Result<(), IdentityError> {
-        let both = Renewed { certificate: self.certificate.clone(), ca: self.ca.clone() };
+        let both = PendingRenewal { certificate: self.certificate.clone(), ca: self.ca.clone() };
         let bytes = to_bytes(&both).map_err(IdentityError::Encode)?;
         let path = directory.join(RENEWED_FILE);
         write_private(&path, &bytes).map_err(IdentityError::Save)?;
@@ -260,12 +260,12 @@ impl Identity {
         let ca = read_part(&ca_path)?.ok_or_else(|| missing(ca_path))?;
         let key_path = Identity::key_path(directory);
         let pkcs8 = read_part(&key_path)?.ok_or_else(|| missing(key_path.clone()))?;
-        protect(&key_path)?;
+        restrict_permissions(&key_path)?;
         let key = NodeKey::from_stored(pkcs8, &key_path)?;
         let renewed = read_part(&directory.join(RENEWED_FILE))?;
-        match renewed.and_then(|bytes| from_bytes::<Renewed>(&bytes).ok()) {
+        match renewed.and_then(|bytes| from_bytes::<PendingRenewal>(&bytes).ok()) {
             // A crash interrupted the replacement, so complete it.
-            Some(Renewed { certificate, ca }) => {
+            Some(PendingRenewal { certificate, ca }) => {
                 let identity = Identity::new(key, certificate, ca)?;
                 identity.replace(directory)?;
                 Ok(Some(identity))
@@ -277,7 +277,7 @@ impl Identity {
 
 /// A certificate and its issuing CA in one file, because two files cannot be replaced atomically.
 #[derive(Serialize, Deserialize)]
-struct Renewed {
+struct PendingRenewal {
     certificate: Vec<u8>,
     ca: Vec<u8>,
 }
@@ -301,9 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_was_cut_off_is_finished() {
+    fn an_interrupted_renewal_is_completed() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (old, new) = (ClusterCa::mint("c").expect("mints"), ClusterCa::mint("c").expect("m"));
+        let (old, new) =
+            (ClusterCa::generate("c").expect("mints"), ClusterCa::generate("c").expect("m"));
         let key = NodeKey::generate().expect("a key");
         identity(&key, &old).save(dir.path()).expect("saves");
         let renewed = identity(&key, &new);
@@ -311,7 +312,8 @@ mod tests {
         let load = || Identity::load(dir.path()).expect("reads").expect("is there");
         assert_eq!(load().ca, new.certificate());
         // The CA's file was written, but not the certificate's.
-        let both = Renewed { certificate: renewed.certificate.clone(), ca: renewed.ca.clone() };
+        let both =
+            PendingRenewal { certificate: renewed.certificate.clone(), ca: renewed.ca.clone() };
         let left = dir.path().join(RENEWED_FILE);
         fs::write(&left, to_bytes(&both).expect("encodes")).expect("writes");
         fs::write(dir.path().join(CERTIFICATE_FILE), identity(&key, &old).certificate).expect("w");
@@ -326,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_made_once_and_kept_private() {
+    fn a_key_is_generated_once_and_stays_private() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("deep/node.key");
         let made = NodeKey::load_or_create(&path).expect("makes");
@@ -336,14 +338,14 @@ mod tests {
         assert_eq!(loaded.node_id(), made.node_id());
         assert_eq!(mode(&path), 0o600);
         assert_eq!(made.node_id().as_str().len(), 64);
-        assert_eq!(made.public_key().len(), SPKI_HEAD.len() + KEY_BYTES);
+        assert_eq!(made.public_key().len(), SPKI_PREFIX.len() + KEY_BYTES);
         assert_eq!(made.node_id(), node_id_of(made.public_key()));
         let left: Vec<_> = fs::read_dir(path.parent().expect("deep")).expect("reads").collect();
         assert_eq!(left.len(), 1, "{left:?}");
     }
 
     #[test]
-    fn a_damaged_key_is_never_replaced() {
+    fn a_corrupt_key_is_never_replaced() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("node.key");
         for damaged in [&b""[..], b"not a key"] {
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn signatures_hold_for_their_key_and_message_only() {
+    fn signatures_verify_only_with_their_key_and_message() {
         let (key, other) =
             (NodeKey::generate().expect("a key"), NodeKey::generate().expect("a key"));
         let signature = key.sign(b"text");
@@ -367,11 +369,11 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_whole_or_not_there() {
+    fn an_identity_is_complete_or_absent() {
         let directory = tempfile::tempdir().expect("a directory");
         let key = NodeKey::load_or_create(&Identity::key_path(directory.path())).expect("makes");
         assert!(Identity::load(directory.path()).expect("looks").is_none());
-        let ca = ClusterCa::mint("c1").expect("mints");
+        let ca = ClusterCa::generate("c1").expect("mints");
         identity(&key, &ca).save(directory.path()).expect("saves");
         let loaded = Identity::load(directory.path()).expect("loads").expect("is there");
         assert_eq!(loaded.key.node_id(), key.node_id());
@@ -385,11 +387,11 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_do_not_belong_together_are_refused() {
+    fn mismatched_parts_are_rejected() {
         let (key, other) =
             (NodeKey::generate().expect("a key"), NodeKey::generate().expect("a key"));
         let (ca, foreign) =
-            (ClusterCa::mint("c1").expect("ca"), ClusterCa::mint("c1").expect("ca"));
+            (ClusterCa::generate("c1").expect("ca"), ClusterCa::generate("c1").expect("ca"));
         let good = identity(&key, &ca);
         let refused = Identity::new(other, good.certificate.clone(), good.ca.clone());
         assert!(matches!(refused, Err(IdentityError::OtherKey { .. })), "{refused:?}");
@@ -402,4 +404,4 @@ mod tests {
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(renewed_identity: Renewed);
+bramble_golden::encodings!(renewed_identity: PendingRenewal);

@@ -5,7 +5,7 @@
 //! that the request cannot be replayed. The CA never sees a private key.
 
 use super::certificate::{CertificateError, cluster_id_of, peer_of};
-use super::endpoint::{Alpn, Endpoint, EndpointError, Link, certificates_behind};
+use super::endpoint::{Alpn, Endpoint, EndpointError, Link, peer_certificates};
 use super::frame::{FrameError, read_frame_within, write_frame};
 use super::identity::{NodeKey, node_id_of, verify_signature};
 use super::tls::{TlsError, verify_issued};
@@ -27,9 +27,9 @@ const JOIN_FRAME_BYTES_MAX: usize = 16 * 1024;
 /// Maximum length of a node name in bytes (one DNS label).
 const NAME_BYTES_MAX: usize = 63;
 /// Timeout for the whole exchange, which includes a Raft commit.
-const JOIN_MAX: Duration = Duration::from_secs(15);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the joining node to read the response.
-const LINGER_MAX: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Binds the proof to this protocol and this TLS session (RFC 5705).
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-bramble-join/1";
 const EXPORTED_BYTES: usize = 32;
@@ -42,16 +42,16 @@ pub enum JoinError {
     Connection(#[source] ConnectionError),
     #[error("failed to exchange join messages")]
     Frame(#[source] FrameError),
-    #[error("the join timed out after {} s", JOIN_MAX.as_secs())]
+    #[error("the join timed out after {} s", JOIN_TIMEOUT.as_secs())]
     TimedOut,
     #[error("the peer closed the join stream without sending a message")]
-    NoAnswer,
+    NoResponse,
     #[error("the cluster rejected this node: {reason}")]
     Refused { reason: String },
     #[error("the cluster cannot admit a node right now: {reason}")]
-    NotNow { reason: String },
+    Unavailable { reason: String },
     #[error("the cluster's CA is missing from the certificate chain that it presented")]
-    NoAuthority,
+    MissingCa,
     #[error("the cluster's certificates are invalid")]
     Certificate(#[source] CertificateError),
     #[error("the cluster issued a certificate for another key")]
@@ -67,7 +67,7 @@ pub enum JoinError {
 impl JoinError {
     /// Returns whether the responding node has a different CA than the token: it belongs to another
     /// cluster, or its cluster has replaced the CA since the token was created.
-    pub fn is_of_another_ca(&self) -> bool {
+    pub fn is_ca_mismatch(&self) -> bool {
         let Self::Connect(EndpointError::Handshake { source, .. }) = self else { return false };
         let unknown_ca = TransportErrorCode::crypto(AlertDescription::UnknownCA.into());
         matches!(source, ConnectionError::TransportError(error) if error.code == unknown_ca)
@@ -76,7 +76,7 @@ impl JoinError {
 
 /// The node that wants to join.
 #[derive(Clone, Copy, Debug)]
-pub struct Applicant<'a> {
+pub struct JoiningNode<'a> {
     pub key: &'a NodeKey,
     pub name: &'a str,
     /// Whether the name is a default. The cluster may change a default name if another node has it.
@@ -86,7 +86,7 @@ pub struct Applicant<'a> {
 
 /// The result of a successful join. Together with the node's key, it forms an [`super::Identity`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResult {
     /// This node's certificate, DER.
     pub certificate: Vec<u8>,
     /// The cluster's CA certificate, DER.
@@ -182,32 +182,34 @@ pub trait Admit: Send + Sync {
 pub async fn join(
     addr: SocketAddr,
     token: &JoinToken,
-    applicant: Applicant<'_>,
-) -> Result<Joined, JoinError> {
+    applicant: JoiningNode<'_>,
+) -> Result<JoinResult, JoinError> {
     let local: SocketAddr = match addr {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let endpoint = Endpoint::bind(local, None).map_err(JoinError::Connect)?;
-    let outcome = tokio::time::timeout(JOIN_MAX, ask(&endpoint, addr, token, applicant)).await;
+    let outcome =
+        tokio::time::timeout(JOIN_TIMEOUT, send_join_request(&endpoint, addr, token, applicant))
+            .await;
     endpoint.close().await;
     outcome.map_err(|_| JoinError::TimedOut)?
 }
 
-async fn ask(
+async fn send_join_request(
     endpoint: &Endpoint,
     addr: SocketAddr,
     token: &JoinToken,
-    applicant: Applicant<'_>,
-) -> Result<Joined, JoinError> {
-    let Applicant { key, name, default_name, role } = applicant;
+    applicant: JoiningNode<'_>,
+) -> Result<JoinResult, JoinError> {
+    let JoiningNode { key, name, default_name, role } = applicant;
     // Returns only after the chain was verified with the CA whose hash is in the token.
     let link = endpoint.connect_to_join(addr, token.ca_sha256).await.map_err(JoinError::Connect)?;
-    let ca = certificates_behind(&link.connection)
+    let ca = peer_certificates(&link.connection)
         .into_iter()
         .find(|certificate| Sha256::digest(certificate).as_slice() == token.ca_sha256)
-        .ok_or(JoinError::NoAuthority)?;
-    let proof = key.sign(&exported(&link.connection, key.public_key())?);
+        .ok_or(JoinError::MissingCa)?;
+    let proof = key.sign(&session_binding(&link.connection, key.public_key())?);
     let request = JoinRequest {
         name: name.to_string(),
         role,
@@ -222,11 +224,11 @@ async fn ask(
     // If this fails, reading the reply gives the better error.
     let _ = send.finish();
     let reply = read_frame_within(&mut recv, JOIN_FRAME_BYTES_MAX).await;
-    let reply = reply.map_err(JoinError::Frame)?.ok_or(JoinError::NoAnswer)?;
+    let reply = reply.map_err(JoinError::Frame)?.ok_or(JoinError::NoResponse)?;
     let (certificate, given, note) = match reply {
         JoinReply::Admitted { certificate, name, note } => (certificate, name, note),
         JoinReply::Refused { reason } => return Err(JoinError::Refused { reason }),
-        JoinReply::NotNow { reason } => return Err(JoinError::NotNow { reason }),
+        JoinReply::NotNow { reason } => return Err(JoinError::Unavailable { reason }),
     };
     let certified = peer_of(&certificate).map_err(JoinError::Certificate)?;
     if certified.node_id != key.node_id() {
@@ -235,34 +237,34 @@ async fn ask(
     verify_issued(&certificate, &ca).map_err(JoinError::NotIssued)?;
     let cluster_id = cluster_id_of(&ca).map_err(JoinError::Certificate)?;
     let name = given.unwrap_or_else(|| name.to_string());
-    Ok(Joined { certificate, ca: ca.to_vec(), cluster_id, name, note })
+    Ok(JoinResult { certificate, ca: ca.to_vec(), cluster_id, name, note })
 }
 
 /// Handles a join request, then closes the link.
 ///
 /// # Errors
 /// When the joining node disconnects or sends something invalid. A rejection is not an error.
-pub async fn answer_join(link: Link, admit: &dyn Admit) -> Result<(), JoinError> {
+pub async fn serve_join(link: Link, admit: &dyn Admit) -> Result<(), JoinError> {
     if link.alpn != Alpn::Join {
         return Err(JoinError::NotAJoin(link.alpn));
     }
-    let answered = tokio::time::timeout(JOIN_MAX, answer(&link, admit)).await;
+    let answered = tokio::time::timeout(JOIN_TIMEOUT, handle_join_request(&link, admit)).await;
     if let Ok(Ok(())) = answered {
         // The joining node closes the link once it has the response. Closing it here first could
         // discard the response.
-        let _ = tokio::time::timeout(LINGER_MAX, link.connection.closed()).await;
+        let _ = tokio::time::timeout(LINGER_TIMEOUT, link.connection.closed()).await;
     }
     link.connection.close(VarInt::from_u32(0), b"done");
     answered.map_err(|_| JoinError::TimedOut)?
 }
 
-async fn answer(link: &Link, admit: &dyn Admit) -> Result<(), JoinError> {
+async fn handle_join_request(link: &Link, admit: &dyn Admit) -> Result<(), JoinError> {
     let connection = &link.connection;
     let (mut send, mut recv) = connection.accept_bi().await.map_err(JoinError::Connection)?;
     let request: JoinRequest = read_frame_within(&mut recv, JOIN_FRAME_BYTES_MAX)
         .await
         .map_err(JoinError::Frame)?
-        .ok_or(JoinError::NoAnswer)?;
+        .ok_or(JoinError::NoResponse)?;
     let reply = match decide(connection, request, admit).await? {
         Ok(Admitted { certificate, name, note }) => {
             JoinReply::Admitted { certificate, name: Some(name), note }
@@ -287,11 +289,11 @@ async fn decide(
     request: JoinRequest,
     admit: &dyn Admit,
 ) -> Result<Result<Admitted, Refusal>, JoinError> {
-    let signed = exported(connection, &request.public_key)?;
+    let signed = session_binding(connection, &request.public_key)?;
     if !verify_signature(&request.public_key, &signed, &request.proof) {
         return Ok(Err(Refusal::Never("the signature of the node's key is invalid".to_string())));
     }
-    if let Some(reason) = bad_name(&request.name) {
+    if let Some(reason) = name_error(&request.name) {
         return Ok(Err(Refusal::Never(reason)));
     }
     let node = Node {
@@ -306,7 +308,7 @@ async fn decide(
     Ok(admit.admit(Candidate { node, secret_sha256, default_name, level }).await)
 }
 
-fn bad_name(name: &str) -> Option<String> {
+fn name_error(name: &str) -> Option<String> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         return Some(format!(
             "a node name must be 1 to {NAME_BYTES_MAX} bytes long, not {}",
@@ -320,7 +322,7 @@ fn bad_name(name: &str) -> Option<String> {
 }
 
 /// Exports keying material for a public key. Only the two ends of this TLS session can compute it.
-fn exported(
+fn session_binding(
     connection: &quinn::Connection,
     public_key: &[u8],
 ) -> Result<[u8; EXPORTED_BYTES], JoinError> {

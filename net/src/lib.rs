@@ -46,25 +46,25 @@ pub use authority::{AuthorityError, ClusterCa};
 pub use certificate::{CertificateError, Peer, cluster_id_of, peer_of};
 pub use directory::Directory;
 pub use discovery::{
-    Announced, Announcement, Browse, Discovery, DiscoveryError, Found, FoundingCandidate,
-    FoundingCandidates, SERVICE_TYPE,
+    Announcement, AnnouncementGuard, BootstrapCandidate, BootstrapCandidates, Browse,
+    DiscoveredNode, Discovery, DiscoveryError, SERVICE_TYPE,
 };
 pub use dismissal::Dismissal;
 pub use durable::{DurableError, write_private};
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
 pub use firewall::{Firewall, Hook};
-pub use flows::{forget_datagrams, forget_flows};
-pub use forward::{AnsweringSocket, forward_tcp, forward_udp, listen_at};
-pub use forwarding::{restore_forwarding, turn_on_forwarding};
-pub use founding::{FoundingFile, FoundingFileError};
+pub use flows::{delete_flows, delete_udp_flows};
+pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
+pub use forwarding::{enable_forwarding, restore_forwarding};
+pub use founding::{BootstrapFile, BootstrapFileError};
 pub use frame::{
     FrameError, read_chunked, read_frame, read_frame_within, write_chunked, write_frame,
 };
 pub use http_client::{Trust, certificate_valid_from, http_client};
 pub use identity::{Identity, IdentityError, NodeKey, node_id_of};
 pub use join::{
-    Admit, AdmitFuture, Admitted, Applicant, Candidate, JoinError, Joined, Refusal, answer_join,
-    join,
+    Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal, join,
+    serve_join,
 };
 pub use links::{LinkError, Links, consume_end};
 pub use memory::trim_memory;
@@ -72,7 +72,7 @@ pub use nft::{NftError, has_table, nft, remove_table};
 pub use port::Port;
 pub use ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
-pub use probe::{Probed, probe};
+pub use probe::{NodeProbeResult, probe};
 pub use reserve::Reserve;
 pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
 pub use seal::{SealError, SealingKey};
@@ -80,7 +80,5 @@ pub use spare_copy::SpareCopy;
 pub use store_panic::{OpeningStore, restart_on_unreadable_store};
 pub use token::{JoinToken, TokenError, short_ca};
 pub use watermark::{WatermarkFile, record_checksum};
-pub use web_authority::{
-    WebAuthority, WebAuthorityError, certificate_of, certificate_pem, validity,
-};
+pub use web_authority::{HttpsCa, HttpsCaError, certificate_of, certificate_pem, validity};
 pub use web_tls::{AnyCertificate, WebTlsError, certified_key, web_server, web_server_with};

@@ -25,11 +25,11 @@ use tokio::time::Instant;
 const STAGGER: Duration = Duration::from_millis(100);
 /// How long a link to a node's previous address may be silent before it is closed. A working link
 /// is never silent this long.
-const MOVED_AFTER: Duration = Duration::from_millis(1_300);
+const STALE_LINK_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Interval for checking links whose node may have moved.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay after every address of a node has failed, unless the directory changes.
-const DIAL_AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Error)]
 pub enum LinkError {
@@ -46,7 +46,7 @@ pub enum LinkError {
     #[error("failed to exchange a frame with node {node}: {reason}")]
     Frame { node: NodeId, reason: String },
     #[error("node {0} closed the stream without a response")]
-    NoAnswer(NodeId),
+    NoResponse(NodeId),
     #[error("node {node} closed the link: {}", dismissal.reason())]
     Dismissal { node: NodeId, dismissal: Dismissal },
 }
@@ -56,11 +56,11 @@ pub struct Links {
     endpoint: Arc<Endpoint>,
     directory: Arc<Directory>,
     /// By node and protocol.
-    slots: Mutex<BTreeMap<(NodeId, &'static str), Shared>>,
+    slots: Mutex<BTreeMap<(NodeId, &'static str), SharedSlot>>,
 }
 
 /// The watchable state of one link.
-type Shared = Arc<watch::Sender<Slot>>;
+type SharedSlot = Arc<watch::Sender<Slot>>;
 
 #[derive(Clone, Debug)]
 enum Slot {
@@ -71,13 +71,13 @@ enum Slot {
 }
 
 /// A link whose node was seen at another address.
-struct Watched {
+struct SuspectLink {
     /// Packets received on the link, and when this count last changed.
-    heard: u64,
+    packets: u64,
     since: Instant,
-    begun: Instant,
+    suspected_at: Instant,
     /// Whether packets still arrived long after the node was seen at the other address.
-    is_there: bool,
+    is_alive: bool,
 }
 
 impl Links {
@@ -99,7 +99,7 @@ impl Links {
     ///
     /// # Errors
     /// When the node responds at none of its addresses.
-    pub async fn to(&self, node: &NodeId, alpn: Alpn) -> Result<Connection, LinkError> {
+    pub async fn get_or_connect(&self, node: &NodeId, alpn: Alpn) -> Result<Connection, LinkError> {
         let slot = self.slot(node, alpn);
         let mut seen = slot.subscribe();
         loop {
@@ -108,14 +108,14 @@ impl Links {
                 Slot::Up(link) => match link.close_reason() {
                     None => return Ok(link),
                     Some(reason) => {
-                        self.parted(node, &slot, &reason)?;
+                        self.check_dismissal(node, &slot, &reason)?;
                         self.dial(node, alpn, &slot);
                     }
                 },
                 Slot::Dialling => {}
                 Slot::Down { since, book, error } => {
                     let news = *self.directory.changes().borrow() != book;
-                    if !news && since.elapsed() < DIAL_AGAIN {
+                    if !news && since.elapsed() < RETRY_DELAY {
                         return Err(error);
                     }
                     self.dial(node, alpn, &slot);
@@ -131,14 +131,14 @@ impl Links {
     }
 
     /// Returns an error once if the link was closed with a dismissal. The next call reconnects.
-    fn parted(
+    fn check_dismissal(
         &self,
         node: &NodeId,
-        slot: &Shared,
+        slot: &SharedSlot,
         reason: &ConnectionError,
     ) -> Result<(), LinkError> {
         let Some(dismissal) = Dismissal::of(reason) else { return Ok(()) };
-        self.endpoint.judged(Some(dismissal));
+        self.endpoint.set_dismissal(Some(dismissal));
         slot.send_if_modified(|now| {
             let ended = matches!(now, Slot::Up(link) if link.close_reason().is_some());
             if ended {
@@ -152,7 +152,7 @@ impl Links {
     /// Opens a stream to `node`.
     ///
     /// # Errors
-    /// As [`Links::to`], and when the link fails twice.
+    /// As [`Links::get_or_connect`], and when the link fails twice.
     pub async fn open(
         &self,
         node: &NodeId,
@@ -160,10 +160,10 @@ impl Links {
     ) -> Result<(SendStream, RecvStream), LinkError> {
         // The cached link may be dead without our knowing it yet. The second attempt uses a new
         // link.
-        if let Ok(streams) = self.to(node, alpn).await?.open_bi().await {
+        if let Ok(streams) = self.get_or_connect(node, alpn).await?.open_bi().await {
             return Ok(streams);
         }
-        let fresh = self.to(node, alpn).await?;
+        let fresh = self.get_or_connect(node, alpn).await?;
         fresh.open_bi().await.map_err(|source| LinkError::Stream { node: node.clone(), source })
     }
 
@@ -177,7 +177,7 @@ impl Links {
         alpn: Alpn,
         question: &Q,
     ) -> Result<A, LinkError> {
-        let link = self.to(node, alpn).await?;
+        let link = self.get_or_connect(node, alpn).await?;
         let streams = match link.open_bi().await {
             Ok(streams) => Ok(streams),
             // The cached link may have been dead, so retry unless it was closed with a dismissal.
@@ -198,43 +198,44 @@ impl Links {
         let _ = send.finish();
         let answer = read_frame(&mut receive).await.map_err(failed)?;
         consume_end(&mut receive);
-        answer.ok_or_else(|| spoken(LinkError::NoAnswer(node.clone())))
+        answer.ok_or_else(|| spoken(LinkError::NoResponse(node.clone())))
     }
 
     /// Continuously closes links to addresses that their node has left. Such links are silent, and
     /// would otherwise take seconds to time out.
-    pub async fn follow_moves(&self) {
+    pub async fn close_stale_links(&self) {
         let mut changes = self.directory.changes();
         // Keyed by link ID and the address at which its node was last seen.
-        let mut watched: BTreeMap<(usize, SocketAddr), Watched> = BTreeMap::new();
+        let mut watched: BTreeMap<(usize, SocketAddr), SuspectLink> = BTreeMap::new();
         loop {
-            let (left, standing) = self.left_behind();
+            let (left, standing) = self.suspect_links();
             watched.retain(|(id, _), _| standing.contains(id));
             let mut doubted = false;
             for (link, elsewhere) in &left {
                 let heard = link.stats().udp_rx.datagrams;
                 let now = Instant::now();
-                let fresh = Watched { heard, since: now, begun: now, is_there: false };
+                let fresh =
+                    SuspectLink { packets: heard, since: now, suspected_at: now, is_alive: false };
                 let known = watched.entry((link.stable_id(), *elsewhere)).or_insert(fresh);
-                if known.is_there {
+                if known.is_alive {
                     continue;
                 }
-                if known.heard != heard {
-                    (known.heard, known.since) = (heard, now);
+                if known.packets != heard {
+                    (known.packets, known.since) = (heard, now);
                     // The node has both addresses.
-                    known.is_there = known.begun.elapsed() >= MOVED_AFTER;
-                } else if known.since.elapsed() >= MOVED_AFTER {
+                    known.is_alive = known.suspected_at.elapsed() >= STALE_LINK_TIMEOUT;
+                } else if known.since.elapsed() >= STALE_LINK_TIMEOUT {
                     tracing::debug!(address = %link.remote_address(), "closing link to a node's previous address");
                     link.close(
                         1u32.into(),
                         b"nothing is heard here, and the node was seen elsewhere",
                     );
                 }
-                doubted |= !known.is_there;
+                doubted |= !known.is_alive;
             }
             let news = match !doubted {
                 true => changes.changed().await,
-                false => match tokio::time::timeout(LOOK_AGAIN, changes.changed()).await {
+                false => match tokio::time::timeout(POLL_INTERVAL, changes.changed()).await {
                     Ok(news) => news,
                     Err(_) => Ok(()),
                 },
@@ -247,7 +248,7 @@ impl Links {
 
     /// Returns the links whose node was last seen at another address, each with that address, and
     /// the IDs of all open links.
-    fn left_behind(&self) -> (Vec<(Connection, SocketAddr)>, BTreeSet<usize>) {
+    fn suspect_links(&self) -> (Vec<(Connection, SocketAddr)>, BTreeSet<usize>) {
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let standing = slots.iter().filter_map(|((node, _), slot)| match &*slot.borrow() {
             Slot::Up(link) if link.close_reason().is_none() => Some((node.clone(), link.clone())),
@@ -288,14 +289,14 @@ impl Links {
         });
     }
 
-    fn slot(&self, node: &NodeId, alpn: Alpn) -> Shared {
+    fn slot(&self, node: &NodeId, alpn: Alpn) -> SharedSlot {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = slots.entry((node.clone(), alpn.as_str()));
         slot.or_insert_with(|| Arc::new(watch::Sender::new(Slot::Idle))).clone()
     }
 
     /// Starts connecting, unless an attempt is already in progress.
-    fn dial(&self, node: &NodeId, alpn: Alpn, slot: &Shared) {
+    fn dial(&self, node: &NodeId, alpn: Alpn, slot: &SharedSlot) {
         let begun = slot.send_if_modified(|now| {
             let idle = match now {
                 Slot::Dialling => false,
@@ -317,7 +318,7 @@ impl Links {
             let outcome = race(&endpoint, &directory.addresses(&node), &node, alpn).await;
             slot.send_replace(match outcome {
                 Ok((link, role)) => {
-                    directory.note(&node, role, link.remote_address());
+                    directory.record(&node, role, link.remote_address());
                     Slot::Up(link)
                 }
                 Err(error) => Slot::Down { since: Instant::now(), book, error },
@@ -357,7 +358,7 @@ async fn race(
                 let Some(peer) = link.peer else { continue };
                 return Ok((link.connection, peer.role));
             }
-            Err(error) => reasons.push(chain(&error)),
+            Err(error) => reasons.push(error_chain(&error)),
         }
     }
     match reasons.is_empty() {
@@ -366,7 +367,7 @@ async fn race(
     }
 }
 
-fn chain(error: &EndpointError) -> String {
+fn error_chain(error: &EndpointError) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {

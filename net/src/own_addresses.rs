@@ -11,14 +11,14 @@ use std::io;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The addresses of the watched interfaces, and a stream of change notifications.
-pub(super) struct OwnAddresses<S> {
-    news: BoxStream<'static, ()>,
+pub(super) struct AddressWatcher<S> {
+    notifications: BoxStream<'static, ()>,
     skip: S,
     known: BTreeSet<String>,
     _socket: AbortOnDropHandle<()>,
 }
 
-impl<S: Fn(&str) -> bool> OwnAddresses<S> {
+impl<S: Fn(&str) -> bool> AddressWatcher<S> {
     /// Watches all interfaces except those that `skip` matches. Must be called inside a tokio
     /// runtime.
     ///
@@ -29,14 +29,14 @@ impl<S: Fn(&str) -> bool> OwnAddresses<S> {
         let (socket, _, messages) = new_multicast_connection(&groups)?;
         let socket = AbortOnDropHandle::new(tokio::spawn(socket));
         let known = addresses(&skip);
-        Ok(Self { news: messages.map(drop).boxed(), skip, known, _socket: socket })
+        Ok(Self { notifications: messages.map(drop).boxed(), skip, known, _socket: socket })
     }
 
     /// Resolves when a usable address was added or removed. `None` if no more changes will be
     /// reported.
     pub(super) async fn changed(&mut self) -> Option<()> {
         loop {
-            self.news.next().await?;
+            self.notifications.next().await?;
             let now = addresses(&self.skip);
             if now != self.known {
                 self.known = now;

@@ -13,7 +13,7 @@ impl Port {
     ///
     /// # Errors
     /// When the port is in use.
-    pub fn take(addr: SocketAddr) -> Result<Port, EndpointError> {
+    pub fn bind(addr: SocketAddr) -> Result<Port, EndpointError> {
         transport::socket(addr).map(Port).map_err(|source| EndpointError::Bind { addr, source })
     }
 }

@@ -21,7 +21,7 @@ struct Table {
     /// `thread-self`, because a thread may be in another network namespace.
     path: &'static str,
     /// The state as it appears in that file (include/net/tcp_states.h).
-    written: &'static str,
+    proc_state: &'static str,
 }
 
 const TCP: [Table; 2] = [
@@ -30,14 +30,14 @@ const TCP: [Table; 2] = [
         family: AF_INET,
         state: StateFlags::LISTEN,
         path: "/proc/thread-self/net/tcp",
-        written: "0A",
+        proc_state: "0A",
     },
     Table {
         protocol: IPPROTO_TCP,
         family: AF_INET6,
         state: StateFlags::LISTEN,
         path: "/proc/thread-self/net/tcp6",
-        written: "0A",
+        proc_state: "0A",
     },
 ];
 /// A bound UDP socket without a peer is "closed".
@@ -47,14 +47,14 @@ const UDP: [Table; 2] = [
         family: AF_INET,
         state: StateFlags::CLOSE,
         path: "/proc/thread-self/net/udp",
-        written: "07",
+        proc_state: "07",
     },
     Table {
         protocol: IPPROTO_UDP,
         family: AF_INET6,
         state: StateFlags::CLOSE,
         path: "/proc/thread-self/net/udp6",
-        written: "07",
+        proc_state: "07",
     },
 ];
 
@@ -63,8 +63,8 @@ const UDP: [Table; 2] = [
 /// # Errors
 /// When the kernel's socket tables cannot be read. A host without IPv6 is not an error.
 pub fn ports_in_use() -> io::Result<Vec<u16>> {
-    let mut ports = of_tables(&TCP)?;
-    ports.extend(of_tables(&UDP)?);
+    let mut ports = read_tables(&TCP)?;
+    ports.extend(read_tables(&UDP)?);
     ports.sort_unstable();
     ports.dedup();
     Ok(ports)
@@ -72,7 +72,7 @@ pub fn ports_in_use() -> io::Result<Vec<u16>> {
 
 /// Like [`ports_in_use`], for one transport and unsorted.
 pub fn ports_in_use_of(tcp: bool) -> io::Result<Vec<u16>> {
-    of_tables(if tcp { &TCP } else { &UDP })
+    read_tables(if tcp { &TCP } else { &UDP })
 }
 
 /// Checks that the kernel lists sockets over netlink, so that the slow fallback is not needed.
@@ -83,7 +83,7 @@ pub fn check_socket_diagnostics() -> io::Result<()> {
     [&TCP[0], &UDP[0]].into_iter().try_for_each(|table| by_netlink(table).map(drop))
 }
 
-fn of_tables(tables: &[Table]) -> io::Result<Vec<u16>> {
+fn read_tables(tables: &[Table]) -> io::Result<Vec<u16>> {
     let mut ports = Vec::new();
     for table in tables {
         // Some kernels are built without `CONFIG_INET_DIAG`, or lack its module.
@@ -139,7 +139,9 @@ fn by_netlink(table: &Table) -> io::Result<Vec<u16>> {
 
 fn by_file(table: &Table) -> io::Result<Vec<u16>> {
     match fs::read_to_string(table.path) {
-        Ok(text) => Ok(text.lines().filter_map(|line| port_of_line(line, table.written)).collect()),
+        Ok(text) => {
+            Ok(text.lines().filter_map(|line| port_of_line(line, table.proc_state)).collect())
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", table.path))),
     }
@@ -166,7 +168,7 @@ mod tests {
         let listen = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000";
         let open = "   1: 0100007F:1F91 0100007F:C0DE 01 00000000:00000000 00:00000000";
         let six = "   0: 00000000000000000000000000000000:0016 0000:0000 0A 0:0 00:0";
-        let ports = |line| port_of_line(line, TCP[0].written);
+        let ports = |line| port_of_line(line, TCP[0].proc_state);
         assert_eq!(
             [head, listen, open, six, ""].map(ports),
             [None, Some(8080), None, Some(22), None]
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_see_sockets_of_all_kinds_and_no_connection() {
+    fn netlink_and_proc_list_bound_sockets_but_not_connections() {
         let tcp = ["127.0.0.1:0", "[::1]:0"].map(|any| TcpListener::bind(any).expect("binds"));
         let udp = ["127.0.0.1:0", "[::1]:0"].map(|any| UdpSocket::bind(any).expect("binds"));
         let listening = tcp.each_ref().map(|socket| socket.local_addr().expect("bound"));

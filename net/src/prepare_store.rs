@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 /// Suffix of a snapshot that sled 0.34 is writing and has not renamed yet.
 const HALF_WRITTEN: &str = ".generating";
 /// The file that sled locks while a store is open.
-const LOCKED: &str = "db";
+const LOCK_FILE: &str = "db";
 /// How long to wait for the previous user of the store to close it.
-const CLOSING_MAX: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between attempts to take the lock.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Prepares a sled store for opening, even if it was closed a moment ago or not closed cleanly.
 ///
@@ -23,7 +23,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// When another process keeps the store open ([`io::ErrorKind::WouldBlock`]), or files cannot be
 /// read or changed. A missing store is not an error.
 pub fn prepare_store(store: &Path) -> io::Result<()> {
-    wait_until_closed(&store.join(LOCKED))?;
+    wait_until_closed(&store.join(LOCK_FILE))?;
     crate::store_panic::check(store)?;
     remove_half_written(store)
 }
@@ -74,7 +74,7 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
-    let until = Instant::now() + CLOSING_MAX;
+    let until = Instant::now() + CLOSE_TIMEOUT;
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             // The lock is released at once, so that sled can get it.
@@ -88,7 +88,7 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
             }
             Err((_, error)) => return Err(error.into()),
         };
-        sleep(LOOK_AGAIN);
+        sleep(POLL_INTERVAL);
     }
 }
 
@@ -113,16 +113,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_is_being_closed_is_waited_for() {
+    fn a_store_that_is_closing_is_waited_for() {
         let store = tempfile::tempdir().unwrap();
         let lock = || {
-            let file = File::create(store.path().join(LOCKED)).unwrap();
+            let file = File::create(store.path().join(LOCK_FILE)).unwrap();
             Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| error)
         };
         let held = lock().unwrap();
         let closing = std::thread::spawn(move || {
             // This pause only simulates how long closing takes, well below the limit.
-            sleep(10 * LOOK_AGAIN);
+            sleep(10 * POLL_INTERVAL);
             drop(held);
         });
         prepare_store(store.path()).unwrap();

@@ -18,14 +18,14 @@ use tokio::net::UdpSocket;
 
 /// Probe timeout, and the interval at which datagrams are resent within it because some may be
 /// lost.
-const ANSWER_MAX: Duration = Duration::from_millis(900);
-const ASK_EVERY: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
+const RESEND_INTERVAL: Duration = Duration::from_millis(300);
 /// An open port ignores this packet; a closed port triggers an ICMP error.
-const NOTHING: [u8; 1] = [0];
+const PROBE_PACKET: [u8; 1] = [0];
 
 /// Result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Probed {
+pub enum NodeProbeResult {
     /// The node responds.
     Here,
     /// The host responds, but bramble is not running on it.
@@ -37,9 +37,13 @@ pub enum Probed {
 }
 
 /// Tries to reach `node` at all its addresses.
-pub async fn probe(endpoint: &Endpoint, node: &NodeId, addresses: &[SocketAddr]) -> Probed {
+pub async fn probe(
+    endpoint: &Endpoint,
+    node: &NodeId,
+    addresses: &[SocketAddr],
+) -> NodeProbeResult {
     if addresses.is_empty() {
-        return Probed::Unknown;
+        return NodeProbeResult::Unknown;
     }
     let mut handshakes: FuturesUnordered<_> = addresses
         .iter()
@@ -54,34 +58,34 @@ pub async fn probe(endpoint: &Endpoint, node: &NodeId, addresses: &[SocketAddr])
         }
         std::future::pending::<()>().await;
     };
-    let answers = join_all(addresses.iter().map(|address| answers(*address)));
+    let answers = join_all(addresses.iter().map(|address| host_responds(*address)));
     tokio::select! {
-        () = here => Probed::Here,
+        () = here => NodeProbeResult::Here,
         // The host check always takes its full timeout, so the handshakes have had just as long.
         answers = answers => match answers.into_iter().any(|answers| answers) {
-            true => Probed::MachineOnly,
-            false => Probed::Silent,
+            true => NodeProbeResult::MachineOnly,
+            false => NodeProbeResult::Silent,
         },
     }
 }
 
-/// Returns whether the host responds at all. Always takes [`ANSWER_MAX`].
-async fn answers(address: SocketAddr) -> bool {
+/// Returns whether the host responds at all. Always takes [`PROBE_TIMEOUT`].
+async fn host_responds(address: SocketAddr) -> bool {
     let started = tokio::time::Instant::now();
     let any = async {
         tokio::select! {
-            refused = refuses(address) => refused,
+            refused = reports_port_closed(address) => refused,
             () = echo::tcp(address) => true,
             () = echo::ping(address.ip()) => true,
         }
     };
-    let answered = tokio::time::timeout(ANSWER_MAX, any).await.unwrap_or(false);
-    tokio::time::sleep_until(started + ANSWER_MAX).await;
+    let answered = tokio::time::timeout(PROBE_TIMEOUT, any).await.unwrap_or(false);
+    tokio::time::sleep_until(started + PROBE_TIMEOUT).await;
     answered
 }
 
 /// Resolves if the host reports that this UDP port is closed. Silence proves nothing.
-async fn refuses(address: SocketAddr) -> bool {
+async fn reports_port_closed(address: SocketAddr) -> bool {
     let ask = async {
         let own: SocketAddr = match address {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -91,15 +95,15 @@ async fn refuses(address: SocketAddr) -> bool {
         socket.connect(address).await.ok()?;
         let mut answer = [0; 1];
         loop {
-            let sent = socket.send(&NOTHING).await;
+            let sent = socket.send(&PROBE_PACKET).await;
             let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
             if sent.as_ref().is_err_and(refused) {
                 return Some(true);
             }
-            let heard = tokio::time::timeout(ASK_EVERY, socket.recv(&mut answer)).await;
+            let heard = tokio::time::timeout(RESEND_INTERVAL, socket.recv(&mut answer)).await;
             match heard {
                 Ok(Err(error)) if refused(&error) => return Some(true),
-                Ok(_) => tokio::time::sleep(ASK_EVERY).await,
+                Ok(_) => tokio::time::sleep(RESEND_INTERVAL).await,
                 Err(_) => {}
             }
         }
@@ -127,23 +131,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_and_its_machine_are_told_apart() {
-        let ca = ClusterCa::mint("c").expect("mints");
+    async fn a_running_node_is_distinguished_from_a_running_host() {
+        let ca = ClusterCa::generate("c").expect("mints");
         let ((own, _), (there, node)) = (side(&ca), side(&ca));
         let address = there.local_addr().expect("bound");
-        assert_eq!(probe(&own, &node, &[]).await, Probed::Unknown);
-        assert_eq!(probe(&own, &node, &[address]).await, Probed::Here);
+        assert_eq!(probe(&own, &node, &[]).await, NodeProbeResult::Unknown);
+        assert_eq!(probe(&own, &node, &[address]).await, NodeProbeResult::Here);
         let mute = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("binds");
         let mute_address = mute.local_addr().expect("bound");
-        assert_eq!(probe(&own, &node, &[mute_address]).await, Probed::MachineOnly);
-        assert_eq!(probe(&own, &node, &[mute_address, address]).await, Probed::Here);
+        assert_eq!(probe(&own, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
+        assert_eq!(probe(&own, &node, &[mute_address, address]).await, NodeProbeResult::Here);
         let (other, _) = side(&ca);
         let other_address = other.local_addr().expect("bound");
-        assert_eq!(probe(&own, &node, &[other_address]).await, Probed::MachineOnly, "another node");
+        assert_eq!(
+            probe(&own, &node, &[other_address]).await,
+            NodeProbeResult::MachineOnly,
+            "another node"
+        );
         drop(mute);
-        assert_eq!(probe(&own, &node, &[mute_address]).await, Probed::MachineOnly);
+        assert_eq!(probe(&own, &node, &[mute_address]).await, NodeProbeResult::MachineOnly);
     }
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(probe_result: Probed);
+bramble_golden::encodings!(probe_result: NodeProbeResult);

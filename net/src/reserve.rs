@@ -14,7 +14,7 @@ use std::path::PathBuf;
 /// Headroom while the disk has space: more than the writes between two refills.
 const HEADROOM_BYTES: u64 = 2 << 20;
 /// The ballast is created when the free space is this multiple of its size.
-const PLENTY: u64 = 4;
+const FREE_SPACE_FACTOR: u64 = 4;
 /// The smallest allocation that is tried.
 const ALLOCATION_BYTES_MIN: u64 = 64 << 10;
 /// The part of the ballast that is freed for each attempt to open a store on a full disk.
@@ -53,7 +53,8 @@ impl Reserve {
         {
             self.take_free_space();
         }
-        let plenty = || self.free().is_some_and(|free| free / PLENTY > self.ballast_bytes);
+        let plenty =
+            || self.free().is_some_and(|free| free / FREE_SPACE_FACTOR > self.ballast_bytes);
         if self.ballast_left() < self.ballast_bytes && plenty() {
             // On a file system that cannot reserve space, the file stays empty.
             let created = File::create(&self.ballast);

@@ -38,7 +38,7 @@ pub enum ResolveError {
     #[error("cannot resolve {0}: no response over mDNS or DNS. Check that the host is running")]
     NotOnLink(String),
     #[error("cannot resolve {0}: no DNS server responds. Check the network and {RESOLV_CONF}")]
-    Unanswered(String),
+    NoResponse(String),
     #[error("cannot resolve {host}: {reason}")]
     Failed { host: String, reason: String },
 }
@@ -132,7 +132,7 @@ async fn query_dns(
 ) -> Result<Vec<IpAddr>, ResolveError> {
     let failed = |error: NetError| match error {
         NetError::Timeout | NetError::NoConnections | NetError::Io(_) => {
-            ResolveError::Unanswered(host.into())
+            ResolveError::NoResponse(host.into())
         }
         error if error.is_no_records_found() => ResolveError::NotFound(host.into()),
         error => ResolveError::Failed { host: host.into(), reason: error.to_string() },

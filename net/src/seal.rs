@@ -17,7 +17,7 @@ use thiserror::Error;
 
 /// First byte of an encrypted value, which identifies the format of the rest (nonce, ciphertext,
 /// tag).
-const FORM: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 /// Key length in bytes.
 const KEY_BYTES: usize = 32;
 /// Separates keys derived from a node's key from all other uses of that key.
@@ -49,7 +49,7 @@ impl SealingKey {
     ///
     /// # Errors
     /// When the system provides no randomness.
-    pub fn draw() -> Result<Secret, SealError> {
+    pub fn generate() -> Result<Secret, SealError> {
         let mut bytes = vec![0; KEY_BYTES];
         SystemRandom::new().fill(&mut bytes).map_err(|_| SealError::Randomness)?;
         Ok(Secret::new(bytes))
@@ -68,7 +68,7 @@ impl SealingKey {
 
     /// Derives a key from a passphrase (PBKDF2-HMAC-SHA256). This is slow on purpose: an attacker
     /// needs the same number of rounds for every guess.
-    pub fn of_passphrase(passphrase: &Secret, salt: &[u8], rounds: NonZeroU32) -> SealingKey {
+    pub fn from_passphrase(passphrase: &Secret, salt: &[u8], rounds: NonZeroU32) -> SealingKey {
         let mut bytes = vec![0; KEY_BYTES];
         pbkdf2::derive(PBKDF2_HMAC_SHA256, rounds, salt, passphrase.expose(), &mut bytes);
         SealingKey::new(&Secret::new(bytes)).expect("a key has as many bytes as were derived")
@@ -86,12 +86,12 @@ impl SealingKey {
         self.0
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
-                Aad::from(bound(context)),
+                Aad::from(associated_data(context)),
                 &mut body,
             )
             .map_err(|_| SealError::Seal { bytes: plain.len() })?;
         let mut sealed = Vec::with_capacity(1 + NONCE_LEN + body.len());
-        sealed.push(FORM);
+        sealed.push(FORMAT_VERSION);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(&body);
         Ok(Sealed(sealed))
@@ -103,13 +103,13 @@ impl SealingKey {
     /// When the value was encrypted with another key or for another context, or is corrupt.
     pub fn open(&self, context: &[&str], sealed: &Sealed) -> Result<Secret, SealError> {
         let failed = || SealError::Open { bytes: sealed.0.len() };
-        let Some((&FORM, rest)) = sealed.0.split_first() else { return Err(failed()) };
+        let Some((&FORMAT_VERSION, rest)) = sealed.0.split_first() else { return Err(failed()) };
         let (nonce, body) = rest.split_at_checked(NONCE_LEN).ok_or_else(failed)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| failed())?;
         let mut body = body.to_vec();
         let plain = self
             .0
-            .open_in_place(nonce, Aad::from(bound(context)), &mut body)
+            .open_in_place(nonce, Aad::from(associated_data(context)), &mut body)
             .map_err(|_| failed())?
             .len();
         body.truncate(plain);
@@ -119,7 +119,7 @@ impl SealingKey {
 
 /// Encodes a context with a length prefix for each part, so that different contexts never produce
 /// the same bytes.
-fn bound(context: &[&str]) -> Vec<u8> {
+fn associated_data(context: &[&str]) -> Vec<u8> {
     let mut all = Vec::new();
     for part in context {
         all.extend_from_slice(&(part.len() as u64).to_be_bytes());
@@ -146,9 +146,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_sealed_opens_with_its_key_and_context_only() {
-        let key = SealingKey::new(&SealingKey::draw().expect("draws")).expect("a key");
-        let other = SealingKey::new(&SealingKey::draw().expect("draws")).expect("a key");
+    fn decryption_requires_the_same_key_and_context() {
+        let key = SealingKey::new(&SealingKey::generate().expect("draws")).expect("a key");
+        let other = SealingKey::new(&SealingKey::generate().expect("draws")).expect("a key");
         let sealed = key.seal(&["secret", "db"], b"open sesame").expect("seals");
         assert!(!sealed.0.windows(4).any(|part| part == b"open"), "not in the clear");
         let opened = key.open(&["secret", "db"], &sealed).expect("opens");
@@ -171,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn a_passphrase_opens_with_its_salt_and_rounds_only() {
+    fn a_passphrase_key_requires_the_same_salt_and_rounds() {
         let word = |text: &str| Secret::new(text.as_bytes().to_vec());
         let rounds = |n| NonZeroU32::new(n).expect("some");
-        let sealed = SealingKey::of_passphrase(&word("a"), b"salt", rounds(3))
+        let sealed = SealingKey::from_passphrase(&word("a"), b"salt", rounds(3))
             .seal(&[], b"x")
             .expect("seals");
         let open = |text, salt: &[u8], n| {
-            SealingKey::of_passphrase(&word(text), salt, rounds(n)).open(&[], &sealed).is_ok()
+            SealingKey::from_passphrase(&word(text), salt, rounds(n)).open(&[], &sealed).is_ok()
         };
         assert!(open("a", b"salt", 3));
         assert!(!open("b", b"salt", 3) && !open("a", b"tlas", 3) && !open("a", b"salt", 4));

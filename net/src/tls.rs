@@ -45,7 +45,7 @@ pub enum TlsError {
 
 /// The peers that a node trusts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Believed {
+pub(super) struct NodeTrustStore {
     /// CA certificates (DER).
     pub cas: Vec<Vec<u8>>,
     /// Masters pinned by key. A master that proves such a key is trusted regardless of which CA
@@ -53,7 +53,7 @@ pub(super) struct Believed {
     pub pinned: BTreeSet<NodeId>,
 }
 
-impl Believed {
+impl NodeTrustStore {
     fn verify(&self, end_entity: &CertificateDer<'_>) -> Result<(), Error> {
         let mut refused = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         for ca in &self.cas {
@@ -79,7 +79,7 @@ fn verify_chain(end_entity: &CertificateDer<'_>, roots: &RootCertStore) -> Resul
 /// How a client decides whether to trust a server.
 #[derive(Clone, Debug)]
 pub(super) enum Trust {
-    Nodes(Arc<Believed>),
+    Nodes(Arc<NodeTrustStore>),
     /// Trust the CA certificate with this SHA-256, which the server must send. A joining node knows
     /// nothing else.
     Digest([u8; 32]),
@@ -87,9 +87,9 @@ pub(super) enum Trust {
 
 /// A clock with a fixed time, so that no verifier can use the real one.
 #[derive(Debug)]
-struct StandingClock;
+struct FixedClock;
 
-impl TimeProvider for StandingClock {
+impl TimeProvider for FixedClock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(verify_at())
     }
@@ -195,7 +195,7 @@ impl ServerCertVerifier for ServerVerifier {
 
 #[derive(Debug)]
 struct ClientVerifier {
-    believed: Arc<Believed>,
+    believed: Arc<NodeTrustStore>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -263,7 +263,7 @@ pub(super) fn client_config(
 ) -> Result<Arc<quinn::crypto::rustls::QuicClientConfig>, TlsError> {
     let provider = provider();
     let verifier = Arc::new(ServerVerifier { trust, provider: provider.clone() });
-    let builder = rustls::ClientConfig::builder_with_details(provider, Arc::new(StandingClock))
+    let builder = rustls::ClientConfig::builder_with_details(provider, Arc::new(FixedClock))
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::Configure)?
         .dangerous()
@@ -287,12 +287,12 @@ pub(super) fn client_config(
 /// When the identity is invalid.
 pub(super) fn server_config(
     identity: &Identity,
-    believed: Arc<Believed>,
+    believed: Arc<NodeTrustStore>,
     alpns: &[&[u8]],
 ) -> Result<Arc<quinn::crypto::rustls::QuicServerConfig>, TlsError> {
     let provider = provider();
     let verifier = Arc::new(ClientVerifier { believed, provider: provider.clone() });
-    let mut config = rustls::ServerConfig::builder_with_details(provider, Arc::new(StandingClock))
+    let mut config = rustls::ServerConfig::builder_with_details(provider, Arc::new(FixedClock))
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::Configure)?
         .with_client_cert_verifier(verifier)

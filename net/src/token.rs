@@ -51,7 +51,7 @@ impl JoinToken {
     ///
     /// # Errors
     /// When the system provides no randomness.
-    pub fn mint(ca_der: &[u8]) -> Result<JoinToken, TokenError> {
+    pub fn generate(ca_der: &[u8]) -> Result<JoinToken, TokenError> {
         let mut secret = [0; SECRET_BYTES];
         OsRng.try_fill_bytes(&mut secret).map_err(|_| TokenError::Randomness)?;
         Ok(JoinToken { ca_sha256: Sha256::digest(ca_der).into(), secret })
@@ -59,7 +59,7 @@ impl JoinToken {
 
     /// Returns whether the token is for this CA certificate (DER). After a CA replacement, earlier
     /// tokens of the same cluster no longer match.
-    pub fn names_ca(&self, ca_der: &[u8]) -> bool {
+    pub fn matches_ca(&self, ca_der: &[u8]) -> bool {
         self.ca_sha256 == <[u8; 32]>::from(Sha256::digest(ca_der))
     }
 
@@ -75,7 +75,7 @@ impl JoinToken {
 
     /// Returns whether a stored digest matches this token's secret, in constant time.
     pub fn matches(&self, secret_sha256: &str) -> bool {
-        same(self.secret_sha256().as_bytes(), secret_sha256.as_bytes())
+        constant_time_eq(self.secret_sha256().as_bytes(), secret_sha256.as_bytes())
     }
 
     fn checksum(&self) -> [u8; CHECKSUM_BYTES] {
@@ -103,14 +103,15 @@ pub(super) fn secret_digest(secret: &[u8]) -> String {
 }
 
 /// Compares in constant time.
-fn same(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     let difference = a.iter().zip(b).fold(0, |seen, (x, y)| std::hint::black_box(seen | (x ^ y)));
     a.len() == b.len() && difference == 0
 }
 
 impl PartialEq for JoinToken {
     fn eq(&self, other: &JoinToken) -> bool {
-        same(&self.ca_sha256, &other.ca_sha256) & same(&self.secret, &other.secret)
+        constant_time_eq(&self.ca_sha256, &other.ca_sha256)
+            & constant_time_eq(&self.secret, &other.secret)
     }
 }
 
@@ -177,26 +178,26 @@ mod tests {
 
     #[test]
     fn tokens_round_trip() {
-        let minted = JoinToken::mint(b"a certificate").expect("mints");
+        let minted = JoinToken::generate(b"a certificate").expect("mints");
         let text = minted.to_string();
         assert_eq!(text.parse(), Ok(minted.clone()));
         assert_eq!(format!("  {}\n", text.to_lowercase()).parse(), Ok(minted.clone()));
         assert_eq!(minted.ca_sha256, <[u8; 32]>::from(Sha256::digest(b"a certificate")));
-        assert!(minted.names_ca(b"a certificate") && !minted.names_ca(b"another"));
+        assert!(minted.matches_ca(b"a certificate") && !minted.matches_ca(b"another"));
         assert_eq!(minted.ca_short(), short_ca(b"a certificate"));
         assert!(text.contains(&format!("BRAMBLE-1-{}", minted.ca_short())));
-        assert_ne!(JoinToken::mint(b"a certificate").expect("mints"), minted);
+        assert_ne!(JoinToken::generate(b"a certificate").expect("mints"), minted);
         assert!(!format!("{minted:?}").contains(&hex::encode(minted.secret)));
     }
 
     #[test]
-    fn the_format_stays() {
+    fn the_format_is_stable() {
         let text = format!("BRAMBLE-1-{}-{}c09ed6f1", "ab".repeat(32), "5c".repeat(16));
         assert_eq!(token().to_string(), text);
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn each_mistake_has_its_own_error() {
         let good = token().to_string();
         let mistyped = good.replace("-ababab", "-abacab");
         let length = |part, got, want| Err(TokenError::Length { part, got, want });

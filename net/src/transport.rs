@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Idle timeout in milliseconds. It spans several keep-alives, because packets get lost and small
 /// hosts stall.
-const IDLE_MAX_MS: u32 = 5_000;
+const IDLE_TIMEOUT_MS: u32 = 5_000;
 /// Receive window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 /// Receive window of a link: initially, for an agent (image loads), and for a master (snapshots).
@@ -46,7 +46,7 @@ const DATAGRAM_BYTES: usize = 4 * 1024;
 /// Requested socket buffer size in bytes. The kernel may grant less (net.core.rmem_max).
 const SOCKET_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 /// Length of a QUIC connection ID.
-const LINK_ID_BYTES: usize = 8;
+const CONNECTION_ID_BYTES: usize = 8;
 /// Maximum number of incoming handshakes whose first packet has not been read yet.
 const INCOMING_MAX: usize = 1024;
 
@@ -73,21 +73,21 @@ pub(super) fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
 pub(super) fn endpoint_config(seed: Option<&[u8; 32]>) -> EndpointConfig {
     let Some(seed) = seed else { return EndpointConfig::default() };
     let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, seed)));
-    config.cid_generator(|| Box::new(AnyId));
+    config.cid_generator(|| Box::new(RandomIdGenerator));
     config
 }
 
 /// Generates random connection IDs. With quinn's default generator, packets for an earlier process
 /// would get no stateless reset.
-struct AnyId;
+struct RandomIdGenerator;
 
-impl ConnectionIdGenerator for AnyId {
+impl ConnectionIdGenerator for RandomIdGenerator {
     fn generate_cid(&mut self) -> ConnectionId {
-        ConnectionId::new(&rand::random::<[u8; LINK_ID_BYTES]>())
+        ConnectionId::new(&rand::random::<[u8; CONNECTION_ID_BYTES]>())
     }
 
     fn cid_len(&self) -> usize {
-        LINK_ID_BYTES
+        CONNECTION_ID_BYTES
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {
@@ -99,7 +99,7 @@ fn transport_config(options: EndpointOptions, keep_alive: Option<Duration>) -> T
     let mut transport = TransportConfig::default();
     transport
         .keep_alive_interval(keep_alive)
-        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_MAX_MS))))
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(LINK_WINDOW_BYTES))
         .send_window(SEND_WINDOW_BYTES)
@@ -129,12 +129,12 @@ pub(super) fn server_config(
     config
         .transport_config(Arc::new(transport_config(options, None)))
         .max_incoming(INCOMING_MAX)
-        .time_source(Arc::new(SinceStart(Instant::now())));
+        .time_source(Arc::new(MonotonicTimeSource(Instant::now())));
     config
 }
 
 /// Raises the limits of a link once its peer is authenticated.
-pub(super) fn open_up(connection: &quinn::Connection, alpn: Alpn, dialled: bool) {
+pub(super) fn raise_limits(connection: &quinn::Connection, alpn: Alpn, dialled: bool) {
     let (streams, window) = match alpn {
         Alpn::Agent if dialled => (STREAMS_AGENT_MAX, LINK_WINDOW_AGENT_BYTES),
         Alpn::Agent => (STREAMS_AGENT_MAX, LINK_WINDOW_BYTES),
@@ -149,9 +149,9 @@ pub(super) fn open_up(connection: &quinn::Connection, alpn: Alpn, dialled: bool)
 
 /// Timestamps address validation tokens with the monotonic clock. They would seem expired if the
 /// wall clock jumped at boot.
-struct SinceStart(Instant);
+struct MonotonicTimeSource(Instant);
 
-impl TimeSource for SinceStart {
+impl TimeSource for MonotonicTimeSource {
     fn now(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + self.0.elapsed()
     }

@@ -20,42 +20,41 @@ const NAME: &str = "bramble HTTPS authority";
 /// Certificate lifetime in days. Apple's systems accept no more than 825.
 const VALID_DAYS: i64 = 800;
 /// Days by which a certificate is backdated, to allow for clock skew.
-const EARLIER_DAYS: i64 = 2;
+const BACKDATE_DAYS: i64 = 2;
 /// A cluster clock before this year is certainly wrong.
 const YEAR_FIRST: i32 = 2025;
 const YEAR_LAST: i32 = 2099;
 /// Maximum number of retained cross-certificates from earlier CAs.
-const VOUCHERS_MAX: usize = 5;
+const CROSS_CERTIFICATES_MAX: usize = 5;
 
 #[derive(Debug, Error)]
-pub enum WebAuthorityError {
+pub enum HttpsCaError {
     #[error("failed to generate a key or certificate for HTTPS")]
-    Make(#[source] rcgen::Error),
+    Generate(#[source] rcgen::Error),
     #[error("the secret must contain a certificate and its private key in PEM format")]
     NoPem,
     #[error("the certificate is a server certificate, not a CA certificate: it needs CA:TRUE")]
-    NoAuthority,
+    NotACa,
     #[error("the HTTPS CA is invalid: its certificate or key cannot sign")]
     Unusable(#[source] rcgen::Error),
 }
 
 /// The HTTPS CA, including its private key.
-pub struct WebAuthority {
+pub struct HttpsCa {
     /// The CA certificate (PEM).
     certificate: String,
     /// Cross-certificates (PEM) that chain this CA to earlier ones.
-    vouchers: Vec<String>,
+    cross_certificates: Vec<String>,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl WebAuthority {
+impl HttpsCa {
     /// Generates a new CA and returns its certificate and private key in PEM.
     ///
     /// # Errors
     /// When the system provides no randomness.
-    pub fn mint(cluster_id: &str) -> Result<Secret, WebAuthorityError> {
-        let key =
-            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(WebAuthorityError::Make)?;
+    pub fn generate(cluster_id: &str) -> Result<Secret, HttpsCaError> {
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(HttpsCaError::Generate)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, NAME);
         params.distinguished_name.push(DnType::OrganizationName, cluster_id);
@@ -63,7 +62,7 @@ impl WebAuthority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = date_time_ymd(2000, 1, 1);
         params.not_after = date_time_ymd(YEAR_LAST, 1, 1);
-        let certificate = params.self_signed(&key).map_err(WebAuthorityError::Make)?;
+        let certificate = params.self_signed(&key).map_err(HttpsCaError::Generate)?;
         Ok(Secret::new((certificate.pem() + &key.serialize_pem()).into_bytes()))
     }
 
@@ -71,19 +70,19 @@ impl WebAuthority {
     ///
     /// # Errors
     /// When the PEM does not contain a CA certificate and a usable key.
-    pub fn open(pem: &Secret) -> Result<WebAuthority, WebAuthorityError> {
-        let text = std::str::from_utf8(pem.expose()).map_err(|_| WebAuthorityError::NoPem)?;
+    pub fn open(pem: &Secret) -> Result<HttpsCa, HttpsCaError> {
+        let text = std::str::from_utf8(pem.expose()).map_err(|_| HttpsCaError::NoPem)?;
         let mut vouchers: Vec<String> = blocks(text, "CERTIFICATE").collect();
         if vouchers.is_empty() {
-            return Err(WebAuthorityError::NoPem);
+            return Err(HttpsCaError::NoPem);
         }
         let certificate = vouchers.remove(0);
-        if !may_sign(&certificate) {
-            return Err(WebAuthorityError::NoAuthority);
+        if !is_ca_certificate(&certificate) {
+            return Err(HttpsCaError::NotACa);
         }
         let issuer = Issuer::from_ca_cert_pem(&certificate, key_of(text)?);
-        let issuer = issuer.map_err(WebAuthorityError::Unusable)?;
-        Ok(WebAuthority { certificate, vouchers, issuer })
+        let issuer = issuer.map_err(HttpsCaError::Unusable)?;
+        Ok(HttpsCa { certificate, cross_certificates: vouchers, issuer })
     }
 
     /// Cross-signs the next CA, so that clients that trust this CA also trust the next. Returns the
@@ -91,22 +90,24 @@ impl WebAuthority {
     ///
     /// # Errors
     /// When the next CA is invalid, or its subject name cannot be reproduced exactly.
-    pub fn vouch(&self, next: &Secret) -> Result<Secret, WebAuthorityError> {
+    pub fn cross_sign(&self, next: &Secret) -> Result<Secret, HttpsCaError> {
         let mut text = String::from_utf8_lossy(next.expose()).into_owned();
-        let certificate = certificate_of(&text).ok_or(WebAuthorityError::NoPem)?;
+        let certificate = certificate_of(&text).ok_or(HttpsCaError::NoPem)?;
         if certificate == self.certificate {
             return Ok(next.clone());
         }
         let mut params = CertificateParams::default();
-        params.distinguished_name = name_of(&certificate).ok_or(WebAuthorityError::NoPem)?;
+        params.distinguished_name = name_of(&certificate).ok_or(HttpsCaError::NoPem)?;
         // No path length limit, because the next CA may cross-sign its own successor.
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = date_time_ymd(2000, 1, 1);
         params.not_after = date_time_ymd(YEAR_LAST, 1, 1);
         let voucher = params.signed_by(&key_of(&text)?, &self.issuer);
-        let voucher = voucher.map_err(WebAuthorityError::Make)?.pem();
-        for one in [&voucher].into_iter().chain(&self.vouchers).take(VOUCHERS_MAX) {
+        let voucher = voucher.map_err(HttpsCaError::Generate)?.pem();
+        for one in
+            [&voucher].into_iter().chain(&self.cross_certificates).take(CROSS_CERTIFICATES_MAX)
+        {
             text = format!("{}\n{one}", text.trim_end());
         }
         Ok(Secret::new(text.into_bytes()))
@@ -118,28 +119,27 @@ impl WebAuthority {
     ///
     /// # Errors
     /// When a name is not valid in a certificate.
-    pub fn issue(&self, names: &[String], now: i64) -> Result<Secret, WebAuthorityError> {
+    pub fn issue(&self, names: &[String], now: i64) -> Result<Secret, HttpsCaError> {
         let (issued, key) = self.sign(names, now)?;
         Ok(Secret::new((issued + &self.certificate + &key).into_bytes()))
     }
 
-    /// Like [`WebAuthority::issue`], but includes the cross-certificates for clients that only
+    /// Like [`HttpsCa::issue`], but includes the cross-certificates for clients that only
     /// trust an earlier CA.
     ///
     /// # Errors
-    /// As [`WebAuthority::issue`].
-    pub fn issue_for_api(&self, names: &[String], now: i64) -> Result<Secret, WebAuthorityError> {
+    /// As [`HttpsCa::issue`].
+    pub fn issue_for_api(&self, names: &[String], now: i64) -> Result<Secret, HttpsCaError> {
         let (issued, key) = self.sign(names, now)?;
-        let vouchers = self.vouchers.concat();
+        let vouchers = self.cross_certificates.concat();
         Ok(Secret::new((issued + &vouchers + &self.certificate + &key).into_bytes()))
     }
 
     /// Returns a new certificate and its private key in PEM.
-    fn sign(&self, names: &[String], now: i64) -> Result<(String, String), WebAuthorityError> {
-        let key =
-            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(WebAuthorityError::Make)?;
+    fn sign(&self, names: &[String], now: i64) -> Result<(String, String), HttpsCaError> {
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(HttpsCaError::Generate)?;
         let params = CertificateParams::new(names);
-        let mut params = params.map_err(WebAuthorityError::Make)?;
+        let mut params = params.map_err(HttpsCaError::Generate)?;
         let shown = names.first().map_or("", String::as_str);
         params.distinguished_name.push(DnType::CommonName, shown);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -147,10 +147,10 @@ impl WebAuthority {
         params.use_authority_key_identifier_extension = true;
         let now = OffsetDateTime::from_unix_timestamp(now).ok();
         (params.not_before, params.not_after) = match now.filter(|now| now.year() >= YEAR_FIRST) {
-            Some(now) => (now - Duration::days(EARLIER_DAYS), now + Duration::days(VALID_DAYS)),
+            Some(now) => (now - Duration::days(BACKDATE_DAYS), now + Duration::days(VALID_DAYS)),
             None => (date_time_ymd(2000, 1, 1), date_time_ymd(YEAR_LAST, 1, 1)),
         };
-        let issued = params.signed_by(&key, &self.issuer).map_err(WebAuthorityError::Make)?;
+        let issued = params.signed_by(&key, &self.issuer).map_err(HttpsCaError::Generate)?;
         Ok((issued.pem(), key.serialize_pem()))
     }
 }
@@ -200,13 +200,13 @@ fn blocks<'a>(text: &'a str, kind: &str) -> impl Iterator<Item = String> + use<'
     })
 }
 
-fn key_of(text: &str) -> Result<KeyPair, WebAuthorityError> {
-    let key = block(text, "PRIVATE KEY").ok_or(WebAuthorityError::NoPem)?;
-    KeyPair::from_pem(&key).map_err(WebAuthorityError::Unusable)
+fn key_of(text: &str) -> Result<KeyPair, HttpsCaError> {
+    let key = block(text, "PRIVATE KEY").ok_or(HttpsCaError::NoPem)?;
+    KeyPair::from_pem(&key).map_err(HttpsCaError::Unusable)
 }
 
 /// Returns whether this certificate (PEM) is a CA certificate.
-fn may_sign(certificate: &str) -> bool {
+fn is_ca_certificate(certificate: &str) -> bool {
     let pem = Pem::iter_from_buffer(certificate.as_bytes()).next().and_then(Result::ok);
     pem.is_some_and(|pem| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca()))
 }
@@ -239,13 +239,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_vouches_for_those_that_follow() {
+    fn a_ca_cross_signs_its_successors() {
         use crate::web_tls::certified_key;
         use rustls::client::WebPkiServerVerifier;
         use rustls::client::danger::ServerCertVerifier;
         use rustls::pki_types::{ServerName, UnixTime};
-        let mut present = WebAuthority::mint("1").expect("mints");
-        let first = WebAuthority::open(&present).expect("opens");
+        let mut present = HttpsCa::generate("1").expect("mints");
+        let first = HttpsCa::open(&present).expect("opens");
         let anchor = certified_key(present.expose()).expect("a pair").cert.remove(0);
         let mut roots = rustls::RootCertStore::empty();
         roots.add(anchor).expect("a root");
@@ -253,9 +253,9 @@ mod tests {
         let knows_first = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
         let knows_first = knows_first.build().expect("a verifier");
         for cluster in ["2", "3", "4"] {
-            let next = WebAuthority::mint(cluster).expect("mints");
-            present = WebAuthority::open(&present).expect("opens").vouch(&next).expect("vouches");
-            let now = WebAuthority::open(&present).expect("opens");
+            let next = HttpsCa::generate(cluster).expect("mints");
+            present = HttpsCa::open(&present).expect("opens").cross_sign(&next).expect("vouches");
+            let now = HttpsCa::open(&present).expect("opens");
             let issued = now.issue_for_api(&["pi".into()], 1_798_000_000).expect("issues");
             let chain = certified_key(issued.expose()).expect("a pair").cert;
             let name = ServerName::try_from("pi").expect("a name");
@@ -264,15 +264,15 @@ mod tests {
             assert!(verified.is_ok(), "{cluster}: {verified:?}");
             assert_eq!(certificate_pem(chain.last().expect("a chain")), now.certificate);
         }
-        let same = first.vouch(&WebAuthority::mint("5").expect("mints")).expect("vouches");
-        let same = WebAuthority::open(&same).expect("opens");
-        assert_eq!(same.vouchers.len(), 1);
+        let same = first.cross_sign(&HttpsCa::generate("5").expect("mints")).expect("vouches");
+        let same = HttpsCa::open(&same).expect("opens");
+        assert_eq!(same.cross_certificates.len(), 1);
     }
 
     #[test]
-    fn certificates_are_for_one_host_and_for_a_time() {
-        let made = WebAuthority::mint("3f1c").expect("mints");
-        let authority = WebAuthority::open(&made).expect("opens");
+    fn certificates_have_one_host_and_a_limited_validity() {
+        let made = HttpsCa::generate("3f1c").expect("mints");
+        let authority = HttpsCa::open(&made).expect("opens");
         // The end of 2026, and a clock that was never set.
         for (now, years) in [(1_798_000_000, 2), (0, 99)] {
             let issued = authority.issue(&["shop.lan".into()], now).expect("issues");
@@ -292,7 +292,7 @@ mod tests {
             assert_eq!(validity(issued.expose()).map(|(_, until)| until), Some(ends));
         }
         for bad in ["", "x", "-----BEGIN CERTIFICATE-----"] {
-            assert!(WebAuthority::open(&Secret::new(bad.into())).is_err(), "{bad}");
+            assert!(HttpsCa::open(&Secret::new(bad.into())).is_err(), "{bad}");
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Chronos' JSON, with its fields in its order.
 
 use crate::timestamp;
-use bramble_core::model::{BYTES_PER_MIB, JobRecord, Missed, RETRY_DELAY_MS, Time, Trigger};
+use bramble_core::model::{
+    BYTES_PER_MIB, JobRecord, MissedRunPolicy, RETRY_DELAY_MS, Time, Trigger,
+};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -65,7 +67,7 @@ pub const NO_METRONOME: &str = "Metronome (DC/OS jobs, /v1/jobs) is not supporte
     format: \"id\" becomes \"name\", \"run.cmd\" becomes \"command\", and a cron expression goes into \"schedule\"";
 
 /// Formats a timestamp, or returns an empty string for `None`.
-pub fn moment(time: Option<Time>) -> String {
+pub fn format_time(time: Option<Time>) -> String {
     time.map(timestamp::format).unwrap_or_default()
 }
 
@@ -110,8 +112,8 @@ impl JobView {
             description: job.description.clone(),
             success_count: counts.successes,
             error_count: counts.errors,
-            last_success: moment(counts.last_success),
-            last_error: moment(counts.last_error),
+            last_success: format_time(counts.last_success),
+            last_error: format_time(counts.last_error),
             cpus: job.app.resources.cpus_milli as f64 / 1000.0,
             disk: mib(job.app.resources.disk_bytes),
             mem: mib(job.app.resources.mem_bytes),
@@ -136,11 +138,12 @@ impl JobView {
             schedule_time_zone: parents.is_none().then_some(zone),
             parents,
             missed: match job.missed {
-                Missed::Once => None,
-                Missed::Skip => Some("skip"),
-                Missed::All => Some("all"),
+                MissedRunPolicy::Once => None,
+                MissedRunPolicy::Skip => Some("skip"),
+                MissedRunPolicy::All => Some("all"),
             },
-            epsilon: (job.missed == Missed::Skip).then(|| format!("PT{}S", job.late_ms / 1000)),
+            epsilon: (job.missed == MissedRunPolicy::Skip)
+                .then(|| format!("PT{}S", job.late_ms / 1000)),
             retry_delay_seconds: (retry_delay_ms != RETRY_DELAY_MS)
                 .then_some(retry_delay_ms / 1000),
             max_disconnect_seconds: written.get("maxDisconnectSeconds").cloned(),
@@ -201,7 +204,7 @@ pub fn status(record: &JobRecord) -> &'static str {
 
 /// Parses a list of strings from an array, or from one comma- or space-separated string as forms
 /// send it.
-pub fn words(value: &Value) -> Option<Vec<String>> {
+pub fn string_list(value: &Value) -> Option<Vec<String>> {
     if let Value::String(text) = value {
         let words = text.split([',', ' ']).map(str::trim).filter(|word| !word.is_empty());
         return Some(words.map(str::to_string).collect());

@@ -1,10 +1,10 @@
 //! Frames between an agent and the gateway of its node, on the gateway's socket in the run directory.
 
-use crate::message::ServiceNews;
+use crate::message::ServiceUpdate;
 use crate::secret::Secret;
 pub use crate::usage::AppTraffic;
 use bramble_core::model::{AppId, HostAlert};
-use bramble_core::services::{OpenTo, ServiceTable};
+use bramble_core::services::{PortExposure, ServiceTable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -17,12 +17,12 @@ pub const DNS_PORT: u16 = 53;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToGateway {
     /// The addresses on which to serve DNS. Replaces the previous list.
-    Names(Vec<NamesAt>),
-    Services(ServiceNews),
+    Names(Vec<DnsListener>),
+    Services(ServiceUpdate),
     /// The certificates for HTTPS, by host: chain and private key in PEM. Replaces the earlier ones.
     Certificates(BTreeMap<String, Secret>),
     /// The node's network configuration. Replaces the previous message.
-    Machine(Machine),
+    Machine(NodeNetwork),
     /// Requests a [`FromGateway::Traffic`] response.
     Traffic,
     /// Like `Traffic`, but without the access log.
@@ -35,24 +35,24 @@ pub enum ToGateway {
 
 /// The network configuration of a gateway's node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Machine {
+pub struct NodeNetwork {
     /// The nftables table for service ports; `None` if the node serves no service ports.
     pub services: Option<String>,
     /// The clients that may use the service ports.
-    pub open_to: OpenTo,
+    pub open_to: PortExposure,
     /// The node's advertised address, if it has a network.
     pub reach: Option<IpAddr>,
     /// The container bridge's address and prefix length.
     pub bridge: Option<(Ipv4Addr, u8)>,
     /// Published ports of containers, with the containers' own addresses.
-    pub published: Vec<Published>,
+    pub published: Vec<PortForward>,
     /// Host ports of the tasks that run here.
     pub held: Vec<u16>,
 }
 
 /// A host port that is forwarded to a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Published {
+pub struct PortForward {
     pub udp: bool,
     pub port: u16,
     pub to: SocketAddrV4,
@@ -60,14 +60,14 @@ pub struct Published {
 
 /// An address on which the gateway serves DNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct NamesAt {
+pub struct DnsListener {
     pub ip: IpAddr,
-    pub clients: Clients,
+    pub clients: DnsClients,
 }
 
 /// The clients whose DNS queries the gateway serves on an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Clients {
+pub enum DnsClients {
     /// Any client, for cluster names only.
     Anyone,
     /// All names, but only for clients in the same subnet with this prefix length: containers and
@@ -92,7 +92,7 @@ pub enum FromGateway {
     Traffic(Box<Traffic>),
     /// The gateway's state, sent after the sockets. The old gateway keeps serving its open
     /// connections and needs every update that its successor receives.
-    Knows(Box<Knowledge>),
+    Knows(Box<HandoverState>),
     /// Why the gateway cannot write its nftables rules; `None` when it can.
     Alert(Option<HostAlert>),
 }
@@ -104,12 +104,12 @@ pub struct Traffic {
     pub seconds: u64,
     pub apps: BTreeMap<AppId, AppTraffic>,
     /// The most recent requests, oldest first.
-    pub log: Vec<Access>,
+    pub log: Vec<AccessLogEntry>,
 }
 
 /// A line of the access log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Access {
+pub struct AccessLogEntry {
     pub unix_ms: u64,
     pub client: IpAddr,
     pub method: String,
@@ -123,9 +123,9 @@ pub struct Access {
 
 /// State that a gateway hands over to its successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Knowledge {
+pub struct HandoverState {
     pub table: ServiceTable,
     pub number: u64,
-    pub machine: Machine,
+    pub machine: NodeNetwork,
     pub certificates: BTreeMap<String, Secret>,
 }

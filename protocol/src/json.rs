@@ -15,13 +15,13 @@ pub struct NotJson(pub String);
 pub fn read(bytes: &[u8]) -> Result<Value, NotJson> {
     let text = text::read(bytes).map_err(|error| NotJson(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| {
-        let fix = fix(&text, error.line(), error.column());
+        let fix = hint(&text, error.line(), error.column());
         NotJson(fix.map_or_else(|| error.to_string(), |fix| format!("{error}: {fix}")))
     })
 }
 
 /// The explanation for common mistakes in definitions that users copied or edited.
-fn fix(text: &str, line: usize, column: usize) -> Option<&'static str> {
+fn hint(text: &str, line: usize, column: usize) -> Option<&'static str> {
     if text.trim_start().starts_with("```") {
         return Some("remove the surrounding ``` lines");
     }
@@ -51,7 +51,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn files_of_other_systems_are_read() {
+    fn reads_bom_crlf_and_utf16() {
         let text = "\u{feff}{\u{a0}\"id\": \"a\"\r\n}\r\n";
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf16] {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_leave_in_a_definition_is_named() {
+    fn common_mistakes_get_a_hint() {
         for (text, named) in [
             ("```json\n{}\n```", "```"),
             ("{\n  // the shop\n  \"id\": \"a\"}", "comments"),

@@ -17,7 +17,7 @@ pub mod timestamp;
 pub mod usage;
 
 /// Name of the secret with the CA that signs HTTPS certificates.
-pub const HTTPS_AUTHORITY: &str = "https-authority";
+pub const HTTPS_CA_SECRET: &str = "https-authority";
 
 /// Name of the secret with the setup code for creating the first user.
 pub const FIRST_USER_CODE: &str = "first-user-code";
@@ -30,11 +30,11 @@ pub const ACME_ACCOUNT: &str = "acme-account";
 
 /// Whether a secret belongs to the cluster itself. Only administrators may change or mount one.
 pub fn is_cluster_secret(name: &str) -> bool {
-    [HTTPS_AUTHORITY, FIRST_USER_CODE, ACME_ACCOUNT].contains(&name)
+    [HTTPS_CA_SECRET, FIRST_USER_CODE, ACME_ACCOUNT].contains(&name)
 }
 
 /// Returns the name of the secret that holds a host's ACME certificate.
-pub fn ordered_certificate(host: &str) -> String {
+pub fn acme_certificate_secret(host: &str) -> String {
     format!("acme-certificate/{host}")
 }
 

@@ -10,7 +10,7 @@ use crate::usage::Span;
 use bramble_core::model::{
     Agent, AppId, Assignment, NodeId, NodeRole, Offer, TaskId, TaskStatus, VolumeId,
 };
-use bramble_core::services::{HostProof, NodeAddress, Service, ServiceTable};
+use bramble_core::services::{AcmeChallenge, NodeAddress, Service, ServiceTable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ use std::sync::Arc;
 
 /// Largest number of images that an agent reports, the latest first.
 pub const HELD_IMAGES_MAX: usize = 1000;
-/// Certificates in one [`CertificateNews`]: each has up to [`SECRET_BYTES_MAX`](crate::secret::SECRET_BYTES_MAX).
+/// Certificates in one [`CertificateUpdate`]: each has up to [`SECRET_BYTES_MAX`](crate::secret::SECRET_BYTES_MAX).
 const CERTIFICATES_MAX: usize = 100;
-/// Apps and tasks in one [`ServiceNews`], except for a single app with more.
-const NEWS_TASKS_MAX: usize = 5000;
+/// Apps and tasks in one [`ServiceUpdate`], except for a single app with more.
+const UPDATE_TASKS_MAX: usize = 5000;
 
 /// Messages from an agent on its session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub enum ToMaster {
     /// The images that other nodes can get from this one: the whole list, sent after every change.
     /// At most [`HELD_IMAGES_MAX`].
     Images(Vec<HeldImage>),
-    /// Ask which other nodes have an image. Answered by [`ToAgent::Holders`].
+    /// Ask which other nodes have an image. Answered by [`ToAgent::PortOwners`].
     WhoHolds {
         /// Request ID, chosen by the agent and echoed in the response.
         inquiry: u64,
@@ -88,17 +88,17 @@ pub enum ToAgent {
     /// have no address here: the agent is already connected to it.
     Holders {
         inquiry: u64,
-        holders: Vec<Sighting>,
+        holders: Vec<NodeObservation>,
     },
     /// Sent instead of a welcome if this master is not the leader. The stream then closes.
     NotLeading {
         /// The leader, if this master knows it.
         leader: Option<NodeId>,
         /// The addresses of the masters that this master has seen.
-        masters: Vec<Sighting>,
+        masters: Vec<NodeObservation>,
     },
     /// The addresses of the masters, in case this one is lost.
-    Masters(Vec<Sighting>),
+    Masters(Vec<NodeObservation>),
     /// The members of the cluster that an agent must know.
     Members {
         /// Every master: accepted by its key, whichever CA issued its certificate.
@@ -107,9 +107,9 @@ pub enum ToAgent {
         removed: Vec<NodeId>,
     },
     /// A service table update. The first message of a session has the full table.
-    Services(ServiceNews),
+    Services(ServiceUpdate),
     /// The certificates for HTTPS that have changed.
-    Certificates(CertificateNews),
+    Certificates(CertificateUpdate),
     /// This agent's certificate from the present CA, and that CA's own certificate, DER.
     Identity {
         certificate: Vec<u8>,
@@ -119,7 +119,7 @@ pub enum ToAgent {
 
 /// A service table update. Updates within a session are sequential, with no gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServiceNews {
+pub struct ServiceUpdate {
     /// Begin with an empty table.
     pub anew: bool,
     pub put: BTreeMap<AppId, Arc<Service>>,
@@ -133,19 +133,19 @@ pub struct ServiceNews {
     pub number: u64,
     /// The table's host proof after this update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proof: Option<HostProof>,
+    pub proof: Option<AcmeChallenge>,
 }
 
 /// Changes of the certificates for HTTPS, by host: each with its chain and its private key, in PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CertificateNews {
+pub struct CertificateUpdate {
     /// Forget all earlier ones.
     pub anew: bool,
     pub put: BTreeMap<String, Secret>,
     pub remove: Vec<String>,
 }
 
-impl CertificateNews {
+impl CertificateUpdate {
     /// Change the certificates as the message says.
     pub fn apply(self, known: &mut BTreeMap<String, Secret>) {
         if self.anew {
@@ -159,33 +159,33 @@ impl CertificateNews {
     pub fn between(
         before: Option<&BTreeMap<String, Secret>>,
         now: &BTreeMap<String, Secret>,
-    ) -> Vec<CertificateNews> {
+    ) -> Vec<CertificateUpdate> {
         let known = |host: &str| before.and_then(|before| before.get(host));
         let changed = now.iter().filter(|(host, one)| known(host) != Some(*one));
         let changed: Vec<(String, Secret)> =
             changed.map(|(host, one)| (host.clone(), one.clone())).collect();
         let gone =
             before.into_iter().flat_map(BTreeMap::keys).filter(|host| !now.contains_key(*host));
-        let mut news = vec![CertificateNews {
+        let mut news = vec![CertificateUpdate {
             anew: before.is_none(),
             put: BTreeMap::new(),
             remove: gone.cloned().collect(),
         }];
         for some in changed.chunks(CERTIFICATES_MAX) {
-            news.push(CertificateNews { put: some.iter().cloned().collect(), ..<_>::default() });
+            news.push(CertificateUpdate { put: some.iter().cloned().collect(), ..<_>::default() });
         }
-        news.retain(|one| *one != CertificateNews::default());
+        news.retain(|one| *one != CertificateUpdate::default());
         news
     }
 }
 
 /// Reassembles service table updates that span several messages.
 #[derive(Debug, Default)]
-pub struct FollowedServices(Option<ServiceTable>);
+pub struct ServiceUpdateAssembler(Option<ServiceTable>);
 
-impl FollowedServices {
+impl ServiceUpdateAssembler {
     /// The table after this message; `None` while more messages belong to the change.
-    pub fn take(&mut self, known: &ServiceTable, news: ServiceNews) -> Option<ServiceTable> {
+    pub fn push(&mut self, known: &ServiceTable, news: ServiceUpdate) -> Option<ServiceTable> {
         let mut table = self.0.take().unwrap_or_else(|| known.clone());
         let more = news.more;
         news.apply(&mut table);
@@ -199,9 +199,9 @@ impl FollowedServices {
     }
 }
 
-impl ServiceNews {
+impl ServiceUpdate {
     /// The change from one table to another, in messages that are not too large; none if they are equal.
-    pub fn between(before: Option<&ServiceTable>, now: &ServiceTable) -> Vec<ServiceNews> {
+    pub fn between(before: Option<&ServiceTable>, now: &ServiceTable) -> Vec<ServiceUpdate> {
         let empty = ServiceTable::default();
         let (anew, before) = (before.is_none(), before.unwrap_or(&empty));
         // Services that did not change are shared between both tables.
@@ -211,7 +211,7 @@ impl ServiceNews {
                 .get(id)
                 .is_some_and(|known| Arc::ptr_eq(known, service) || known == service)
         };
-        let mut news = vec![ServiceNews {
+        let mut news = vec![ServiceUpdate {
             anew,
             remove: before
                 .services
@@ -221,19 +221,19 @@ impl ServiceNews {
                 .collect(),
             nodes: (anew || before.nodes != now.nodes).then(|| now.nodes.clone()),
             put: BTreeMap::new(),
-            ..ServiceNews::default()
+            ..ServiceUpdate::default()
         }];
         let mut tasks = 0;
         for (id, service) in now.services.iter().filter(|(id, service)| !same(id, service)) {
-            if tasks > NEWS_TASKS_MAX {
-                (tasks, news) = (0, [news, vec![ServiceNews::default()]].concat());
+            if tasks > UPDATE_TASKS_MAX {
+                (tasks, news) = (0, [news, vec![ServiceUpdate::default()]].concat());
             }
             tasks += 1 + service.backends.len();
             news.last_mut().expect("there is one").put.insert(id.clone(), service.clone());
         }
-        news.retain(|one| *one != ServiceNews::default());
+        news.retain(|one| *one != ServiceUpdate::default());
         if news.is_empty() && before.proof != now.proof {
-            news.push(ServiceNews::default());
+            news.push(ServiceUpdate::default());
         }
         news.iter_mut().for_each(|one| one.proof.clone_from(&now.proof));
         if let Some((_, before)) = news.split_last_mut() {
@@ -268,7 +268,7 @@ pub struct HeldImage {
 
 /// A node and its known addresses, the most recently seen one first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sighting {
+pub struct NodeObservation {
     pub node_id: NodeId,
     pub role: NodeRole,
     pub addresses: Vec<SocketAddr>,
@@ -316,14 +316,14 @@ pub enum StreamRequest {
     /// After the reply: [`ExecInput`] frames from the master, [`ExecOutput`] frames back.
     Exec { task_id: TaskId, command: Vec<String>, tty: bool, rows: u16, columns: u16 },
     /// After the reply: raw bytes of an archive from the master until it finishes its side; the
-    /// agent sends [`LoadProgress`] frames, the last of which is `Done` or `Failed`.
+    /// agent sends [`LoadProgress`] frames, the last of which is `Done` or `Failures`.
     LoadImage,
     /// The reply is followed by one `Vec<ImageSummary>` frame.
     ListImages,
     /// The reply is followed by one `Vec<VolumeSummary>` frame.
     ListVolumes,
     /// Check whether another node can be reached; the reply is followed by one `net::Probed` frame.
-    Probe(Sighting),
+    Probe(NodeObservation),
     /// A request about the system image from which the node runs; the reply is followed by one
     /// [`OsReply`] frame.
     Os(OsRequest),
@@ -336,7 +336,7 @@ pub enum StreamRequest {
     /// Remove images by their names; the reply is followed by one `Vec<String>` frame with the
     /// names that existed. Older agents do not support this request.
     RemoveImages { references: Vec<String> },
-    /// The reply is followed by one `Measured` frame. Older agents do not support this request.
+    /// The reply is followed by one `UsageReport` frame. Older agents do not support this request.
     Measure,
     /// The reply is followed by one `Vec<UsageStep>` frame for an app or the node, newest step
     /// first. Older agents do not support this request.
@@ -469,8 +469,8 @@ mod tests {
     }
 
     #[test]
-    fn tables_follow_each_other_by_their_differences() {
-        let (mut held, mut follower) = (table(3, 1, 7), FollowedServices::default());
+    fn service_tables_are_replicated_by_deltas() {
+        let (mut held, mut follower) = (table(3, 1, 7), ServiceUpdateAssembler::default());
         let mut last = None;
         let mut one = table(20, 2, 1);
         one.services.insert(AppId::new("/x"), table(1, 1, 9).services[&AppId::new("/a0")].clone());
@@ -478,11 +478,11 @@ mod tests {
             [table(20, 2, 1), one, table(19, 2, 1), table(2_000, 5, 1), ServiceTable::default()];
         let messages = [1, 1, 1, 3, 1];
         for (table, messages) in steps.into_iter().zip(messages) {
-            let news = ServiceNews::between(last.as_ref(), &table);
+            let news = ServiceUpdate::between(last.as_ref(), &table);
             assert_eq!(news.len(), messages);
-            assert!(ServiceNews::between(Some(&table), &table).is_empty());
+            assert!(ServiceUpdate::between(Some(&table), &table).is_empty());
             for (number, news) in news.into_iter().enumerate() {
-                match follower.take(&held, news) {
+                match follower.push(&held, news) {
                     Some(now) => held = now,
                     None => assert!(number + 1 < messages),
                 }
@@ -495,12 +495,12 @@ mod tests {
         let mut after = before.clone();
         let changed = table(1, 5, 31_001).services[&AppId::new("/a0")].clone();
         after.services.insert(AppId::new("/a0"), changed);
-        let [news] = &ServiceNews::between(Some(&before), &after)[..] else {
+        let [news] = &ServiceUpdate::between(Some(&before), &after)[..] else {
             panic!("one message")
         };
         let frame = crate::codec::to_frame(&ToAgent::Services(news.clone())).expect("encodes");
         assert!(frame.len() < 1024, "{} bytes", frame.len());
         // An empty cluster also sends a table, which clears the agent's previous one.
-        assert_eq!(ServiceNews::between(None, &ServiceTable::default()).len(), 1);
+        assert_eq!(ServiceUpdate::between(None, &ServiceTable::default()).len(), 1);
     }
 }

@@ -12,8 +12,8 @@ pub use users::*;
 pub use why::*;
 
 use crate::message::OsSlots;
-use crate::usage::Measured;
-use bramble_core::attention::Attention;
+use crate::usage::UsageReport;
+use bramble_core::attention::Alert;
 use bramble_core::model::HostAlert;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -53,12 +53,12 @@ pub struct Status {
     pub clones: Vec<CloneView>,
     /// Active alerts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attention: Vec<AttentionView>,
+    pub attention: Vec<AlertView>,
 }
 
 /// An alert: a condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttentionView {
+pub struct AlertView {
     /// For example `machine-away` or `app-fails`.
     pub kind: String,
     /// The affected node, app or job.
@@ -68,8 +68,8 @@ pub struct AttentionView {
     pub remedy: String,
 }
 
-impl AttentionView {
-    /// The kind of [`AttentionView::no_quorum`].
+impl AlertView {
+    /// The kind of [`AlertView::no_quorum`].
     pub const NO_QUORUM: &str = "no-quorum";
 
     /// The alert for a cluster without a leader; `absence` says which masters respond.
@@ -90,8 +90,8 @@ impl AttentionView {
     }
 }
 
-impl From<&Attention> for AttentionView {
-    fn from(one: &Attention) -> Self {
+impl From<&Alert> for AlertView {
+    fn from(one: &Alert) -> Self {
         Self {
             kind: one.concern.kind().into(),
             subject: one.subject.name().into(),
@@ -183,11 +183,11 @@ pub struct TranslatedDefinition {
 
 /// One item of `GET /v1/bramble/usage`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MachineUsage {
+pub struct NodeUsageView {
     pub id: String,
     pub name: String,
     #[serde(flatten)]
-    pub measured: Measured,
+    pub measured: UsageReport,
 }
 
 /// Response to `POST /v1/bramble/first-user`.
@@ -334,7 +334,7 @@ pub struct ImageView {
     pub agents: Vec<String>,
 }
 
-/// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failed` or
+/// One line of the response to `POST /v1/bramble/images`. The last line is `Done`, `Failures` or
 /// `Lost`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -353,7 +353,7 @@ pub enum LoadLine {
 /// leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct OwnNode {
+pub struct LocalNode {
     pub id: String,
     pub name: String,
     /// Absent before 0.2.0, like the uptime.
@@ -491,13 +491,13 @@ pub struct DeploymentView {
     pub waiting: bool,
     /// The deployment that this one rolls back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undoes: Option<UndoView>,
+    pub undoes: Option<RollbackView>,
     pub apps: Vec<RolloutView>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct UndoView {
+pub struct RollbackView {
     pub deployment_id: String,
     pub reason: String,
 }
@@ -510,8 +510,8 @@ pub struct RolloutView {
     /// `pending`, `starting`, `stopping`, `scaling`, `rolling`, `canary`, `canary-waiting`,
     /// `green`, `green-waiting`, `promoted` or `done`.
     pub phase: String,
-    pub old: SetView,
-    pub new: SetView,
+    pub old: InstanceSetView,
+    pub new: InstanceSetView,
     /// Instances of either version that are still stopping.
     pub stopping: u32,
     /// When the deployment is rolled back unless all new instances are ready.
@@ -522,7 +522,7 @@ pub struct RolloutView {
 /// Instances of one version of an app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SetView {
+pub struct InstanceSetView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// Desired number of instances in the current phase.

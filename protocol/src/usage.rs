@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 /// Cumulative usage. Counters start when the host, task or gateway starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Measured {
-    pub machine: MachineUse,
-    pub tasks: Vec<TaskUse>,
+pub struct UsageReport {
+    pub machine: HostUsage,
+    pub tasks: Vec<TaskUsage>,
     /// CPU time of the tasks that have exited since the agent started.
     #[serde(default)]
     pub ended_busy_ms: BTreeMap<AppId, u64>,
@@ -22,7 +22,7 @@ pub struct Measured {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct MachineUse {
+pub struct HostUsage {
     pub cpus: u64,
     /// CPU time, summed over all cores.
     pub busy_ms: u64,
@@ -37,7 +37,7 @@ pub struct MachineUse {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TaskUse {
+pub struct TaskUsage {
     pub id: TaskId,
     pub app: AppId,
     pub busy_ms: u64,
@@ -71,7 +71,7 @@ pub struct AppTraffic {
 
 impl AppTraffic {
     /// Returns the latency percentile in ms, or `None` if it falls in the overflow bucket.
-    pub fn within_ms(&self, percent: u64) -> Option<u64> {
+    pub fn percentile_ms(&self, percent: u64) -> Option<u64> {
         let (total, mut sum) = (self.latency.iter().sum::<u64>(), 0);
         let place = self.latency.iter().position(|count| {
             sum += count;

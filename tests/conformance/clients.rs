@@ -4,7 +4,7 @@ use bramble_tests::{BusyboxImage, Client, Node, can_run_containers, has_tools, s
 use std::process::Command;
 
 /// Runs one script against a new node, and checks that it leaves nothing behind on the host.
-fn drive(client: fn(&str) -> Option<Client>, script: &str) {
+fn run_client(client: fn(&str) -> Option<Client>, script: &str) {
     if !can_run_containers(script) {
         return;
     }
@@ -16,16 +16,16 @@ fn drive(client: fn(&str) -> Option<Client>, script: &str) {
 
 #[test]
 fn the_pypi_client_manages_apps() {
-    drive(Client::python, "apps.py");
+    run_client(Client::python, "apps.py");
 }
 
 #[test]
 fn the_pypi_client_manages_tasks_deployments_and_the_queue() {
-    drive(Client::python, "tasks.py");
+    run_client(Client::python, "tasks.py");
 }
 
 #[test]
-fn the_client_of_chronos_manages_jobs() {
+fn the_chronos_client_manages_jobs() {
     let test = "the client of Chronos";
     if !can_run_containers(test) {
         return;
@@ -38,37 +38,37 @@ fn the_client_of_chronos_manages_jobs() {
 }
 
 #[test]
-fn the_npm_client_manages_and_hears_all_it_knows() {
-    drive(Client::npm, "client.js");
+fn the_npm_client_manages_apps_and_receives_events() {
+    run_client(Client::npm, "client.js");
 }
 
 #[test]
 fn the_pypi_client_manages_groups() {
-    drive(Client::python, "groups.py");
+    run_client(Client::python, "groups.py");
 }
 
 #[test]
-fn the_pypi_client_makes_the_leader_abdicate() {
-    drive(Client::python, "leader.py");
+fn the_pypi_client_makes_the_leader_step_down() {
+    run_client(Client::python, "leader.py");
 }
 
 #[test]
-fn the_pypi_client_hears_every_event() {
-    drive(Client::python, "events.py");
+fn the_pypi_client_receives_every_event() {
+    run_client(Client::python, "events.py");
 }
 
 #[test]
-fn the_command_line_of_dcos_finds_nodes_tasks_and_apps() {
-    drive(Client::dcos, "verbs.py");
+fn the_dcos_cli_lists_nodes_tasks_and_apps() {
+    run_client(Client::dcos, "verbs.py");
 }
 
 #[test]
-fn people_use_the_page_in_a_browser() {
+fn the_web_ui_works_in_a_browser() {
     let test = "the web UI";
     if !can_run_containers(test) {
         return;
     }
-    let Some(client) = Client::page(test) else { return };
+    let Some(client) = Client::browser(test) else { return };
     let node = Node::start();
     let archive = BusyboxImage::new("redis", &["sleep", "1000"]).save(node.root());
     let mut command = client.command(&node, "walk.py");
@@ -77,7 +77,7 @@ fn people_use_the_page_in_a_browser() {
 }
 
 #[test]
-fn the_pages_terminal_shows_what_others_do() {
+fn the_web_terminal_renders_like_other_emulators() {
     if !has_tools("the web terminal", &["node"]) {
         return;
     }
@@ -88,7 +88,7 @@ fn the_pages_terminal_shows_what_others_do() {
 }
 
 #[test]
-fn a_client_from_another_machine_sends_a_name_and_a_password() {
+fn a_remote_client_uses_basic_auth() {
     let test = "a client with a password";
     if !can_run_containers(test) {
         return;

@@ -19,7 +19,7 @@ const REQUESTS: usize = 20;
 const ADDRESS: &str = "10.97.0.1";
 
 /// Starts a node on a network whose hosts have addresses but no DNS names, like most networks.
-pub fn with_a_network() -> Node {
+pub fn start_networked_node() -> Node {
     let mut node = Node::builder().prepare();
     node.connect(&format!("{ADDRESS}/24"));
     node.up();
@@ -87,7 +87,7 @@ fn page(node: &Node, port: u16) -> Option<String> {
 
 /// Waits until HAProxy serves exactly the `expected` pages, then asserts that every request returns
 /// one of them.
-pub fn answered_by(node: &Node, port: u16, expected: &BTreeSet<String>) {
+pub fn assert_served_by(node: &Node, port: u16, expected: &BTreeSet<String>) {
     eventually(&format!("answers of {expected:?} on {port}"), || {
         let pages: Option<BTreeSet<_>> =
             (0..expected.len() * 2).map(|_| page(node, port)).collect();
@@ -114,7 +114,7 @@ fn requests_reach_every_instance_and_follow_scaling() {
     if !can_run_containers("haproxy") || !has_tools("haproxy", &["haproxy"]) {
         return;
     }
-    let node = with_a_network();
+    let node = start_networked_node();
     let web = json!({"id": "shop/web", "instances": 2, "cpus": 0.1, "mem": 16, "ports": [9080],
         "cmd": "echo $PORT0 >index.html; exec busybox httpd -f -p $PORT0"});
     node.api("POST", "/v2/apps", Some(&web.to_string())).expect(201);
@@ -132,15 +132,15 @@ fn requests_reach_every_instance_and_follow_scaling() {
     );
 
     let first = proxy(&node, None);
-    answered_by(&node, 9080, &two);
+    assert_served_by(&node, 9080, &two);
 
     let three = host_ports(&scale(&node, "shop/web", 3));
     let second = proxy(&node, Some(&first));
-    answered_by(&node, 9080, &three);
+    assert_served_by(&node, 9080, &three);
 
     let one = host_ports(&scale(&node, "shop/web", 1));
     let third = proxy(&node, Some(&second));
-    answered_by(&node, 9080, &one);
+    assert_served_by(&node, 9080, &one);
 
     // No instance: the line stays in the list, and HAProxy has no server for the port.
     scale(&node, "shop/web", 0);
@@ -150,11 +150,11 @@ fn requests_reach_every_instance_and_follow_scaling() {
 }
 
 #[test]
-fn requests_reach_containers_with_an_address_of_their_own() {
+fn requests_reach_bridged_containers() {
     if !can_run_containers("haproxy, bridge") || !has_tools("haproxy", &["haproxy"]) {
         return;
     }
-    let node = with_a_network();
+    let node = start_networked_node();
     let script = "echo $HOST $PORT_80 >/www/index.html; exec httpd -f -p 80 -h /www";
     load(&node, &BusyboxImage::new("bramble-test/bridged:1", &["sh", "-c", script]));
     let app = json!({"id": "bridged", "cpus": 0.1, "mem": 16, "instances": 2, "container": {
@@ -165,15 +165,15 @@ fn requests_reach_containers_with_an_address_of_their_own() {
     let tasks = node.running("bridged", 2);
     let expected = host_ports(&tasks).iter().map(|port| format!("{ADDRESS} {port}")).collect();
     let _proxy = proxy(&node, None);
-    answered_by(&node, 9081, &expected);
+    assert_served_by(&node, 9081, &expected);
 }
 
 #[test]
-fn the_nodes_own_configuration_keeps_haproxy_up_to_date() {
+fn the_haproxy_command_keeps_haproxy_up_to_date() {
     if !can_run_containers("bramble haproxy") || !has_tools("bramble haproxy", &["haproxy"]) {
         return;
     }
-    let node = with_a_network();
+    let node = start_networked_node();
     let web = json!({"id": "shop/web", "instances": 2, "cpus": 0.1, "mem": 16, "ports": [9082],
         "labels": {"BRAMBLE_SERVICE": "off"},
         "cmd": "echo $PORT0 >index.html; exec busybox httpd -f -p $PORT0"});
@@ -188,9 +188,9 @@ fn the_nodes_own_configuration_keeps_haproxy_up_to_date() {
         .args(["haproxy", "--watch", "--file", &file, "--reload", &reload, "--run-dir", &run_dir])
         .spawn()
         .expect("it starts");
-    answered_by(&node, 9082, &two);
+    assert_served_by(&node, 9082, &two);
     let three = host_ports(&scale(&node, "shop/web", 3));
-    answered_by(&node, 9082, &three);
+    assert_served_by(&node, 9082, &three);
     watching.kill().expect("it ran");
     watching.wait().expect("it ended");
     let end = format!("kill $(cat {pid})");

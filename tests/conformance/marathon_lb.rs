@@ -5,7 +5,7 @@
 //! It supports only apps in a deployment group, without virtual hosts or TLS.
 
 use crate::haproxy::DEFAULTS;
-use bramble_tests::{Node, PATIENCE, Server, eventually, request};
+use bramble_tests::{EVENTUALLY_TIMEOUT, Node, Server, eventually, request};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -24,7 +24,7 @@ const EVENTS: &str = "http://localhost:8080/v2/events?plan-format=light&\
     event_type=event_stream_attached&event_type=api_post_event&\
     event_type=status_update_event&event_type=health_status_changed_event";
 /// An upper bound on HAProxy's startup time.
-const START: Duration = Duration::from_secs(2);
+const STARTUP_TIME: Duration = Duration::from_secs(2);
 /// A Lua service that lists HAProxy's worker processes (all children of its parent). There are
 /// several while workers with an older configuration drain their requests.
 const PIDS: &str = r#"
@@ -98,7 +98,7 @@ fn reload(first: Pid, socket: &Path) {
     let mut told: Option<Instant> = None;
     eventually("HAProxy with its new configuration", || {
         // HAProxy ignores the signal while it is starting.
-        if told.is_none_or(|told| told.elapsed() > START) {
+        if told.is_none_or(|told| told.elapsed() > STARTUP_TIME) {
             kill(first, Signal::SIGUSR2).expect("HAProxy runs");
             told = Some(Instant::now());
         }
@@ -107,7 +107,7 @@ fn reload(first: Pid, socket: &Path) {
 }
 
 fn apps(network: u32) -> Vec<Value> {
-    let answer = request(network, ("GET", "/v2/apps?embed=apps.tasks"), None, PATIENCE);
+    let answer = request(network, ("GET", "/v2/apps?embed=apps.tasks"), None, EVENTUALLY_TIMEOUT);
     let answer = answer.expect("the node answers").expect(200).json();
     answer["apps"].as_array().expect("a list of apps").clone()
 }

@@ -1,7 +1,7 @@
 //! Prometheus finds tasks with its Marathon service discovery and scrapes them at the discovered
 //! addresses.
 
-use crate::haproxy::with_a_network;
+use crate::haproxy::start_networked_node;
 use bramble_tests::{Node, Server, can_run_containers, eventually, has_tools, succeed};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -19,7 +19,7 @@ fn prometheus_scrapes_what_it_discovers() {
     if !can_run_containers("Prometheus") || !has_tools("Prometheus", &["prometheus", "busybox"]) {
         return;
     }
-    let node = with_a_network();
+    let node = start_networked_node();
     let app = json!({"id": "/shop/web", "cpus": 0.1, "mem": 16, "instances": 2,
         "cmd": "mkdir www; echo 'sold_total 7' > www/metrics; \
                 exec busybox httpd -f -p $PORT0 -h www"});
@@ -47,7 +47,7 @@ fn prometheus_scrapes_what_it_discovers() {
 }
 
 #[test]
-fn dashboard_and_alerts_name_what_nodes_tell() {
+fn dashboard_and_alerts_use_exported_metrics() {
     let test = "the dashboard";
     if !can_run_containers(test) || !has_tools(test, &["promtool", "python3"]) {
         return;

@@ -20,14 +20,14 @@ fn definition(node: &Node, id: &str) -> Value {
 }
 
 /// Returns whether the response contains everything in the request. It may also contain defaults.
-fn holds(shown: &Value, asked: &Value) -> bool {
+fn is_superset(shown: &Value, asked: &Value) -> bool {
     match (shown, asked) {
-        (Value::Object(shown), Value::Object(asked)) => {
-            asked.iter().all(|(key, asked)| shown.get(key).is_some_and(|shown| holds(shown, asked)))
-        }
+        (Value::Object(shown), Value::Object(asked)) => asked
+            .iter()
+            .all(|(key, asked)| shown.get(key).is_some_and(|shown| is_superset(shown, asked))),
         (Value::Array(shown), Value::Array(asked)) => {
             shown.len() == asked.len()
-                && shown.iter().zip(asked).all(|(shown, asked)| holds(shown, asked))
+                && shown.iter().zip(asked).all(|(shown, asked)| is_superset(shown, asked))
         }
         (Value::Number(shown), Value::Number(asked)) => shown.as_f64() == asked.as_f64(),
         (shown, asked) => shown == asked,
@@ -35,7 +35,7 @@ fn holds(shown: &Value, asked: &Value) -> bool {
 }
 
 #[test]
-fn every_pod_is_taken_shown_and_taken_back() {
+fn every_pod_round_trips() {
     if !can_run_containers("samples, pods") {
         return;
     }
@@ -48,7 +48,7 @@ fn every_pod_is_taken_shown_and_taken_back() {
         let answer = node.api("POST", "/v2/pods", Some(&text)).expect(201);
         assert!(answer.header("marathon-deployment-id").is_some(), "{name}");
         let pod = definition(&node, id);
-        assert!(holds(&pod, &asked), "{name}: {pod} for {asked}");
+        assert!(is_superset(&pod, &asked), "{name}: {pod} for {asked}");
         let back = pod.to_string();
         node.api("PUT", &format!("/v2/pods{id}?force=true"), Some(&back)).expect(200);
         assert_eq!(definition(&node, id), pod, "{name}");

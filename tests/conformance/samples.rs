@@ -60,7 +60,7 @@ fn delete(node: &Node, id: &str) {
 }
 
 /// Collects all pre-1.5 keys and all nulls in a response.
-fn legacy(at: &str, value: &Value, found: &mut Vec<String>) {
+fn collect_legacy_fields(at: &str, value: &Value, found: &mut Vec<String>) {
     let old = ["uris", "storeUrls", "ipAddress"];
     match value {
         Value::Null => found.push(format!("{at} is null")),
@@ -72,16 +72,16 @@ fn legacy(at: &str, value: &Value, found: &mut Vec<String>) {
                 if moved || at.is_empty() && (old.contains(&key.as_str()) || key == "ports") {
                     found.push(inner.clone());
                 }
-                legacy(&inner, value, found);
+                collect_legacy_fields(&inner, value, found);
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| legacy(at, item, found)),
+        Value::Array(items) => items.iter().for_each(|item| collect_legacy_fields(at, item, found)),
         _ => {}
     }
 }
 
 /// Asserts that the canonical form contains everything in the request, under its current name.
-fn keeps(name: &str, asked: &Value, app: &Value) {
+fn assert_preserved(name: &str, asked: &Value, app: &Value) {
     for key in ["cmd", "cpus", "mem", "instances", "labels", "constraints", "upgradeStrategy"] {
         let unset = asked[key].is_null() || asked[key].as_array().is_some_and(Vec::is_empty);
         if unset {
@@ -115,7 +115,7 @@ fn keeps(name: &str, asked: &Value, app: &Value) {
 }
 
 #[test]
-fn every_app_is_taken_shown_canonically_and_taken_back() {
+fn every_app_round_trips_in_canonical_form() {
     if !can_run_containers("samples") {
         return;
     }
@@ -133,9 +133,9 @@ fn every_app_is_taken_shown_canonically_and_taken_back() {
         let id = answer.json()["id"].as_str().expect("an id").to_string();
         let app = definition(&node, &id);
         let mut old = Vec::new();
-        legacy("", &app, &mut old);
+        collect_legacy_fields("", &app, &mut old);
         assert!(old.is_empty(), "{name}: {old:?} in {app}");
-        keeps(&name, &asked, &app);
+        assert_preserved(&name, &asked, &app);
         let path = format!("/v2/apps{id}?force=true&partialUpdate=false");
         node.api("PUT", &path, Some(&app.to_string())).expect(200);
         assert_eq!(definition(&node, &id), app, "{name}");
@@ -184,7 +184,7 @@ fn members(group: &Value, found: &mut Vec<String>) {
 }
 
 #[test]
-fn groups_are_taken_with_all_their_members() {
+fn groups_are_created_with_all_their_members() {
     if !can_run_containers("samples, groups") {
         return;
     }
@@ -238,7 +238,7 @@ fn stand_in(text: &str) -> Value {
 }
 
 #[test]
-fn every_app_runs_with_programs_that_are_at_hand() {
+fn every_app_runs_with_a_substitute_command() {
     if !can_run_containers("samples, running") {
         return;
     }

@@ -1,7 +1,7 @@
 //! `shpkpr` deploys blue-green: it starts a new app beside the old one, and removes the old one
 //! when marathon-lb sends it no more requests.
 
-use crate::haproxy::{answered_by, with_a_network};
+use crate::haproxy::{assert_served_by, start_networked_node};
 use crate::marathon_lb::{self, Balancer};
 use bramble_tests::{
     BusyboxImage, Client, Node, Server, can_run_containers, eventually, has_tools,
@@ -66,7 +66,7 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
         return;
     }
     let Some(tool) = Client::shpkpr(test) else { return };
-    let node = with_a_network();
+    let node = start_networked_node();
     node.load(&image("one"));
     node.load(&image("two"));
     let _balancer = Balancer::start(&node);
@@ -76,7 +76,7 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     // The tool has chosen a port from the node's list.
     let port = &node.get("/v2/apps/shop/web-blue")["app"]["labels"]["HAPROXY_0_PORT"];
     let port: u16 = port.as_str().and_then(|port| port.parse().ok()).expect("a service port");
-    answered_by(&node, port, &["one".to_string()].into());
+    assert_served_by(&node, port, &["one".to_string()].into());
 
     let answers = node.root().join("answers");
     let clients: Vec<_> = (0..CLIENTS).map(|_| client(&node, port, &answers)).collect();
@@ -95,5 +95,5 @@ fn shpkpr_replaces_an_app_and_no_request_fails() {
     for mut client in clients {
         assert!(client.wait().expect("it ends").success(), "a request failed:\n{}", said());
     }
-    answered_by(&node, port, &["two".to_string()].into());
+    assert_served_by(&node, port, &["two".to_string()].into());
 }

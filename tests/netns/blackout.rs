@@ -1,20 +1,20 @@
 //! All nodes lose power, or change their addresses, at once.
 
-use crate::cluster::{Cluster, hosts, sleeping};
-use crate::verdict::judge;
+use crate::cluster::{Cluster, hosts, sleep_app};
+use crate::verdict::assert_consistent;
 use bramble_tests::lab::can_set_up;
-use bramble_tests::{WATCHED, throughout};
+use bramble_tests::{OBSERVATION_PERIOD, throughout};
 use std::time::Instant;
 
 #[test]
-fn all_comes_back_from_a_blackout_and_runs_once() {
+fn every_task_runs_exactly_once_after_a_blackout() {
     if !can_set_up("a blackout") {
         return;
     }
     let mut cluster = Cluster::form(3, 3);
     let clients = cluster.lab.clients(2);
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("back", "77021", 12));
-    cluster.until_sleep("77021", 12);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("back", "77021", 12));
+    cluster.wait_for_sleepers("77021", 12);
     for host in cluster.lab.everyone() {
         cluster.lab.power_off(host);
     }
@@ -23,14 +23,14 @@ fn all_comes_back_from_a_blackout_and_runs_once() {
     for host in cluster.lab.everyone() {
         cluster.lab.power_on(host);
     }
-    cluster.until_whole();
+    cluster.wait_healthy();
     println!("cluster healthy after {:?}", start.elapsed());
-    cluster.until_sleep("77021", 12);
+    cluster.wait_for_sleepers("77021", 12);
     println!("all tasks again after {:?}", start.elapsed());
     let since = clients.now();
     clients.until_writable(since);
-    judge(&cluster, clients);
-    throughout(WATCHED, "12 run", || {
+    assert_consistent(&cluster, clients);
+    throughout(OBSERVATION_PERIOD, "12 run", || {
         cluster.sleepers("77021").values().map(Vec::len).sum::<usize>() == 12
     });
 }
@@ -44,8 +44,8 @@ fn every_address_changes_at_once() {
     let hosts = hosts(3, 2).into_iter().map(|host| host.nat()).collect();
     let mut cluster = Cluster::form_of(hosts, 3);
     let clients = cluster.lab.clients(2);
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("still", "77022", 5));
-    let before = cluster.until_sleep("77022", 5);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("still", "77022", 5));
+    let before = cluster.wait_for_sleepers("77022", 5);
     // First move to another subnet, then rotate the addresses among the hosts.
     for round in 1..=2 {
         let since = clients.now();
@@ -55,9 +55,9 @@ fn every_address_changes_at_once() {
         }
         let wait = clients.until_writable(since);
         println!("round {round}: writable again after {wait:?}");
-        cluster.until_whole();
+        cluster.wait_healthy();
     }
-    judge(&cluster, clients);
+    assert_consistent(&cluster, clients);
     assert_eq!(cluster.sleepers("77022"), before, "the same processes");
 }
 
@@ -82,6 +82,6 @@ fn every_address_changes_while_a_master_is_dead() {
         println!("round {round}: writable again after {wait:?}");
     }
     cluster.lab.start([4]);
-    cluster.until_whole();
-    judge(&cluster, clients);
+    cluster.wait_healthy();
+    assert_consistent(&cluster, clients);
 }

@@ -1,7 +1,7 @@
 //! Wall clocks that are decades wrong, and that jump.
 
-use crate::cluster::{Cluster, hosts, sleeping};
-use crate::verdict::judge;
+use crate::cluster::{Cluster, hosts, sleep_app};
+use crate::verdict::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,8 +22,8 @@ fn clocks_decades_apart_form_elect_and_run() {
     }
     let mut cluster = Cluster::form_of(all, 3);
     let clients = cluster.lab.clients(2);
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("timeless", "77031", 4));
-    cluster.until_sleep("77031", 4);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("timeless", "77031", 4));
+    cluster.wait_for_sleepers("77031", 4);
     // Kill each leader in turn, whatever its clock shows, and restart it with a different time.
     for age in [30 * SEVENTY_YEARS_S, 0, 7] {
         let leader = cluster.leader();
@@ -32,17 +32,18 @@ fn clocks_decades_apart_form_elect_and_run() {
         clients.until_writable(since);
         cluster.lab.node_mut(leader).set_variable(OFFSET, &age.to_string());
         cluster.lab.start([leader]);
-        cluster.until_whole();
+        cluster.wait_healthy();
     }
-    cluster.until_sleep("77031", 4);
-    let version =
-        |host| cluster.see(host, "/v2/apps/timeless").expect("the app")["app"]["version"].clone();
+    cluster.wait_for_sleepers("77031", 4);
+    let version = |host| {
+        cluster.try_get(host, "/v2/apps/timeless").expect("the app")["app"]["version"].clone()
+    };
     let before = version(0);
     cluster.write(&[0], "PUT", "/v2/apps/timeless?force=true", r#"{"instances":5}"#);
-    cluster.until_sleep("77031", 5);
+    cluster.wait_for_sleepers("77031", 5);
     let after = version(0);
     assert!(before.as_str() < after.as_str(), "{before} {after}");
     // Cluster time still derives from the first node: no later leader used its own clock.
     assert!(after.as_str() < Some("1971"), "{after}");
-    judge(&cluster, clients);
+    assert_consistent(&cluster, clients);
 }

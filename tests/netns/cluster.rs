@@ -1,13 +1,13 @@
 //! A cluster in a lab, and helpers that observe it from the outside.
 
 use bramble_tests::lab::{Host, Lab};
-use bramble_tests::{PATIENCE, cgroup_processes, eventually, is_connected, within};
+use bramble_tests::{EVENTUALLY_TIMEOUT, cgroup_processes, eventually, is_connected, within};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Timeout for a single request.
-pub const ASK: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Masters (which also run tasks) and agents. The masters have the lowest host indexes.
 pub struct Cluster {
@@ -56,7 +56,7 @@ impl Cluster {
             // Only at the first start: later ones need no token.
             self.lab.node_mut(host).spawn_with(&["--token", &token]);
         }
-        self.until_joined(count);
+        self.wait_joined(count);
         println!("{count} hosts formed in {:?}", start.elapsed());
     }
 
@@ -70,14 +70,14 @@ impl Cluster {
     }
 
     /// Returns a host's response to a GET request, if its status is 200.
-    pub fn see(&self, host: usize, path: &str) -> Option<Value> {
-        let answer = self.lab.node(host).ask("GET", path, None, ASK).ok()?;
+    pub fn try_get(&self, host: usize, path: &str) -> Option<Value> {
+        let answer = self.lab.node(host).request("GET", path, None, REQUEST_TIMEOUT).ok()?;
         (answer.status == 200).then(|| answer.json())
     }
 
     /// Returns the leader according to this host.
-    pub fn leader_by(&self, host: usize) -> Option<usize> {
-        let leader = self.see(host, "/v2/leader")?["leader"].as_str()?.to_string();
+    pub fn leader_seen_by(&self, host: usize) -> Option<usize> {
+        let leader = self.try_get(host, "/v2/leader")?["leader"].as_str()?.to_string();
         let place = leader.rsplit_once(':').map_or(leader.as_str(), |(host, _)| host);
         self.lab
             .everyone()
@@ -86,9 +86,9 @@ impl Cluster {
 
     /// Waits until one of these hosts reports a leader among them, and that leader agrees.
     pub fn leader_among(&self, hosts: &[usize]) -> usize {
-        self.awaited(&format!("a leader among {hosts:?}"), || {
-            let said = hosts.iter().find_map(|host| self.leader_by(*host));
-            said.filter(|leader| hosts.contains(leader) && self.leader_by(*leader) == said)
+        self.wait_for(&format!("a leader among {hosts:?}"), || {
+            let said = hosts.iter().find_map(|host| self.leader_seen_by(*host));
+            said.filter(|leader| hosts.contains(leader) && self.leader_seen_by(*leader) == said)
         })
     }
 
@@ -124,36 +124,36 @@ impl Cluster {
 
     /// The number of connected agents, as a host shows it.
     pub fn connected(&self, host: usize) -> Option<usize> {
-        let agents = self.see(host, "/v1/bramble/agents")?;
+        let agents = self.try_get(host, "/v1/bramble/agents")?;
         Some(agents.as_array()?.iter().filter(|agent| is_connected(agent)).count())
     }
 
     /// Wait until there is one leader, every master votes and every host is connected.
-    pub fn until_whole(&self) {
-        self.until_joined(self.lab.everyone().len());
+    pub fn wait_healthy(&self) {
+        self.wait_joined(self.lab.everyone().len());
     }
 
-    fn until_joined(&self, all: usize) {
-        self.awaited("a healthy cluster", || {
-            let leader = self.leader_by(0)?;
+    fn wait_joined(&self, all: usize) {
+        self.wait_for("a healthy cluster", || {
+            let leader = self.leader_seen_by(0)?;
             let whole = self.voters() == self.masters && self.connected(leader)? == all;
-            (whole && (0..self.masters).all(|host| self.leader_by(host) == Some(leader)))
+            (whole && (0..self.masters).all(|host| self.leader_seen_by(host) == Some(leader)))
                 .then_some(())
         });
     }
 
     /// Waits for a condition. On timeout, every node prints its log when it is dropped.
-    pub fn awaited<T>(&self, what: &str, found: impl FnMut() -> Option<T>) -> T {
-        within(PATIENCE, what, found)
+    pub fn wait_for<T>(&self, what: &str, found: impl FnMut() -> Option<T>) -> T {
+        within(EVENTUALLY_TIMEOUT, what, found)
     }
 
     /// Sends a write to any of these hosts. Panics if none of them accepts it.
     pub fn write(&self, hosts: &[usize], method: &str, path: &str, body: &str) {
         let mut said = String::new();
-        self.awaited(&format!("{method} {path} accepted"), || {
-            let answers = hosts
-                .iter()
-                .map(|host| (host, self.lab.node(*host).ask(method, path, Some(body), ASK)));
+        self.wait_for(&format!("{method} {path} accepted"), || {
+            let answers = hosts.iter().map(|host| {
+                (host, self.lab.node(*host).request(method, path, Some(body), REQUEST_TIMEOUT))
+            });
             let accepted = answers.map(|(host, answer)| match answer {
                 Ok(answer) if answer.status < 300 => true,
                 other => {
@@ -184,8 +184,8 @@ impl Cluster {
     }
 
     /// Waits until exactly `count` `sleep MARK` processes run, and returns them by host.
-    pub fn until_sleep(&self, mark: &str, count: usize) -> BTreeMap<usize, Vec<i32>> {
-        self.awaited(&format!("{count} times sleep {mark}"), || {
+    pub fn wait_for_sleepers(&self, mark: &str, count: usize) -> BTreeMap<usize, Vec<i32>> {
+        self.wait_for(&format!("{count} times sleep {mark}"), || {
             let found = self.sleepers(mark);
             (found.values().map(Vec::len).sum::<usize>() == count).then_some(found)
         })
@@ -193,7 +193,7 @@ impl Cluster {
 }
 
 /// Returns the definition of an app whose instances run `sleep MARK`.
-pub fn sleeping(id: &str, mark: &str, instances: usize) -> String {
+pub fn sleep_app(id: &str, mark: &str, instances: usize) -> String {
     format!(
         r#"{{"id":"{id}","cmd":"exec sleep {mark}","cpus":0.05,"mem":16,"instances":{instances}}}"#
     )

@@ -3,7 +3,7 @@
 //! After a restart everything must be intact, or repaired from other masters, or reported and then
 //! restorable. `BRAMBLE_CORRUPTION_CASES` sets the number of cases of each sweep (`make soak`).
 
-use crate::cluster::{Cluster, hosts, sleeping};
+use crate::cluster::{Cluster, hosts, sleep_app};
 use crate::stateful::database;
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{BusyboxImage, Node, eventually};
@@ -83,7 +83,7 @@ fn populated(masters: usize, mark: &str) -> Cluster {
     cluster.write(&[0], "POST", "/v2/apps", &menu.to_string());
     cluster.write(&[0], "POST", "/v2/apps", &database("master1", mark));
     for number in 0..IDLE_APPS {
-        cluster.write(&[0], "POST", "/v2/apps", &sleeping(&format!("idle{number}"), mark, 0));
+        cluster.write(&[0], "POST", "/v2/apps", &sleep_app(&format!("idle{number}"), mark, 0));
     }
     node.deployed();
     cluster
@@ -98,8 +98,8 @@ fn has_replicated(node: &Node, text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
-fn is_whole(cluster: &Cluster, victim: usize) -> bool {
-    let masters = cluster.see(victim, "/v1/bramble/masters").unwrap_or_default();
+fn is_healthy(cluster: &Cluster, victim: usize) -> bool {
+    let masters = cluster.try_get(victim, "/v1/bramble/masters").unwrap_or_default();
     let mut masters = masters.as_array().into_iter().flatten();
     cluster.connected(victim) == Some(cluster.masters)
         && masters.all(|master| master["standing"] == "voter" && master["lag"] == 0)
@@ -123,7 +123,7 @@ fn restart_and_heal(cluster: &mut Cluster, victim: usize) -> Outcome {
             cluster.lab.start([0]);
             restored = true;
         }
-        is_whole(cluster, victim).then_some(())
+        is_healthy(cluster, victim).then_some(())
     });
     let log = cluster.lab.node(victim).log().split_off(seen);
     assert!(!log.contains("panicked"), "{log}");
@@ -139,7 +139,7 @@ fn sweep(masters: usize, mark: &str, default_cases: usize) -> BTreeMap<Outcome, 
     let cases = std::env::var("BRAMBLE_CORRUPTION_CASES")
         .map_or(default_cases, |n| n.parse().expect("a number"));
     let mut cluster = populated(masters, mark);
-    let tasks = cluster.until_sleep(mark, masters + 1);
+    let tasks = cluster.wait_for_sleepers(mark, masters + 1);
     let mut rng = StdRng::seed_from_u64(masters as u64);
     let (mut outcomes, mut pending) = (BTreeMap::new(), Vec::new());
     for case in 0..cases {
@@ -217,7 +217,7 @@ fn a_store_on_which_sled_panics_is_set_aside() {
         return;
     }
     let mut cluster = populated(1, MARK);
-    let tasks = cluster.until_sleep(MARK, 2);
+    let tasks = cluster.wait_for_sleepers(MARK, 2);
     for (file, outcome) in [(LOG, Outcome::ReportedAndRestored), (LEDGER, Outcome::RepairedLocally)]
     {
         cluster.lab.node_mut(0).stop(Signal::SIGTERM);
@@ -241,7 +241,7 @@ fn a_damaged_master_does_not_make_a_quorum() {
     let mut cluster = Cluster::form(3, 0);
     // Only masters 0 and 1 acknowledge the write. Then 0 is powered off and 1 loses its log.
     cluster.lab.power_off(2);
-    cluster.write(&[0, 1], "POST", "/v2/apps", &sleeping("acknowledged", "77113", 0));
+    cluster.write(&[0, 1], "POST", "/v2/apps", &sleep_app("acknowledged", "77113", 0));
     cluster.lab.power_off(0);
     cluster.lab.power_off(1);
     std::fs::remove_dir_all(cluster.lab.node(1).data_dir().join("master/raft")).unwrap();
@@ -251,7 +251,7 @@ fn a_damaged_master_does_not_make_a_quorum() {
     cluster.lab.node(2).doctor_reports("no quorum");
     assert_eq!(cluster.lab.node(2).api("DELETE", "/v2/apps/acknowledged", None).status, 503);
     cluster.lab.power_on(0);
-    cluster.awaited("three voters", || is_whole(&cluster, 1).then_some(()));
+    cluster.wait_for("three voters", || is_healthy(&cluster, 1).then_some(()));
     assert!(has_replicated(cluster.lab.node(1), "acknowledged"));
 }
 
@@ -264,14 +264,14 @@ fn after_a_power_cut_a_damaged_ledger_is_rebuilt_and_volumes_stay() {
     let mut cluster = Cluster::form_of(hosts(1, 1), 1);
     cluster.write(&[0], "POST", "/v2/apps", &database("agent1", MARK));
     cluster.lab.node(0).deployed();
-    cluster.until_sleep(MARK, 1);
+    cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_off(1);
     std::fs::write(cluster.lab.node(1).data_dir().join(LEDGER), b"").unwrap();
     cluster.lab.power_off(0);
     cluster.lab.power_on(1);
     cluster.lab.node(1).doctor_reports("ledger");
     cluster.lab.power_on(0);
-    cluster.until_sleep(MARK, 1);
+    cluster.wait_for_sleepers(MARK, 1);
     let node = cluster.lab.node(0);
     eventually("both starts are in the volume", || {
         let output = node.bramble(&["exec", "db", "--", "cat", "data/starts"]);

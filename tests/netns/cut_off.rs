@@ -5,7 +5,7 @@ use bramble_tests::lab::can_set_up;
 use serde_json::json;
 
 #[test]
-fn a_machine_cut_off_shows_its_tasks_as_they_are_and_gives_their_logs() {
+fn a_disconnected_node_serves_its_task_states_and_logs() {
     if !can_set_up("a disconnected node") {
         return;
     }
@@ -22,8 +22,9 @@ fn a_machine_cut_off_shows_its_tasks_as_they_are_and_gives_their_logs() {
         cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     }
     for id in ["stays", "stops"] {
-        cluster.awaited("all are healthy", || {
-            (cluster.see(0, &format!("/v2/apps/{id}"))?["app"]["tasksHealthy"] == 4).then_some(())
+        cluster.wait_for("all are healthy", || {
+            (cluster.try_get(0, &format!("/v2/apps/{id}"))?["app"]["tasksHealthy"] == 4)
+                .then_some(())
         });
     }
     // A master that knows the cluster's state, and an agent that knows only its own tasks.
@@ -34,12 +35,12 @@ fn a_machine_cut_off_shows_its_tasks_as_they_are_and_gives_their_logs() {
     for host in [follower, 3] {
         let address = cluster.lab.address(host);
         let own = |id: &str| {
-            let tasks = cluster.see(host, &format!("/v2/apps/{id}/tasks"))?;
+            let tasks = cluster.try_get(host, &format!("/v2/apps/{id}/tasks"))?;
             tasks["tasks"].as_array()?.iter().find(|task| task["host"] == address).cloned()
         };
-        let stays = cluster.awaited("the node reports its task", || own("stays"));
+        let stays = cluster.wait_for("the node reports its task", || own("stays"));
         assert_eq!(stays["state"], "TASK_RUNNING");
-        cluster.awaited("the other is stopped, and not healthy", || {
+        cluster.wait_for("the other is stopped, and not healthy", || {
             let alive = |task: &serde_json::Value| {
                 let results = task["healthCheckResults"].as_array().cloned().unwrap_or_default();
                 results.iter().any(|result| result["alive"] == true)

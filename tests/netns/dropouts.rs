@@ -15,15 +15,15 @@ fn spread(cluster: &Cluster, mark: &str) {
     let app = json!({"id": "web", "cmd": format!("exec sleep {mark}"), "cpus": 0.05, "mem": 16,
         "instances": 3, "constraints": [["hostname", "GROUP_BY"]]});
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
-    assert_eq!(cluster.until_sleep(mark, 3).len(), 3);
+    assert_eq!(cluster.wait_for_sleepers(mark, 3).len(), 3);
 }
 
 fn survives_a_dropout(cluster: &Cluster, host: usize, mark: &str) {
-    let before = cluster.until_sleep(mark, 3);
+    let before = cluster.wait_for_sleepers(mark, 3);
     cluster.lab.mute(host, true);
     throughout(DROPOUT, "no task is replaced", || cluster.sleepers(mark) == before);
     cluster.lab.mute(host, false);
-    cluster.until_whole();
+    cluster.wait_healthy();
     assert_eq!(cluster.sleepers(mark), before);
 }
 
@@ -42,7 +42,7 @@ fn the_cluster_setting_decides_how_long_a_node_may_be_silent() {
     survives_a_dropout(&cluster, 2, MARK);
     node.succeeds(&["settings", "dropout-tolerance=1s"]);
     cluster.lab.mute(2, true);
-    cluster.until_sleep(MARK, 4);
+    cluster.wait_for_sleepers(MARK, 4);
     node.doctor_reports("agent2");
 }
 
@@ -57,13 +57,13 @@ fn a_node_that_dropped_out_gets_more_time_but_not_one_that_rebooted() {
     cluster.lab.power_off(1);
     cluster.lab.node(0).doctor_reports("agent1");
     cluster.lab.power_on(1);
-    cluster.until_whole();
+    cluster.wait_healthy();
     cluster.lab.mute(2, true);
     cluster.lab.node(0).doctor_reports("agent2");
     cluster.lab.mute(2, false);
-    cluster.until_whole();
+    cluster.wait_healthy();
     let recorded = || cluster.lab.node(0).log().matches(RECORDED).count();
-    cluster.awaited("the dropout is recorded", || (recorded() > 0).then_some(()));
+    cluster.wait_for("the dropout is recorded", || (recorded() > 0).then_some(()));
     spread(&cluster, MARK);
     assert_eq!(recorded(), 1);
     survives_a_dropout(&cluster, 2, MARK);
@@ -80,13 +80,13 @@ fn a_run_without_a_master_ends_before_the_next_one_starts() {
         "mem": 16, "disk": 1, "retryDelaySeconds": 1, "maxDisconnectSeconds": 5,
         "constraints": [["hostname", "LIKE", "agent."]]});
     cluster.write(&[0], "PUT", "/v1/bramble/jobs/backup", &job.to_string());
-    let first = cluster.until_sleep(MARK, 1);
+    let first = cluster.wait_for_sleepers(MARK, 1);
     let host = *first.keys().next().expect("it runs");
     // Without its agent, only the executor can stop the run.
     cluster.lab.cut(host);
     cluster.lab.node_mut(host).stop(Signal::SIGKILL);
     throughout(Duration::from_secs(5), "the run continues", || cluster.sleepers(MARK) == first);
-    cluster.awaited("a run on the other node", || {
+    cluster.wait_for("a run on the other node", || {
         let running = cluster.sleepers(MARK);
         assert!(running.len() <= 1, "two runs at once: {running:?}");
         (running.len() == 1 && running != first).then_some(())

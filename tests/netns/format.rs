@@ -107,7 +107,7 @@ fn fill_users_and_jobs(cluster: &Cluster, files: &Path) {
         (node.get("/v1/bramble/jobs/report")["successes"] == 1).then_some(())
     });
     std::fs::write(files.join(PASSPHRASE_FILE), PASSWORD).expect("the passphrase can be written");
-    let mut backup = node.verb(&["backup"]);
+    let mut backup = node.command(&["backup"]);
     backup.arg(files.join(BACKUP_FILE)).arg("--passphrase-file").arg(files.join(PASSPHRASE_FILE));
     succeeded(backup.output().expect("bramble backup runs"));
 }
@@ -131,7 +131,7 @@ fn check_users_and_jobs(cluster: &Cluster, files: &Path) {
 }
 
 fn check_definitions(cluster: &Cluster) {
-    let see = |path: &str| eventually(path, || cluster.see(0, path));
+    let see = |path: &str| eventually(path, || cluster.try_get(0, path));
     let app = |id: &str| see(&format!("/v2/apps/{id}"))["app"].clone();
     let menu = app("shop/menu");
     assert_eq!(menu["instances"], 2);
@@ -165,7 +165,7 @@ fn check_tasks(cluster: &Cluster) {
     assert!(said.lines().all(|line| line == PASSWORD), "{said}");
 }
 
-fn write_fixture(to: &str) {
+fn write_release_fixture(to: &str) {
     let program = previous().expect("BRAMBLE_PREVIOUS names the version whose format it is");
     let mut cluster = Cluster::of(hosts(MASTERS, 0), VOTERS);
     for host in cluster.lab.everyone() {
@@ -197,7 +197,7 @@ fn start_on(files: &Path) -> Cluster {
         std::fs::rename(files.join(&node.name), node.data_dir()).expect("on one file system");
     }
     cluster.lab.start(cluster.lab.everyone());
-    cluster.until_whole();
+    cluster.wait_healthy();
     cluster
 }
 
@@ -217,7 +217,7 @@ fn data_directories_of_format_2_open() {
         return;
     }
     if let Ok(to) = std::env::var("BRAMBLE_FORMAT") {
-        return write_fixture(&to);
+        return write_release_fixture(&to);
     }
     let files = unpack(2);
     let cluster = start_on(files.path());
@@ -234,7 +234,7 @@ fn a_backup_of_format_2_is_restored() {
     let files = unpack(2);
     let mut cluster = Cluster::of(hosts(1, 0), VOTERS);
     let node = cluster.lab.node(0);
-    let mut restore = node.verb(&["restore", "--yes", "--name", &node.name]);
+    let mut restore = node.command(&["restore", "--yes", "--name", &node.name]);
     restore.arg(files.path().join(BACKUP_FILE)).arg("--data-dir").arg(node.data_dir());
     restore.arg("--passphrase-file").arg(files.path().join(PASSPHRASE_FILE));
     succeeded(restore.output().expect("bramble restore runs"));

@@ -1,10 +1,10 @@
 //! Nodes form a cluster without any configured address.
 
-use crate::cluster::{Cluster, hosts, sleeping};
+use crate::cluster::{Cluster, hosts, sleep_app};
 use bramble_tests::lab::can_set_up;
 
 #[test]
-fn three_machines_with_one_token_are_one_cluster_of_three_voters() {
+fn three_nodes_with_one_token_form_a_cluster_of_three_voters() {
     if !can_set_up("forming") {
         return;
     }
@@ -13,14 +13,16 @@ fn three_machines_with_one_token_are_one_cluster_of_three_voters() {
     let hosts = hosts(3, 0).into_iter().map(|host| host.nat()).collect();
     let cluster = Cluster::form_of(hosts, 3);
     let clusters: Vec<_> = (0..3)
-        .map(|host| cluster.see(host, "/v1/bramble/status").expect("a status")["cluster"].clone())
+        .map(|host| {
+            cluster.try_get(host, "/v1/bramble/status").expect("a status")["cluster"].clone()
+        })
         .collect();
     assert!(
         clusters[0].is_string() && clusters.iter().all(|id| *id == clusters[0]),
         "{clusters:?}"
     );
     // An app posted to one node runs on several.
-    cluster.write(&[2], "POST", "/v2/apps", &sleeping("spread", "77001", 6));
-    let found = cluster.until_sleep("77001", 6);
+    cluster.write(&[2], "POST", "/v2/apps", &sleep_app("spread", "77001", 6));
+    let found = cluster.wait_for_sleepers("77001", 6);
     assert!(found.len() > 1, "{found:?}");
 }

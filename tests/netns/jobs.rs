@@ -12,11 +12,11 @@ const HISTORY: usize = 50;
 
 /// The IDs of the observed runs, by due time.
 #[derive(Default)]
-struct Seen(BTreeMap<String, BTreeSet<String>>);
+struct ObservedRuns(BTreeMap<String, BTreeSet<String>>);
 
-impl Seen {
+impl ObservedRuns {
     /// Records the runs in the job's history, and returns the number of finished runs.
-    fn look(&mut self, job: &Value) -> Option<u64> {
+    fn record(&mut self, job: &Value) -> Option<u64> {
         let runs = job["runs"].as_array()?;
         assert!(runs.len() < HISTORY + 20, "{} runs", runs.len());
         for run in runs {
@@ -38,13 +38,13 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
     let job = json!({"schedule": "R60//PT1S", "missed": "all", "concurrent": true, "retries": 0,
         "command": "true", "cpus": 0.01, "mem": 8, "disk": 1});
     cluster.write(&all, "PUT", "/v1/bramble/jobs/tick", &job.to_string());
-    let mut seen = Seen::default();
+    let mut seen = ObservedRuns::default();
     let mut ended = |cluster: &Cluster| {
-        let job = all.iter().find_map(|host| cluster.see(*host, "/v1/bramble/jobs/tick"))?;
-        seen.look(&job)
+        let job = all.iter().find_map(|host| cluster.try_get(*host, "/v1/bramble/jobs/tick"))?;
+        seen.record(&job)
     };
     for round in 1..=3 {
-        cluster.awaited("more runs", || (ended(&cluster)? >= round * 5).then_some(()));
+        cluster.wait_for("more runs", || (ended(&cluster)? >= round * 5).then_some(()));
         let leader = cluster.leader();
         cluster.lab.kill(leader);
         let others = (0..cluster.masters).filter(|host| *host != leader).collect::<Vec<_>>();
@@ -53,19 +53,19 @@ fn each_due_time_starts_one_run_whatever_happens_to_leaders() {
         let offset = if round == 1 { "-10" } else { "3600" };
         cluster.lab.node_mut(leader).set_variable("BRAMBLE_TEST_CLOCK_OFFSET_S", offset);
         cluster.lab.start([leader]);
-        cluster.until_whole();
+        cluster.wait_healthy();
         ended(&cluster);
     }
     // Runs assigned to a node that was unreachable must finish too.
-    cluster.awaited("all runs", || (ended(&cluster)? >= 60).then_some(()));
-    let job = cluster.see(0, "/v1/bramble/jobs/tick").expect("the job");
+    cluster.wait_for("all runs", || (ended(&cluster)? >= 60).then_some(()));
+    let job = cluster.try_get(0, "/v1/bramble/jobs/tick").expect("the job");
     assert_eq!((&job["successes"], &job["skipped"]), (&json!(60), &json!(0)), "{job}");
     let twice: Vec<_> = seen.0.iter().filter(|(_, runs)| runs.len() != 1).collect();
     assert!(twice.is_empty(), "started more than once: {twice:?}");
 }
 
 #[test]
-fn who_waits_for_a_run_outlasts_the_master_and_learns_that_a_power_cut_left_no_outcome() {
+fn job_run_survives_a_master_restart_and_a_power_cut_leaves_an_unknown_outcome() {
     if !can_set_up("a run without power") {
         return;
     }
@@ -74,8 +74,8 @@ fn who_waits_for_a_run_outlasts_the_master_and_learns_that_a_power_cut_left_no_o
         "constraints": [["hostname", "EQUALS", cluster.lab.node(1).name]]});
     cluster.write(&[0], "PUT", "/v1/bramble/jobs/long", &job.to_string());
     let runs = |cluster: &Cluster, wanted: Value| {
-        cluster.awaited(&format!("the runs {wanted}"), || {
-            let job = cluster.see(0, "/v1/bramble/jobs/long")?;
+        cluster.wait_for(&format!("the runs {wanted}"), || {
+            let job = cluster.try_get(0, "/v1/bramble/jobs/long")?;
             let states: Value =
                 job["runs"].as_array()?.iter().map(|run| run["state"].clone()).collect();
             (states == wanted).then_some(())
@@ -83,7 +83,7 @@ fn who_waits_for_a_run_outlasts_the_master_and_learns_that_a_power_cut_left_no_o
     };
     cluster.write(&[0], "POST", "/v1/bramble/jobs/long/runs", "");
     runs(&cluster, json!(["running"]));
-    let mut second = cluster.lab.node(0).verb(&["job", "run", "long", "--", "--wrong"]);
+    let mut second = cluster.lab.node(0).command(&["job", "run", "long", "--", "--wrong"]);
     let mut second = second.stderr(Stdio::piped()).spawn().expect("it starts");
     let mut said =
         BufReader::new(second.stderr.take().expect("a pipe")).lines().map_while(Result::ok);

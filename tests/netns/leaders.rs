@@ -1,7 +1,7 @@
 //! Leaders that crash or are partitioned, in one or both directions, while clients write.
 
-use crate::cluster::{ASK, Cluster, sleeping};
-use crate::verdict::judge;
+use crate::cluster::{Cluster, REQUEST_TIMEOUT, sleep_app};
+use crate::verdict::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use bramble_tests::throughout;
 use std::time::Duration;
@@ -45,14 +45,14 @@ fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
             0 | 1 => cluster.lab.start([leader]),
             _ => cluster.lab.power_on(leader),
         }
-        cluster.until_whole();
+        cluster.wait_healthy();
     }
-    clients.go_on(MORE_REQUESTS);
-    judge(&cluster, clients);
+    clients.wait_for_requests(MORE_REQUESTS);
+    assert_consistent(&cluster, clients);
 }
 
 #[test]
-fn a_leader_whom_no_quorum_answers_says_that_there_is_none() {
+fn a_leader_without_a_quorum_reports_no_leader() {
     if !can_set_up("a leader deserted") {
         return;
     }
@@ -60,20 +60,23 @@ fn a_leader_whom_no_quorum_answers_says_that_there_is_none() {
     let leader = cluster.leader();
     let rest = others(&cluster, leader);
     rest.iter().for_each(|other| cluster.lab.kill(*other));
-    cluster.awaited("no leader", || {
-        let answer = cluster.lab.node(leader).ask("GET", "/v2/leader", None, ASK).ok()?;
+    cluster.wait_for("no leader", || {
+        let answer =
+            cluster.lab.node(leader).request("GET", "/v2/leader", None, REQUEST_TIMEOUT).ok()?;
         (answer.status == 404).then_some(())
     });
-    let masters = cluster.see(leader, "/v1/bramble/masters").expect("stale is better than none");
+    let masters =
+        cluster.try_get(leader, "/v1/bramble/masters").expect("stale is better than none");
     assert!(masters.as_array().expect("a list").iter().all(|m| m["leader"] == false), "{masters}");
     let body = r#"{"env":{"NEVER":"1"}}"#;
-    let refused = cluster.lab.node(leader).ask("PUT", "/v2/apps/nothing", Some(body), ASK);
+    let refused =
+        cluster.lab.node(leader).request("PUT", "/v2/apps/nothing", Some(body), REQUEST_TIMEOUT);
     let refused = refused.expect("an answer, and soon");
     assert!(refused.status == 503 && !refused.body.is_empty(), "{refused:?}");
     cluster.lab.start(rest);
-    cluster.until_whole();
-    cluster.write(&[leader], "POST", "/v2/apps", &sleeping("after", "77061", 1));
-    cluster.until_sleep("77061", 1);
+    cluster.wait_healthy();
+    cluster.write(&[leader], "POST", "/v2/apps", &sleep_app("after", "77061", 1));
+    cluster.wait_for_sleepers("77061", 1);
 }
 
 #[test]
@@ -90,20 +93,25 @@ fn a_leader_that_is_cut_off_steps_down() {
     cluster.leader_among(&rest);
     println!("leader cut off: writable after {:?}", clients.until_writable(cut));
     // The old leader must refuse writes, because they would be lost.
-    cluster.awaited("a refusal of the old leader", || {
+    cluster.wait_for("a refusal of the old leader", || {
         let body = r#"{"env":{"NEVER":"1"}}"#;
-        let answer = cluster.lab.node(leader).ask("PUT", "/v2/apps/nothing", Some(body), ASK);
+        let answer = cluster.lab.node(leader).request(
+            "PUT",
+            "/v2/apps/nothing",
+            Some(body),
+            REQUEST_TIMEOUT,
+        );
         answer.ok().filter(|answer| answer.status == 503 && !answer.body.is_empty())
     });
-    assert_ne!(cluster.leader_by(leader), Some(leader));
-    cluster.lab.mend(leader);
-    cluster.until_whole();
-    clients.go_on(MORE_REQUESTS);
-    judge(&cluster, clients);
+    assert_ne!(cluster.leader_seen_by(leader), Some(leader));
+    cluster.lab.reconnect(leader);
+    cluster.wait_healthy();
+    clients.wait_for_requests(MORE_REQUESTS);
+    assert_consistent(&cluster, clients);
 }
 
 #[test]
-fn a_leader_that_only_hears_or_only_speaks_is_replaced() {
+fn a_leader_behind_a_one_way_partition_is_replaced() {
     if !can_set_up("one-way cuts") {
         return;
     }
@@ -122,14 +130,14 @@ fn a_leader_that_only_hears_or_only_speaks_is_replaced() {
         cluster.leader_among(&rest);
         println!("{name} leader: writable after {:?}", clients.until_writable(since));
         fault(&cluster, leader, false);
-        cluster.until_whole();
+        cluster.wait_healthy();
     }
-    clients.go_on(MORE_REQUESTS);
-    judge(&cluster, clients);
+    clients.wait_for_requests(MORE_REQUESTS);
+    assert_consistent(&cluster, clients);
 }
 
 #[test]
-fn slow_links_are_no_reason_to_elect_again_and_again() {
+fn slow_links_do_not_cause_repeated_elections() {
     if !can_set_up("slow links") {
         return;
     }
@@ -150,5 +158,5 @@ fn slow_links_are_no_reason_to_elect_again_and_again() {
     println!("slow links: {elections} elections, {written} requests");
     assert!(elections <= ELECTIONS_MAX, "{elections} elections");
     clients.until_writable(clients.now());
-    judge(&cluster, clients);
+    assert_consistent(&cluster, clients);
 }

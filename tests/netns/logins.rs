@@ -1,6 +1,6 @@
 //! Credentials work, and stop working, on every kind of node.
 
-use crate::cluster::{Cluster, sleeping};
+use crate::cluster::{Cluster, sleep_app};
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{has_tools, succeed};
 use std::process::Stdio;
@@ -15,7 +15,7 @@ fn a_new_token_works_at_once_and_its_streams_end_with_it() {
     let leader = cluster.leader();
     let (root, follower) = (cluster.lab.node(leader), (leader + 1) % 3);
     root.succeeds(&["user", "add", "joe", "operate", "--no-password"]);
-    cluster.write(&[leader], "POST", "/v2/apps", &sleeping("web", MARK, 1));
+    cluster.write(&[leader], "POST", "/v2/apps", &sleep_app("web", MARK, 1));
     root.running("web", 1);
     let curl = |host: usize, token: &str, path: &str| {
         let mut curl = cluster.lab.node((host + 1) % 4).inside("curl");
@@ -36,10 +36,10 @@ fn a_new_token_works_at_once_and_its_streams_end_with_it() {
         exec.stdout(Stdio::null()).spawn().expect("curl starts")
     };
     let mut shells = [leader, follower, 3].map(open);
-    cluster.until_sleep(&format!("{MARK}9"), 3);
+    cluster.wait_for_sleepers(&format!("{MARK}9"), 3);
     root.succeeds(&["user", "rm", "joe"]);
-    cluster.until_sleep(&format!("{MARK}9"), 0);
+    cluster.wait_for_sleepers(&format!("{MARK}9"), 0);
     for shell in &mut shells {
-        cluster.awaited("the connection ends", || shell.try_wait().expect("a child"));
+        cluster.wait_for("the connection ends", || shell.try_wait().expect("a child"));
     }
 }

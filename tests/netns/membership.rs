@@ -1,8 +1,8 @@
 //! Nodes that are removed, cloned, or have a duplicate name.
 
-use crate::cluster::{ASK, Cluster, hosts, sleeping};
+use crate::cluster::{Cluster, REQUEST_TIMEOUT, hosts, sleep_app};
 use bramble_tests::lab::{Host, Lab, can_set_up};
-use bramble_tests::{PATIENCE, WATCHED, throughout, within};
+use bramble_tests::{EVENTUALLY_TIMEOUT, OBSERVATION_PERIOD, throughout, within};
 use std::path::Path;
 use std::process::Command;
 
@@ -14,7 +14,7 @@ const COPIES_MAX: usize = 2;
 
 impl Cluster {
     /// Runs a command that must succeed, and returns its output.
-    fn told(&self, host: usize, arguments: &[&str]) -> String {
+    fn run_ok(&self, host: usize, arguments: &[&str]) -> String {
         let output = self.lab.node(host).bramble(arguments);
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -29,15 +29,15 @@ impl Cluster {
     }
 
     /// Wait until a node's log contains this text.
-    fn until_logged(&self, host: usize, text: &str) {
-        self.awaited(&format!("{text:?} in the log"), || {
+    fn wait_for_log(&self, host: usize, text: &str) {
+        self.wait_for(&format!("{text:?} in the log"), || {
             self.lab.node(host).log().contains(text).then_some(())
         });
     }
 
     /// The id of the agent with this name, as a host shows it.
     fn agent_id(&self, host: usize, name: &str) -> String {
-        let agents = self.see(host, "/v1/bramble/agents").expect("agents");
+        let agents = self.try_get(host, "/v1/bramble/agents").expect("agents");
         let mut agents = agents.as_array().expect("a list").iter();
         let agent = agents.find(|agent| agent["name"] == name);
         agent.expect("listed")["id"].as_str().expect("text").to_string()
@@ -52,31 +52,31 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     let mut cluster = Cluster::form(1, 2);
     let removed = cluster.lab.named("agent1");
     // At most two per host, so that all three hosts are needed.
-    let app = sleeping("moved", "77101", 5);
+    let app = sleep_app("moved", "77101", 5);
     let spread = app.replacen('{', r#"{"constraints":[["hostname","MAX_PER","2"]],"#, 1);
     cluster.write(&[0], "POST", "/v2/apps", &spread);
-    let found = cluster.until_sleep("77101", 5);
+    let found = cluster.wait_for_sleepers("77101", 5);
     assert!(found.contains_key(&removed), "{found:?}");
     let before = cluster.token();
 
     // Any node accepts the command, another agent as well.
-    let said = cluster.told(2, &["rm-node", "agent1", "--yes"]);
+    let said = cluster.run_ok(2, &["rm-node", "agent1", "--yes"]);
     assert!(said.contains("agent1") && said.contains("token"), "{said}");
-    cluster.awaited("four tasks, none on the removed node", || {
+    cluster.wait_for("four tasks, none on the removed node", || {
         let found = cluster.sleepers("77101");
         let elsewhere: usize = found.values().map(Vec::len).sum();
         (elsewhere == 4 && !found.contains_key(&removed)).then_some(())
     });
-    cluster.awaited("status reports the removal", || {
+    cluster.wait_for("status reports the removal", || {
         cluster.status(removed).contains("removed from the cluster").then_some(())
     });
-    let agents = cluster.see(0, "/v1/bramble/agents").expect("agents");
+    let agents = cluster.try_get(0, "/v1/bramble/agents").expect("agents");
     assert_eq!(agents.as_array().expect("a list").len(), 2, "{agents}");
 
     // The node stays removed, and the token that it knew is no longer valid.
     cluster.lab.kill(removed);
     cluster.lab.start([removed]);
-    cluster.awaited("status still reports the removal", || {
+    cluster.wait_for("status still reports the removal", || {
         cluster.status(removed).contains("removed from the cluster").then_some(())
     });
     let token = cluster.token();
@@ -86,17 +86,17 @@ fn a_removed_agent_stops_and_its_tasks_go_elsewhere() {
     cluster.lab.node_mut(removed).down();
     let data = cluster.lab.node(removed).data_dir();
     let reset = ["reset-identity", "--yes", "--data-dir", data.to_str().expect("text")];
-    cluster.told(removed, &reset);
+    cluster.run_ok(removed, &reset);
     cluster.lab.node_mut(removed).spawn_with(&["--token", &before]);
-    cluster.until_logged(removed, "token");
+    cluster.wait_for_log(removed, "token");
     assert_eq!(cluster.connected(0), Some(2));
     cluster.lab.kill(removed);
     cluster.lab.node_mut(removed).spawn_with(&["--token", &token]);
-    cluster.awaited("it is back", || (cluster.connected(0)? == 3).then_some(()));
+    cluster.wait_for("it is back", || (cluster.connected(0)? == 3).then_some(()));
 }
 
 #[test]
-fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
+fn removing_a_master_rotates_the_keys() {
     if !can_set_up("a removed master") {
         return;
     }
@@ -111,20 +111,20 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
     let leader = cluster.leader();
     let rest: Vec<usize> = (0..3).filter(|host| *host != leader).collect();
     let name = cluster.lab.node(leader).name.clone();
-    let said = cluster.told(awake, &["rm-node", &name, "--yes"]);
+    let said = cluster.run_ok(awake, &["rm-node", &name, "--yes"]);
     assert!(said.contains("CA"), "{said}");
     cluster.leader_among(&rest);
     // The token contains a hash of the CA.
-    let token = cluster.awaited("another CA", || {
+    let token = cluster.wait_for("another CA", || {
         let output = cluster.lab.node(rest[0]).bramble(&["token"]);
         let token = String::from_utf8_lossy(&output.stdout).trim().to_string();
         let ca = |token: &str| token.split('-').nth(2).map(str::to_string);
         (output.status.success() && ca(&token) != ca(&before)).then_some(token)
     });
-    cluster.awaited("status reports the removal on the master", || {
+    cluster.wait_for("status reports the removal on the master", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
-    let masters = cluster.told(awake, &["masters"]);
+    let masters = cluster.run_ok(awake, &["masters"]);
     assert!(!masters.contains(&name) && masters.contains(" yes "), "{masters}");
 
     // Apps still get secrets; the removed master can neither lead nor change anything.
@@ -132,8 +132,13 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
         "cpus":0.05,"mem":16,"env":{"DOOR":{"secret":"door"}},
         "secrets":{"door":{"source":"door"}}}"#;
     cluster.write(&rest, "POST", "/v2/apps", app);
-    cluster.until_sleep("77102", 1);
-    let refused = cluster.lab.node(leader).ask("PUT", "/v2/apps/opens", Some(r#"{"mem":20}"#), ASK);
+    cluster.wait_for_sleepers("77102", 1);
+    let refused = cluster.lab.node(leader).request(
+        "PUT",
+        "/v2/apps/opens",
+        Some(r#"{"mem":20}"#),
+        REQUEST_TIMEOUT,
+    );
     let refused = refused.expect("an answer");
     let told =
         refused.status == 503 && refused.body.contains("no changes were made: this node was");
@@ -142,15 +147,15 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
     // After a restart, every master rejects the node again, and it logs that once.
     cluster.lab.kill(leader);
     cluster.lab.start([leader]);
-    cluster.awaited("status still reports the removal", || {
+    cluster.wait_for("status still reports the removal", || {
         cluster.status(leader).contains("removed from the cluster").then_some(())
     });
     let words = "the cluster rejected this node, stopping its tasks";
-    cluster.awaited("a second rejection in the log", || {
+    cluster.wait_for("a second rejection in the log", || {
         (cluster.lab.node(leader).log().matches(words).count() == 2).then_some(())
     });
     throughout(
-        WATCHED,
+        OBSERVATION_PERIOD,
         "the rejection is logged once per start, and rarely by other masters",
         || {
             let log = cluster.lab.node(leader).log();
@@ -171,7 +176,7 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
     // An agent that was off all the time comes back with its old key; then all nodes restart from
     // their disks.
     cluster.lab.power_on(asleep);
-    cluster.awaited("the powered-off agent is back", || {
+    cluster.wait_for("the powered-off agent is back", || {
         (cluster.connected(rest[0])? == 4).then_some(())
     });
     for host in [rest[0], rest[1], asleep, awake] {
@@ -179,28 +184,28 @@ fn a_removed_master_makes_the_keys_worthless_that_it_knew() {
         cluster.lab.start([host]);
     }
     cluster.leader_among(&rest);
-    cluster.awaited("all are back", || (cluster.connected(rest[0])? == 4).then_some(()));
-    assert_eq!(cluster.told(rest[0], &["token"]).trim(), token);
+    cluster.wait_for("all are back", || (cluster.connected(rest[0])? == 4).then_some(()));
+    assert_eq!(cluster.run_ok(rest[0], &["token"]).trim(), token);
 }
 
 #[test]
-fn of_two_masters_the_one_that_alone_votes_hands_over_and_goes() {
+fn removing_the_only_voter_hands_over_to_the_learner() {
     if !can_set_up("one of two masters removed") {
         return;
     }
     // One voter of two masters: with an even number, the other one is a learner.
     let cluster = Cluster::form_of(hosts(2, 0), 1);
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("stays", "77103", 1));
-    cluster.until_sleep("77103", 1);
-    cluster.awaited("a master that could lead", || {
-        let masters = cluster.see(0, "/v1/bramble/masters")?;
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", "77103", 1));
+    cluster.wait_for_sleepers("77103", 1);
+    cluster.wait_for("a master that could lead", || {
+        let masters = cluster.try_get(0, "/v1/bramble/masters")?;
         let learner = |m: &serde_json::Value| m["standing"] == "learner" && m["lag"] == 0;
         masters.as_array()?.iter().any(learner).then_some(())
     });
-    cluster.told(0, &["rm-node", "master1", "--yes"]);
+    cluster.run_ok(0, &["rm-node", "master1", "--yes"]);
     assert_eq!(cluster.leader_among(&[1]), 1);
-    cluster.write(&[1], "POST", "/v2/apps", &sleeping("after", "77104", 1));
-    let running = cluster.until_sleep("77104", 1);
+    cluster.write(&[1], "POST", "/v2/apps", &sleep_app("after", "77104", 1));
+    let running = cluster.wait_for_sleepers("77104", 1);
     assert!(running.contains_key(&1), "{running:?}");
     // The last master cannot be removed.
     let refused = cluster.lab.node(1).bramble(&["rm-node", "master2", "--yes"]);
@@ -209,7 +214,7 @@ fn of_two_masters_the_one_that_alone_votes_hands_over_and_goes() {
 }
 
 #[test]
-fn a_new_master_soon_knows_a_long_history() {
+fn a_new_master_catches_up_on_a_long_log() {
     if !can_set_up("a long history") {
         return;
     }
@@ -225,11 +230,11 @@ fn a_new_master_soon_knows_a_long_history() {
         cluster.lab.node_mut(host).spawn_with(&["--token", &token]);
     }
     cluster.masters = 3;
-    cluster.until_whole();
+    cluster.wait_healthy();
     println!("voting after {:?}", start.elapsed());
     for host in 1..3 {
-        cluster.awaited("all apps", || {
-            let apps = cluster.see(host, "/v2/apps")?;
+        cluster.wait_for("all apps", || {
+            let apps = cluster.try_get(host, "/v2/apps")?;
             (apps["apps"].as_array()?.len() == HISTORY).then_some(())
         });
         // A master requests its copy of the data key once, instead of repeatedly until it arrives.
@@ -250,7 +255,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_copied_disk_and_a_name_taken_twice_are_told_apart() {
+fn cloned_disks_and_duplicate_names_are_detected() {
     if !can_set_up("a copied disk") {
         return;
     }
@@ -262,32 +267,34 @@ fn a_copied_disk_and_a_name_taken_twice_are_told_apart() {
     cluster.lab.start([0]);
     let token = cluster.token();
     cluster.lab.node_mut(first).spawn_with(&["--token", &token]);
-    cluster.awaited("both are there", || (cluster.connected(0)? == 2).then_some(()));
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("kept", "77103", 4));
-    cluster.until_sleep("77103", 4);
+    cluster.wait_for("both are there", || (cluster.connected(0)? == 2).then_some(()));
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("kept", "77103", 4));
+    cluster.wait_for_sleepers("77103", 4);
     let id = cluster.agent_id(0, "agent1");
 
     copy(&cluster.lab.node(first).data_dir(), &cluster.lab.node(second).data_dir());
     cluster.lab.start([second]);
-    cluster.until_logged(second, "reset-identity");
+    cluster.wait_for_log(second, "reset-identity");
     let status = cluster.status(0);
     assert!(status.contains("another host is using the key of agent1"), "{status}");
     // The original agent is unaffected, and the clone ran nothing.
     assert_eq!(cluster.agent_id(0, "agent1"), id);
-    let found = cluster.until_sleep("77103", 4);
+    let found = cluster.wait_for_sleepers("77103", 4);
     assert!(!found.contains_key(&second), "{found:?}");
 
     let data = cluster.lab.node(second).data_dir();
     let reset = ["reset-identity", "--yes", "--data-dir", data.to_str().expect("text")];
-    within(PATIENCE, "the clone exits", || (!cluster.lab.node_mut(second).is_up()).then_some(()));
-    cluster.told(second, &reset);
+    within(EVENTUALLY_TIMEOUT, "the clone exits", || {
+        (!cluster.lab.node_mut(second).is_up()).then_some(())
+    });
+    cluster.run_ok(second, &reset);
     cluster.lab.node_mut(second).spawn_with(&["--token", &token]);
-    cluster.awaited("three are there", || (cluster.connected(0)? == 3).then_some(()));
+    cluster.wait_for("three are there", || (cluster.connected(0)? == 3).then_some(()));
 
     // Another node is configured with a name that is already taken.
     cluster.lab.node_mut(namesake).spawn_with(&["--token", &token]);
-    cluster.until_logged(namesake, "agent1");
-    cluster.awaited("a refusal that says what to do", || {
+    cluster.wait_for_log(namesake, "agent1");
+    cluster.wait_for("a refusal that says what to do", || {
         let log = cluster.lab.node(namesake).log();
         log.contains("--name").then_some(())
     });

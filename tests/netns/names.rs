@@ -6,7 +6,7 @@ use serde_json::json;
 use std::time::Instant;
 
 /// Resolves a name with a host's DNS server.
-fn found(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<String> {
+fn resolve(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<String> {
     let server = cluster.lab.address(server);
     let mut client = cluster.lab.node(asker).inside("busybox");
     let output = client.args(["nslookup", "-type=a", name, server]).output().expect("busybox runs");
@@ -19,7 +19,7 @@ fn found(cluster: &Cluster, asker: usize, server: usize, name: &str) -> Vec<Stri
 }
 
 #[test]
-fn every_machine_knows_where_an_app_runs() {
+fn every_node_resolves_app_names() {
     if !can_set_up("names") {
         return;
     }
@@ -33,8 +33,8 @@ fn every_machine_knows_where_an_app_runs() {
     let known = |cluster: &Cluster, at: usize, hosts: &[usize]| {
         let want = vec![cluster.lab.address(at).to_string()];
         for server in hosts {
-            cluster.awaited(&format!("the name at host {server}"), || {
-                (found(cluster, 1, *server, "db-prod.marathon.mesos") == want).then_some(())
+            cluster.wait_for(&format!("the name at host {server}"), || {
+                (resolve(cluster, 1, *server, "db-prod.marathon.mesos") == want).then_some(())
             });
         }
     };
@@ -47,7 +47,7 @@ fn every_machine_knows_where_an_app_runs() {
         "all nodes resolved the new address {:.1} s after the change",
         since.elapsed().as_secs_f64()
     );
-    assert_eq!(found(&cluster, 2, 1, "leader.mesos"), [cluster.lab.address(0)]);
+    assert_eq!(resolve(&cluster, 2, 1, "leader.mesos"), [cluster.lab.address(0)]);
 
     // Nodes keep resolving names without a master, even after a restart.
     cluster.lab.power_off(0);

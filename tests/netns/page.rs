@@ -7,12 +7,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 #[test]
-fn the_page_goes_on_while_masters_go() {
+fn the_web_ui_survives_master_failures() {
     let test = "the web UI of a cluster";
     if !can_set_up(test) || !has_tools(test, &["chromium"]) {
         return;
     }
-    let Some(client) = Client::page(test) else { return };
+    let Some(client) = Client::browser(test) else { return };
     let mut hosts = hosts(3, 0);
     hosts.push(Host::new("laptop", "agent"));
     let mut cluster = Cluster::of(hosts, 3);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Fetches a page from within a host's network namespace.
-fn fetched(cluster: &Cluster, from: usize, address: &str) -> Result<String, String> {
+fn fetch(cluster: &Cluster, from: usize, address: &str) -> Result<String, String> {
     let mut client = cluster.lab.node(from).inside("curl");
     let output = client.args(["-sSf", "-m", "3", &format!("http://{address}/")]);
     let output = output.output().expect("wget runs");
@@ -16,15 +16,16 @@ fn fetched(cluster: &Cluster, from: usize, address: &str) -> Result<String, Stri
 }
 
 fn running(cluster: &Cluster, app: &str, count: usize) -> Vec<Value> {
-    cluster.awaited(&format!("{count} running tasks of {app}"), || {
-        let tasks = cluster.see(0, &format!("/v2/apps/{app}/tasks"))?["tasks"].as_array()?.clone();
+    cluster.wait_for(&format!("{count} running tasks of {app}"), || {
+        let tasks =
+            cluster.try_get(0, &format!("/v2/apps/{app}/tasks"))?["tasks"].as_array()?.clone();
         let running = tasks.iter().filter(|task| task["state"] == "TASK_RUNNING").count();
         (running == count && tasks.len() == count).then_some(tasks)
     })
 }
 
 #[test]
-fn tasks_are_reached_at_their_host_from_a_machine_that_knows_no_names() {
+fn tasks_are_reachable_at_their_host_address_without_dns() {
     if !can_set_up("reaching tasks") {
         return;
     }
@@ -43,14 +44,14 @@ fn tasks_are_reached_at_their_host_from_a_machine_that_knows_no_names() {
         assert_eq!(task["ipAddresses"][0]["ipAddress"], host);
         for from in cluster.lab.everyone() {
             let address = format!("{host}:{}", task["ports"][0]);
-            let got = cluster.awaited(&format!("an answer of {address}"), || {
-                fetched(&cluster, from, &address).ok()
+            let got = cluster.wait_for(&format!("an answer of {address}"), || {
+                fetch(&cluster, from, &address).ok()
             });
             assert_eq!(got, host, "the task's $HOST");
         }
     }
     // `status` describes the queried node, not the leader.
-    let status = bramble_tests::succeed(cluster.lab.node(1).verb(&["status"]));
+    let status = bramble_tests::succeed(cluster.lab.node(1).command(&["status"]));
     assert!(status.contains("\nnode     agent1 ("), "{status}");
     // A constraint can use a node's name or its address.
     for name in ["agent1", cluster.lab.address(1)] {
@@ -65,11 +66,11 @@ fn tasks_are_reached_at_their_host_from_a_machine_that_knows_no_names() {
         let tasks = running(&cluster, "there", 1);
         assert_eq!(tasks[0]["host"], cluster.lab.address(1), "{name}");
         cluster.write(&[0], "DELETE", "/v2/apps/there", "");
-        cluster.awaited("its end", || {
+        cluster.wait_for("its end", || {
             cluster
                 .lab
                 .node(0)
-                .ask("GET", "/v2/apps/there", None, crate::cluster::ASK)
+                .request("GET", "/v2/apps/there", None, crate::cluster::REQUEST_TIMEOUT)
                 .ok()
                 .filter(|answer| answer.status == 404)
         });
@@ -89,12 +90,12 @@ fn the_first_node_advertises_the_shared_network_once_another_has_joined() {
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     let shared = cluster.lab.address(0);
     assert_eq!(running(&cluster, "first", 1)[0]["host"], shared);
-    let leader = cluster.see(0, "/v2/leader").expect("a leader")["leader"].to_string();
+    let leader = cluster.try_get(0, "/v2/leader").expect("a leader")["leader"].to_string();
     assert!(leader.starts_with(&format!("\"{shared}:")), "{leader}");
 }
 
 #[test]
-fn no_container_answers_for_one_of_another_machine() {
+fn container_addresses_do_not_collide_across_nodes() {
     if !can_set_up("containers of two machines") {
         return;
     }
@@ -116,15 +117,15 @@ fn no_container_answers_for_one_of_another_machine() {
     };
     let (one, two) = (inside("one"), inside("two"));
     assert_ne!(one, two);
-    assert_eq!(cluster.awaited("its own", || fetched(&cluster, 0, &one).ok()), "one");
-    assert_eq!(cluster.awaited("its own", || fetched(&cluster, 1, &two).ok()), "two");
-    let refused = fetched(&cluster, 0, &two);
+    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 0, &one).ok()), "one");
+    assert_eq!(cluster.wait_for("its own", || fetch(&cluster, 1, &two).ok()), "two");
+    let refused = fetch(&cluster, 0, &two);
     assert!(refused.is_err(), "{refused:?}");
 }
 
 /// A node that was off while an image tag was reloaded runs the new image.
 #[test]
-fn a_name_means_what_was_loaded_last_on_every_machine() {
+fn a_tag_resolves_to_the_latest_load_on_every_node() {
     if !can_set_up("images of one name") {
         return;
     }
@@ -141,13 +142,13 @@ fn a_name_means_what_was_loaded_last_on_every_machine() {
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     running(&cluster, "says", 3);
     cluster.lab.power_off(2);
-    cluster.awaited("it is missed", || (cluster.connected(0)? == 2).then_some(()));
+    cluster.wait_for("it is missed", || (cluster.connected(0)? == 2).then_some(()));
     load(&cluster, "second");
     cluster.lab.power_on(2);
-    cluster.awaited("it is back", || (cluster.connected(0)? == 3).then_some(()));
+    cluster.wait_for("it is back", || (cluster.connected(0)? == 3).then_some(()));
     cluster.write(&[0], "POST", "/v2/apps/says/restart?force=true", "");
-    cluster.awaited("every node runs the second image", || {
-        let tasks = cluster.see(0, "/v2/apps/says/tasks")?["tasks"].as_array()?.clone();
+    cluster.wait_for("every node runs the second image", || {
+        let tasks = cluster.try_get(0, "/v2/apps/says/tasks")?["tasks"].as_array()?.clone();
         let said = |task: &Value| {
             let id = task["id"].as_str().unwrap_or_default();
             let output = cluster.lab.node(0).bramble(&["logs", "--stdout", id]);
@@ -159,7 +160,7 @@ fn a_name_means_what_was_loaded_last_on_every_machine() {
 
 /// Raft restarts when the second master joins, which clients of the first master must not notice.
 #[test]
-fn streams_and_loads_live_through_a_master_that_joins() {
+fn streams_and_image_loads_survive_a_joining_master() {
     if !can_set_up("streams through a join") {
         return;
     }
@@ -171,14 +172,14 @@ fn streams_and_loads_live_through_a_master_that_joins() {
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     running(&cluster, "ticks", 1);
     let said = tempfile::tempfile().expect("a file");
-    let mut follow = cluster.lab.node(0).verb(&["logs", "--stdout", "-f", "ticks"]);
+    let mut follow = cluster.lab.node(0).command(&["logs", "--stdout", "-f", "ticks"]);
     let mut follow = follow.stdout(said.try_clone().expect("the same")).spawn().expect("starts");
     for host in [1, 2] {
         cluster.lab.node_mut(host).spawn_with(&["--token", &token]);
     }
     let image = BusyboxImage::new("bramble-test/late:1", &["sleep", "1"]);
     cluster.lab.node(0).load(&image);
-    cluster.until_whole();
+    cluster.wait_healthy();
     let lines = || {
         use std::os::unix::fs::FileExt;
         let length = said.metadata().expect("is there").len();
@@ -187,7 +188,8 @@ fn streams_and_loads_live_through_a_master_that_joins() {
         String::from_utf8(text).expect("text").lines().map(str::to_string).collect::<Vec<_>>()
     };
     let before = lines().len();
-    cluster.awaited("more ticks on the same stream", || (lines().len() > before + 5).then_some(()));
+    cluster
+        .wait_for("more ticks on the same stream", || (lines().len() > before + 5).then_some(()));
     assert!(follow.try_wait().expect("is a child").is_none(), "it goes on");
     follow.kill().expect("ends");
     follow.wait().expect("ended");

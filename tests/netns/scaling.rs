@@ -20,8 +20,8 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     app["labels"]["BRAMBLE_AUTOSCALE_RPS"] = "10".into();
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     let healthy = |instances: u32| {
-        cluster.awaited(&format!("{instances} healthy tasks"), || {
-            let app = cluster.see(0, "/v2/apps/web")?;
+        cluster.wait_for(&format!("{instances} healthy tasks"), || {
+            let app = cluster.try_get(0, "/v2/apps/web")?;
             let app = &app["app"];
             let settled = app["instances"] == instances && app["tasksHealthy"] == instances;
             settled.then_some(())
@@ -31,7 +31,7 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     // About 40 requests per second: the gateway on each node gets two kinds of routed request.
     let clients = Clients::start(&cluster, 3);
     healthy(4);
-    let why = cluster.see(0, "/v1/bramble/why/web").expect("an answer");
+    let why = cluster.try_get(0, "/v1/bramble/why/web").expect("an answer");
     let reason = why["scaled"].as_str().expect("a reason");
     assert!(reason.contains("requests/s (target 10 per instance)"), "{reason}");
     assert_eq!(clients.stop("grown"), 0);
@@ -39,11 +39,11 @@ fn an_app_grows_with_its_traffic_and_shrinks_after_it() {
     let one = cluster.lab.address(0).to_string();
     let clients = Clients::of(&cluster, 3, "10", std::slice::from_ref(&one));
     within(Duration::from_secs(120), "fewer instances", || {
-        let app = cluster.see(0, "/v2/apps/web")?;
+        let app = cluster.try_get(0, "/v2/apps/web")?;
         (app["app"]["instances"].as_u64()? < 4).then_some(())
     });
     assert_eq!(clients.stop("shrunk"), 0);
-    let history = cluster.see(0, "/v1/bramble/history/web").expect("an answer");
+    let history = cluster.try_get(0, "/v1/bramble/history/web").expect("an answer");
     assert!(history.to_string().contains("scaled itself: "), "{history}");
 }
 
@@ -104,24 +104,24 @@ fn an_app_goes_from_zero_to_its_load_and_back_without_a_lost_request() {
     // Without health checks, the gateway retries the first request until the task listens.
     app.as_object_mut().expect("an app").remove("healthChecks");
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
-    let instances = || cluster.see(0, "/v2/apps/web")?["app"]["instances"].as_u64();
-    let sleeps = || cluster.awaited("no instance", || (instances()? == 0).then_some(()));
+    let instances = || cluster.try_get(0, "/v2/apps/web")?["app"]["instances"].as_u64();
+    let sleeps = || cluster.wait_for("no instance", || (instances()? == 0).then_some(()));
     sleeps();
-    cluster.awaited("no task", || {
-        (cluster.see(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
+    cluster.wait_for("no task", || {
+        (cluster.try_get(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
     });
     let mut load = cluster.lab.node(2).inside("python3");
     let address = cluster.lab.address(1).to_string();
     let load = load.args(["-c", LOAD, &address, "500", "20"]).stdout(Stdio::piped()).spawn();
     let began = std::time::Instant::now();
-    cluster.awaited("enough instances", || (instances()? >= 5).then_some(()));
+    cluster.wait_for("enough instances", || (instances()? >= 5).then_some(()));
     println!("500 requests/s: enough instances after {:?}", began.elapsed());
     let output = load.expect("python runs").wait_with_output().expect("it ends");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     println!("{said}");
     assert!(said.starts_with("0 failed"), "{said}");
     // Requests that arrive while the last instance is stopping start a new one.
-    let mut labels = cluster.see(0, "/v2/apps/web").expect("the app")["app"]["labels"].clone();
+    let mut labels = cluster.try_get(0, "/v2/apps/web").expect("the app")["app"]["labels"].clone();
     labels["BRAMBLE_AUTOSCALE_IDLE"] = "1s".into();
     cluster.write(&[0], "PUT", "/v2/apps/web", &json!({"labels": labels}).to_string());
     for _ in 0..5 {
@@ -153,9 +153,9 @@ fn warming(id: &str, port: u16, labels: &Value) -> Value {
         "labels": labels, "portDefinitions": [{"port": port}]})
 }
 
-fn until_instances(cluster: &Cluster, id: &str, wanted: u32) {
-    cluster.awaited(&format!("{wanted} instances of {id}"), || {
-        (cluster.see(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == wanted).then_some(())
+fn wait_for_instances(cluster: &Cluster, id: &str, wanted: u32) {
+    cluster.wait_for(&format!("{wanted} instances of {id}"), || {
+        (cluster.try_get(0, &format!("/v2/apps/{id}"))?["app"]["instances"] == wanted).then_some(())
     });
 }
 
@@ -173,21 +173,21 @@ fn the_first_request_waits_until_the_app_is_ready() {
         "gracePeriodSeconds": 0, "maxConsecutiveFailures": 1}]);
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
     for port in [80, 9000] {
-        until_instances(&cluster, "web", 0);
-        cluster.awaited("no task", || {
-            (cluster.see(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
+        wait_for_instances(&cluster, "web", 0);
+        cluster.wait_for("no task", || {
+            (cluster.try_get(0, "/v2/apps/web")?["app"]["tasksRunning"] == 0).then_some(())
         });
         let mut curl = cluster.lab.node(0).inside("curl");
         let url = format!("http://{}:{port}/", cluster.lab.address(1));
         curl.args(["-sSf", "--noproxy", "*", "-H", "Host: web.lan", &url]);
         assert_eq!(succeed(curl), "queue 30");
     }
-    let history = cluster.see(0, "/v1/bramble/history/web").expect("an answer").to_string();
+    let history = cluster.try_get(0, "/v1/bramble/history/web").expect("an answer").to_string();
     assert_eq!(history.matches("a request arrived").count(), 2, "{history}");
 }
 
 #[test]
-fn an_app_that_sleeps_is_stopped_by_scaling_it_and_not_by_deploying_it() {
+fn an_idle_app_is_stopped_by_scaling_but_not_by_redeploying() {
     let test = "changes of an app that sleeps";
     if !can_set_up(test) || !has_tools(test, &["python3"]) {
         return;
@@ -196,7 +196,7 @@ fn an_app_that_sleeps_is_stopped_by_scaling_it_and_not_by_deploying_it() {
     let mut app = warming("/shop/web", 9000, &json!({"BRAMBLE_AUTOSCALE_IDLE": "1s"}));
     let put = |path: &str, body: &Value| cluster.write(&[0], "PUT", path, &body.to_string());
     let why =
-        || cluster.see(0, "/v1/bramble/why/shop/web").expect("an answer")["scaled"].to_string();
+        || cluster.try_get(0, "/v1/bramble/why/shop/web").expect("an answer")["scaled"].to_string();
     let own = "/v2/apps/shop/web?partialUpdate=false";
     for (path, stop) in [
         ("/v2/apps/shop/web", json!({"instances": 0})),
@@ -207,7 +207,7 @@ fn an_app_that_sleeps_is_stopped_by_scaling_it_and_not_by_deploying_it() {
         // minutes.
         app["env"] = json!({"WAY": path});
         put(&format!("{own}&force=true"), &app);
-        until_instances(&cluster, "shop/web", 0);
+        wait_for_instances(&cluster, "shop/web", 0);
         // This is the request that `bramble deploy` and the web UI send.
         let mut again = app.clone();
         again["instances"] = 0.into();
@@ -239,17 +239,17 @@ fn apps_follow_their_metric_their_cpu_and_requests_that_hang() {
         app("slow", 9003, "CONCURRENCY", "0.5"),
     ]);
     cluster.write(&[0], "PUT", "/v2/apps", &apps.to_string());
-    until_instances(&cluster, "queue", 2);
+    wait_for_instances(&cluster, "queue", 2);
 
     let mut curl = cluster.lab.node(0).inside("curl");
     let url = format!("http://{}/hang", cluster.lab.address(1));
     curl.args(["-s", "--noproxy", "*", "--retry", "5", "-H", "Host: slow.lan", &url]);
     let mut hangs = curl.stdout(Stdio::null()).spawn().expect("curl runs");
-    until_instances(&cluster, "slow", 2);
+    wait_for_instances(&cluster, "slow", 2);
     hangs.kill().and_then(|()| hangs.wait()).expect("it ends");
 
-    until_instances(&cluster, "busy", 2);
-    until_instances(&cluster, "mute", 1);
-    let why = cluster.see(0, "/v1/bramble/why/mute").expect("an answer").to_string();
+    wait_for_instances(&cluster, "busy", 2);
+    wait_for_instances(&cluster, "mute", 1);
+    let why = cluster.try_get(0, "/v1/bramble/why/mute").expect("an answer").to_string();
     assert!(why.contains("/hang: no response within"), "{why}");
 }

@@ -52,7 +52,7 @@ fn app(id: &str, port: u16, labels: Value) -> Value {
 }
 
 #[test]
-fn every_machine_leads_to_the_tasks_of_an_app() {
+fn every_node_routes_to_the_tasks_of_an_app() {
     let test = "service ports";
     if !can_set_up(test) || !has_tools(test, &["python3"]) {
         return;
@@ -69,7 +69,7 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
         // From another host, from the node itself, and over IPv6.
         for at in [address(0), address(1), address(2), "127.0.0.1".into(), "::1".into()] {
             let mut seen = BTreeSet::new();
-            cluster.awaited(&format!("both tasks at {at}, {kind}"), || {
+            cluster.wait_for(&format!("both tasks at {at}, {kind}"), || {
                 let said = said(&cluster, 0, &[&at, "80", kind]);
                 seen.extend(Some(server(&said)).filter(|server| !server.is_empty()));
                 (seen == agents).then_some(())
@@ -88,7 +88,7 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
     let added = cluster.lab.node(0).inside("ip").args(add).status().expect("ip runs");
     assert!(added.success(), "{add:?}");
     let own = address(0);
-    cluster.awaited("the port of the database", || {
+    cluster.wait_for("the port of the database", || {
         let said = said(&cluster, 0, &[&address(1), "5432", "tcp", &own]);
         said.contains(&format!("PROXY TCP4 {own} {} ", address(1))).then_some(())
     });
@@ -99,13 +99,13 @@ fn every_machine_leads_to_the_tasks_of_an_app() {
     let server = SERVER.replace('\'', "\"");
     let mut program = cluster.lab.node(1).inside("python3");
     let mut program = program.args(["-c", &server, "mine", "80"]).spawn().expect("python runs");
-    cluster.awaited("the program's own answer", || {
+    cluster.wait_for("the program's own answer", || {
         said(&cluster, 0, &[&address(1), "80", "tcp"]).starts_with("mine").then_some(())
     });
     assert!(!said(&cluster, 0, &[&address(2), "80", "tcp"]).starts_with("mine"));
     program.kill().expect("it ran");
     program.wait().expect("it ended");
-    cluster.awaited("the app again", || {
+    cluster.wait_for("the app again", || {
         let said = said(&cluster, 0, &[&address(1), "80", "tcp"]);
         (!said.is_empty() && !said.starts_with("mine")).then_some(())
     });
@@ -125,11 +125,11 @@ fn service_ports_come_back_when_the_rules_are_removed() {
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 80, json!({})).to_string());
     let at = cluster.lab.address(0).to_string();
     let answers = |kind: &str| !said(&cluster, 1, &[&at, "80", kind]).is_empty();
-    cluster.awaited("the app", || (answers("tcp") && answers("udp")).then_some(()));
+    cluster.wait_for("the app", || (answers("tcp") && answers("udp")).then_some(()));
     // Firewall rulesets typically start with this command.
     let flushed = cluster.lab.node(0).inside("nft").args(["flush", "ruleset"]).status();
     assert!(flushed.expect("nft runs").success());
-    cluster.awaited("the app again", || (answers("tcp") && answers("udp")).then_some(()));
+    cluster.wait_for("the app again", || (answers("tcp") && answers("udp")).then_some(()));
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_port_that_the_firewall_opens_is_served() {
     }
     let at = cluster.lab.address(0).to_string();
     let answers = |port: &str, kind: &str| !said(&cluster, 1, &[&at, port, kind]).is_empty();
-    cluster.awaited("both apps", || {
+    cluster.wait_for("both apps", || {
         (answers("10080", "tcp") && answers("10081", "tcp")).then_some(())
     });
     let rules = "table inet filter { chain input { type filter hook input priority 0; policy drop; \
@@ -155,7 +155,7 @@ fn a_port_that_the_firewall_opens_is_served() {
     let mut nft = cluster.lab.node(0).inside("nft");
     nft.arg(rules);
     succeed(nft);
-    cluster.awaited("the open port", || {
+    cluster.wait_for("the open port", || {
         (answers("10080", "tcp") && answers("10080", "udp")).then_some(())
     });
     assert!(!answers("10081", "tcp"), "a service port bypasses the firewall");
@@ -184,7 +184,7 @@ fn restrictions_of_a_route_hold_at_its_service_port() {
         for kind in ["tcp", "udp"] {
             let serves =
                 |client| !said(&cluster, client, &[node, &port.to_string(), kind]).is_empty();
-            cluster.awaited("another node is served", || serves(1).then_some(()));
+            cluster.wait_for("another node is served", || serves(1).then_some(()));
             assert_eq!(serves(3), is_open, "{kind} with {labels}");
         }
     }
@@ -219,19 +219,21 @@ fn a_blocked_node_is_skipped(blocked: &str) {
     cluster.write(&[0], "POST", "/v2/apps", &app("/web", 9000, json!({})).to_string());
     let node = cluster.lab.node(0);
     node.doctor_reports(&format!("cannot reach the tasks at {}", cluster.lab.address(2)));
-    cluster.awaited("why names the node", || {
+    cluster.wait_for("why names the node", || {
         node.succeeds(&["why", "web"])
             .contains("master1 cannot reach the tasks on agent2")
             .then_some(())
     });
     let answer = || said(&cluster, 1, &[cluster.lab.address(0), "9000", "tcp"]);
     // The task may be running before its server listens.
-    cluster.awaited("agent1 serves", || answer().starts_with(cluster.lab.address(1)).then_some(()));
+    cluster
+        .wait_for("agent1 serves", || answer().starts_with(cluster.lab.address(1)).then_some(()));
     for _ in 0..20 {
         let response = answer();
         assert!(response.starts_with(cluster.lab.address(1)), "{response:?}");
     }
     nft("delete table inet closed");
-    cluster
-        .awaited("the task is used", || answer().starts_with(cluster.lab.address(2)).then_some(()));
+    cluster.wait_for("the task is used", || {
+        answer().starts_with(cluster.lab.address(2)).then_some(())
+    });
 }

@@ -11,7 +11,7 @@ fn reaches(lab: &Lab, from: usize, to: usize) -> bool {
 }
 
 #[test]
-fn cables_addresses_and_power_are_the_labs() {
+fn the_lab_controls_links_addresses_and_power() {
     if !can_set_up("the lab") {
         return;
     }
@@ -19,7 +19,7 @@ fn cables_addresses_and_power_are_the_labs() {
     eventually("connectivity", || reaches(&lab, 0, 1).then_some(()));
     lab.cut(1);
     assert!(!reaches(&lab, 0, 1));
-    lab.mend(1);
+    lab.reconnect(1);
     eventually("connectivity after the repair", || reaches(&lab, 0, 1).then_some(()));
     // Packet loss in either direction is enough to lose the reply.
     lab.mute(1, true);

@@ -1,6 +1,6 @@
 //! Apps with persistent volumes keep running without a master, and never start on empty data.
 
-use crate::cluster::{Cluster, hosts, sleeping};
+use crate::cluster::{Cluster, hosts, sleep_app};
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{BusyboxImage, eventually, throughout};
 use nix::sys::signal::Signal;
@@ -35,7 +35,7 @@ fn a_database_runs_and_boots_without_a_quorum() {
         return;
     }
     let mut cluster = two_nodes(MARK);
-    let before = cluster.until_sleep(MARK, 1);
+    let before = cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_off(0);
     throughout(LONGER_THAN_A_LEASE, "the database runs", || cluster.sleepers(MARK) == before);
     let node = cluster.lab.node(1);
@@ -48,9 +48,9 @@ fn a_database_runs_and_boots_without_a_quorum() {
     }
     cluster.lab.power_off(1);
     cluster.lab.power_on(1);
-    let after_boot = cluster.until_sleep(MARK, 1);
+    let after_boot = cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_on(0);
-    cluster.until_whole();
+    cluster.wait_healthy();
     cluster.lab.node(1).doctor_passes();
     assert_eq!(cluster.sleepers(MARK), after_boot);
     assert!(cluster.lab.node(0).get("/v2/apps/db")["app"]["lastTaskFailure"].is_null());
@@ -60,9 +60,9 @@ fn a_database_runs_and_boots_without_a_quorum() {
     cluster.lab.power_off(0);
     cluster.lab.power_off(1);
     cluster.lab.power_on(1);
-    cluster.until_sleep(MARK, 1);
+    cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_on(0);
-    cluster.until_whole();
+    cluster.wait_healthy();
     let node = cluster.lab.node(0);
     node.running("db", 1);
     assert!(node.get("/v2/apps/db")["app"]["lastTaskFailure"].is_null());
@@ -79,7 +79,7 @@ fn a_missing_volume_is_not_replaced_by_an_empty_one() {
         return;
     }
     let mut cluster = two_nodes(MARK);
-    cluster.until_sleep(MARK, 1);
+    cluster.wait_for_sleepers(MARK, 1);
     cluster.lab.power_off(1);
     let volumes = cluster.lab.node(1).data_dir().join("volumes");
     let unmounted = volumes.with_extension("unmounted");
@@ -92,7 +92,7 @@ fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     });
     assert_eq!(std::fs::read_dir(&volumes).unwrap().count(), 0);
     std::fs::rename(&unmounted, &volumes).unwrap();
-    cluster.until_sleep(MARK, 1);
+    cluster.wait_for_sleepers(MARK, 1);
     assert_eq!(node.succeeds(&["exec", "db", "--", "cat", "data/starts"]), "started\nstarted\n");
     node.doctor_passes();
 }
@@ -117,7 +117,7 @@ fn a_loaded_image_survives_its_node() {
     });
     cluster.lab.power_off(1);
     cluster.write(&[0], "PUT", "/v2/apps/menu?force=true", r#"{"constraints": []}"#);
-    cluster.until_sleep("77103", 1);
+    cluster.wait_for_sleepers("77103", 1);
 }
 
 #[test]
@@ -127,24 +127,24 @@ fn masters_that_recover_has_removed_stop_when_they_return() {
         return;
     }
     let mut cluster = Cluster::form(3, 0);
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("old", MARK, 3));
-    cluster.until_sleep(MARK, 3);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("old", MARK, 3));
+    cluster.wait_for_sleepers(MARK, 3);
     cluster.lab.power_off(0);
     cluster.lab.power_off(1);
     cluster.lab.node_mut(2).stop(Signal::SIGTERM);
     cluster.lab.node(2).offline(&["recover", "--yes"]);
     cluster.lab.start([2]);
-    cluster.write(&[2], "POST", "/v2/apps", &sleeping("new", "77105", 0));
+    cluster.write(&[2], "POST", "/v2/apps", &sleep_app("new", "77105", 0));
     // The old masters elect a leader among themselves before they meet the recovered one.
     cluster.lab.cut(2);
     cluster.lab.power_on(0);
     cluster.lab.power_on(1);
     cluster.leader_among(&[0, 1]);
-    cluster.lab.mend(2);
+    cluster.lab.reconnect(2);
     for old in [0, 1] {
         cluster.lab.node(old).doctor_reports("was removed from the cluster");
     }
-    cluster.awaited("only the recovered node runs tasks", || {
+    cluster.wait_for("only the recovered node runs tasks", || {
         let running = cluster.sleepers(MARK);
         (running.keys().eq([&2]) && running[&2].len() == 3).then_some(())
     });

@@ -127,8 +127,8 @@ fn no_request_is_lost_while_everything_changes() {
     let deploy = |cluster: &Cluster, instances, version: &str| {
         let path = "/v2/apps/web?force=true&partialUpdate=false";
         cluster.write(&all, "PUT", path, &app(instances, version).to_string());
-        cluster.awaited("the deployment's end", || {
-            let app = all.iter().find_map(|host| cluster.see(*host, "/v2/apps/web"))?;
+        cluster.wait_for("the deployment's end", || {
+            let app = all.iter().find_map(|host| cluster.try_get(*host, "/v2/apps/web"))?;
             let app = &app["app"];
             let whole = app["tasksHealthy"] == instances && app["tasksRunning"] == instances;
             (whole && app["deployments"].as_array()?.is_empty()).then_some(())
@@ -137,7 +137,7 @@ fn no_request_is_lost_while_everything_changes() {
     deploy(&cluster, 4, "1");
     // Every gateway knows the tasks.
     for host in &all {
-        cluster.awaited("an answer", || {
+        cluster.wait_for("an answer", || {
             let mut curl = cluster.lab.node(0).inside("python3");
             let url = format!("http://{}:9000", cluster.lab.address(*host));
             let ask = "import sys, urllib.request as r; r.urlopen(sys.argv[1], timeout=3)";
@@ -162,8 +162,8 @@ fn no_request_is_lost_while_everything_changes() {
         let agent = cluster.lab.node(4).name.clone();
         let path = format!("/v1/bramble/agents/{agent}/drain");
         cluster.write(&all, "POST", &path, "{}");
-        cluster.awaited("an empty machine", || {
-            let drain = all.iter().find_map(|host| cluster.see(*host, &path))?;
+        cluster.wait_for("an empty machine", || {
+            let drain = all.iter().find_map(|host| cluster.try_get(*host, &path))?;
             (drain["state"] == "drained").then_some(())
         });
         cluster.write(&all, "DELETE", &path, "");
@@ -182,7 +182,7 @@ fn no_request_is_lost_while_everything_changes() {
             cluster.lab.kill(host);
             cluster.lab.node_mut(host).set_program(&other);
             cluster.lab.start([host]);
-            cluster.until_whole();
+            cluster.wait_healthy();
         }
         deploy(cluster, 3, "3");
     });
@@ -190,7 +190,7 @@ fn no_request_is_lost_while_everything_changes() {
 }
 
 #[test]
-fn a_gateway_leaves_out_a_machine_that_only_it_cannot_reach() {
+fn a_gateway_skips_a_node_that_only_it_cannot_reach() {
     let test = "an unreachable node";
     if !can_set_up(test) || !has_tools(test, &["python3"]) {
         return;
@@ -200,14 +200,14 @@ fn a_gateway_leaves_out_a_machine_that_only_it_cannot_reach() {
     let mut app = app(2, "1");
     app["constraints"] = place;
     cluster.write(&[0], "POST", "/v2/apps", &app.to_string());
-    cluster.awaited("two healthy tasks", || {
-        (cluster.see(0, "/v2/apps/web")?["app"]["tasksHealthy"] == 2).then_some(())
+    cluster.wait_for("two healthy tasks", || {
+        (cluster.try_get(0, "/v2/apps/web")?["app"]["tasksHealthy"] == 2).then_some(())
     });
     // The master still reaches both nodes, so the cluster considers them healthy.
     cluster.lab.split(&[&[3], &[1]]);
     let own = cluster.lab.address(3).to_string();
     let mut rounds = 0;
-    cluster.awaited("requests that all succeed", || {
+    cluster.wait_for("requests that all succeed", || {
         rounds += 1;
         let clients = Clients::of(&cluster, 3, "1", std::slice::from_ref(&own));
         // Each attempt sends requests for two seconds.

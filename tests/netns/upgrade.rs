@@ -1,7 +1,7 @@
 //! A cluster of the previous release is upgraded node by node while clients use it.
 
-use crate::cluster::{Cluster, hosts, sleeping};
-use crate::verdict::judge;
+use crate::cluster::{Cluster, hosts, sleep_app};
+use crate::verdict::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{bramble, previous, say_skipped};
 use nix::sys::signal::Signal;
@@ -30,24 +30,24 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
     }
     cluster.start_all();
     let clients = cluster.lab.clients(CLIENTS);
-    cluster.write(&[0], "POST", "/v2/apps", &sleeping("stays", MARK, INSTANCES));
-    let before = cluster.until_sleep(MARK, INSTANCES);
+    cluster.write(&[0], "POST", "/v2/apps", &sleep_app("stays", MARK, INSTANCES));
+    let before = cluster.wait_for_sleepers(MARK, INSTANCES);
     // Masters first, as release notes say; the leader is one of them.
     for host in cluster.lab.everyone() {
         cluster.lab.node_mut(host).stop(Signal::SIGTERM);
         cluster.lab.node_mut(host).set_program(&bramble());
         cluster.lab.node_mut(host).set_env("BRAMBLE_UPDATE_GRACE", "1s");
         cluster.lab.start([host]);
-        cluster.until_whole();
-        clients.go_on(MORE_REQUESTS);
+        cluster.wait_healthy();
+        clients.wait_for_requests(MORE_REQUESTS);
         // Old and new nodes understand new tasks, whichever master leads.
-        let mixed = sleeping(&format!("mixed{host}"), &format!("{MARK}{host}"), 1);
+        let mixed = sleep_app(&format!("mixed{host}"), &format!("{MARK}{host}"), 1);
         cluster.write(&[host], "POST", "/v2/apps", &mixed);
-        cluster.until_sleep(&format!("{MARK}{host}"), 1);
+        cluster.wait_for_sleepers(&format!("{MARK}{host}"), 1);
     }
     // New features are enabled once all nodes support them, including for existing tasks.
-    cluster.awaited("tasks at addresses", || {
-        let tasks = cluster.see(0, "/v2/apps/stays/tasks")?["tasks"].as_array()?.clone();
+    cluster.wait_for("tasks at addresses", || {
+        let tasks = cluster.try_get(0, "/v2/apps/stays/tasks")?["tasks"].as_array()?.clone();
         let reached = |task: &Value| {
             cluster.lab.everyone().any(|host| task["host"] == cluster.lab.address(host))
         };
@@ -64,6 +64,6 @@ fn nodes_of_the_previous_release_are_upgraded_one_by_one_and_containers_stay() {
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success() && printed.contains(expected), "{command}: {output:?}");
     }
-    clients.go_on(MORE_REQUESTS);
-    judge(&cluster, clients);
+    clients.wait_for_requests(MORE_REQUESTS);
+    assert_consistent(&cluster, clients);
 }

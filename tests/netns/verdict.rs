@@ -5,7 +5,7 @@ use bramble_tests::history::{acknowledged, check, none_lost};
 use bramble_tests::lab::{Clients, INITIAL};
 
 /// Stops the clients, then checks their history and the final value on every node.
-pub fn judge(cluster: &Cluster, clients: Clients) {
+pub fn assert_consistent(cluster: &Cluster, clients: Clients) {
     let history = clients.stop();
     let written = acknowledged(&history);
     assert!(written > 0, "nothing was ever acknowledged, so nothing was tested: {history:?}");

@@ -3,16 +3,16 @@
 use bramble_tests::{Node, can_run_containers, eventually};
 use serde_json::json;
 
-const ASK: &str = "http://127.0.0.1:8080/v2/apps";
+const APPS_URL: &str = "http://127.0.0.1:8080/v2/apps";
 
 #[test]
-fn tasks_and_other_users_of_the_machine_are_refused() {
+fn tasks_and_other_local_users_are_rejected() {
     if !can_run_containers("who may ask") {
         return;
     }
     let node = Node::start();
     // On the host's network, as root: only its cgroup distinguishes the task from an administrator.
-    let line = format!("curl -s -w ' %{{http_code}}\\n' {ASK}; exec sleep 1000");
+    let line = format!("curl -s -w ' %{{http_code}}\\n' {APPS_URL}; exec sleep 1000");
     let app = json!({"id": "asks", "cmd": line, "cpus": 0.1, "mem": 16});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     let said = eventually("the answer to the task", || {
@@ -21,14 +21,14 @@ fn tasks_and_other_users_of_the_machine_are_refused() {
     });
     assert!(said.contains("a task may not use this API") && said.ends_with(" 401\n"), "{said}");
 
-    let other = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", ASK];
+    let other = ["--reuid=65534", "--regid=65534", "--clear-groups", "curl", "-s", APPS_URL];
     let refused = node.inside("setpriv").args(other).output().expect("setpriv runs");
     let said = String::from_utf8_lossy(&refused.stdout);
     assert!(said.contains("local user 65534") && said.contains("--open-api"), "{said}");
 }
 
 #[test]
-fn who_holds_a_port_is_named() {
+fn why_names_the_owner_of_a_port() {
     if !can_run_containers("held ports") {
         return;
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 const VALID_S: u64 = 12;
 
 /// Creates a self-signed certificate and its key.
-fn own_certificate(node: &Node, directory: &Path) {
+fn self_signed_certificate(node: &Node, directory: &Path) {
     let mut openssl = node.inside("openssl");
     openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "9"]);
     openssl.args(["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]);
@@ -48,7 +48,7 @@ fn certificate(node: &Node, host: &str) -> Option<Value> {
 }
 
 #[test]
-fn hosts_get_certificates_from_a_server_for_acme() {
+fn hosts_get_certificates_from_an_acme_server() {
     let test = "ACME";
     let tools = ["pebble", "pebble-challtestsrv", "openssl", "python3", "curl"];
     if !can_run_containers(test) || !has_tools(test, &tools) {
@@ -56,7 +56,7 @@ fn hosts_get_certificates_from_a_server_for_acme() {
     }
     let mut node = Node::builder().arg("--acme=https://localhost:14000/dir").prepare();
     let directory = node.root().to_path_buf();
-    own_certificate(&node, &directory);
+    self_signed_certificate(&node, &directory);
     let authority = directory.join("server.pem").display().to_string();
     node.set_env("BRAMBLE_ACME_AUTHORITY", &authority);
     let _servers = servers(&node, &directory);

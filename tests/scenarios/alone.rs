@@ -74,7 +74,13 @@ fn runs_again(first: &Node, agent: &JoinedAgent, task: &str, before: &[i32]) -> 
 }
 
 /// Start the first node again; the same tasks run, in the same processes.
-fn nothing_is_new(first: &mut Node, agent: &JoinedAgent, app: &str, task: &str, pids: &[i32]) {
+fn assert_tasks_survive_reconnect(
+    first: &mut Node,
+    agent: &JoinedAgent,
+    app: &str,
+    task: &str,
+    pids: &[i32],
+) {
     first.up();
     first.until_connected(&agent.name, true);
     for round in 0..3 {
@@ -88,7 +94,7 @@ fn nothing_is_new(first: &mut Node, agent: &JoinedAgent, app: &str, task: &str, 
 }
 
 #[test]
-fn a_crash_with_no_master_is_mended_by_the_agent_and_nothing_is_new_afterwards() {
+fn a_disconnected_agent_restarts_a_crashed_task_and_the_master_adopts_it() {
     if !can_run_containers("alone") {
         return;
     }
@@ -102,7 +108,7 @@ fn a_crash_with_no_master_is_mended_by_the_agent_and_nothing_is_new_afterwards()
     let pids = runs_again(&first, &far, &task, &pids);
     kill_all(&pids);
     let pids = runs_again(&first, &far, &task, &pids);
-    nothing_is_new(&mut first, &far, "lonely", &task, &pids);
+    assert_tasks_survive_reconnect(&mut first, &far, "lonely", &task, &pids);
     let told = first.running("lonely", 1);
     let shown = first.get("/v2/apps/lonely/tasks")["tasks"][0].clone();
     assert_eq!(shown["id"], told[0]["id"]);
@@ -137,7 +143,7 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
     eprintln!("cold boot to running: {:?}", start.elapsed());
     // A task that must not run twice waits for a master, and a task that had ended stays so.
     assert!(processes(&far, &single).is_empty() && processes(&far, &stopped).is_empty());
-    nothing_is_new(&mut first, &far, "lonely", &task, &pids);
+    assert_tasks_survive_reconnect(&mut first, &far, "lonely", &task, &pids);
     let again = eventually("the singleton as a new task", || {
         let tasks = first.tasks("single");
         let runs = tasks.len() == 1 && tasks[0]["state"] == "TASK_RUNNING";
@@ -147,7 +153,7 @@ fn after_a_power_cut_with_no_network_tasks_start_from_the_ledger() {
 }
 
 #[test]
-fn cut_off_singletons_end_by_themselves_and_apps_may_ask_to() {
+fn singletons_and_apps_that_opt_in_stop_when_disconnected() {
     if !can_run_containers("cut off") {
         return;
     }
@@ -166,7 +172,7 @@ fn cut_off_singletons_end_by_themselves_and_apps_may_ask_to() {
     eventually("the end of what does not run cut off", || {
         (processes(&far, &stops).is_empty() && processes(&far, &single).is_empty()).then_some(())
     });
-    nothing_is_new(&mut first, &far, "kept", &kept, &pids);
+    assert_tasks_survive_reconnect(&mut first, &far, "kept", &kept, &pids);
     for (id, before) in [("stops", &stops), ("single", &single)] {
         let tasks = first.running(id, 1);
         assert_ne!(task_id(&tasks), *before, "{id}");

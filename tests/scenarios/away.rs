@@ -47,7 +47,7 @@ fn states(node: &Node, app: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn tasks_move_when_a_machine_is_cut_off_and_nothing_stays_twice_when_it_returns() {
+fn tasks_leave_an_unreachable_node_and_duplicates_stop_when_it_reconnects() {
     if !can_run_containers("unreachable") {
         return;
     }

@@ -51,7 +51,7 @@ fn wrote(node: &Node, task: &str, text: &str) {
 }
 
 #[test]
-fn a_backup_becomes_the_cluster_again() {
+fn a_cluster_is_restored_from_a_backup() {
     if !can_run_containers("backup") {
         return;
     }
@@ -122,7 +122,7 @@ fn a_backup_becomes_the_cluster_again() {
 }
 
 #[test]
-fn recovering_is_refused_where_it_makes_no_sense() {
+fn recover_is_rejected_when_it_does_not_apply() {
     if !can_run_containers("recover") {
         return;
     }
@@ -145,42 +145,42 @@ fn recovering_is_refused_where_it_makes_no_sense() {
 }
 
 /// An additional master in the node's network, with its own ports. It is killed when dropped.
-struct FurtherMaster {
+struct ExtraMaster {
     data: PathBuf,
     name: String,
     number: u16,
     process: Child,
 }
 
-impl FurtherMaster {
-    fn start(node: &Node, name: &str, number: u16) -> FurtherMaster {
+impl ExtraMaster {
+    fn start(node: &Node, name: &str, number: u16) -> ExtraMaster {
         let token = good(&node.bramble(&["token"]));
         let root = node.root().join(name);
         std::fs::create_dir_all(&root).expect("a directory");
         let data = root.join("data");
         let name = name.to_string();
-        let command = FurtherMaster::command(node, &root, &name, number, Some(token.trim()));
+        let command = ExtraMaster::command(node, &root, &name, number, Some(token.trim()));
         let process = { command }.spawn().expect("a master starts");
-        let mut master = FurtherMaster { data, name, number, process };
-        master.knows_all(node, token.trim());
+        let mut master = ExtraMaster { data, name, number, process };
+        master.wait_until_synced(node, token.trim());
         master
     }
 
     /// Wait until this master has the app and the secret. It can show the token when it has the
     /// data key.
-    fn knows_all(&mut self, node: &Node, token: &str) {
+    fn wait_until_synced(&mut self, node: &Node, token: &str) {
         let (port, root) = (8080 + self.number, node.root().join(&self.name));
         eventually(&format!("{} knows all", self.name), || {
             if self.process.try_wait().ok().flatten().is_some() {
                 // Restart it like a service manager: the cluster may still have been adding the
                 // previous master.
                 let mut again =
-                    FurtherMaster::command(node, &root, &self.name, self.number, Some(token));
+                    ExtraMaster::command(node, &root, &self.name, self.number, Some(token));
                 self.process = again.spawn().expect("a master starts");
             }
-            let shown = ask(node, port, "/v1/bramble/token")?["token"].as_str()? == token;
-            let kept = ask(node, port, "/v2/apps/kept")?["app"]["id"] == "/kept";
-            let secrets = ask(node, port, "/v1/bramble/secrets")?["secrets"].as_array()?.len();
+            let shown = get_json(node, port, "/v1/bramble/token")?["token"].as_str()? == token;
+            let kept = get_json(node, port, "/v2/apps/kept")?["app"]["id"] == "/kept";
+            let secrets = get_json(node, port, "/v1/bramble/secrets")?["secrets"].as_array()?.len();
             (shown && kept && secrets == 1).then_some(())
         });
     }
@@ -205,21 +205,21 @@ impl FurtherMaster {
     }
 }
 
-impl Drop for FurtherMaster {
+impl Drop for ExtraMaster {
     fn drop(&mut self) {
         self.kill();
     }
 }
 
 /// Sends a GET request to the master on `port` in the node's network.
-fn ask(node: &Node, port: u16, path: &str) -> Option<Value> {
+fn get_json(node: &Node, port: u16, path: &str) -> Option<Value> {
     let url = format!("http://127.0.0.1:{port}{path}");
     let output = node.inside("curl").args(["-sS", "-m", "10", &url]).output().expect("curl runs");
     serde_json::from_slice(&output.stdout).ok()
 }
 
 #[test]
-fn the_last_of_three_masters_goes_on_alone() {
+fn the_last_of_three_masters_recovers_the_cluster() {
     if !can_run_containers("recover") {
         return;
     }
@@ -227,8 +227,8 @@ fn the_last_of_three_masters_goes_on_alone() {
     let app = json!({"id": "kept", "cmd": "true", "cpus": 0.1, "mem": 16, "instances": 0});
     node.api("POST", "/v2/apps", Some(&app.to_string())).expect(201);
     put(&node, "password", PASSWORD.as_bytes());
-    let mut second = FurtherMaster::start(&node, "second", 1);
-    let mut third = FurtherMaster::start(&node, "third", 2);
+    let mut second = ExtraMaster::start(&node, "second", 1);
+    let mut third = ExtraMaster::start(&node, "third", 2);
     // Masters without an agent are in the list of machines, too.
     let machines = node.get("/v1/bramble/os");
     for master in ["second", "third"] {
@@ -240,7 +240,7 @@ fn the_last_of_three_masters_goes_on_alone() {
     second.kill();
     node.stop(Signal::SIGKILL);
     eventually("the survivor knows of no leader", || {
-        ask(&node, 8082, "/v1/bramble/status")?["leader"].is_null().then_some(())
+        get_json(&node, 8082, "/v1/bramble/status")?["leader"].is_null().then_some(())
     });
 
     // The master still runs, as it would where a service manager restarts it at once.
@@ -250,13 +250,13 @@ fn the_last_of_three_masters_goes_on_alone() {
     let said = good(&command.arg("--run-dir").arg(root.join("run")).output().expect("runs"));
     assert!(said.contains("second") && said.contains(&node.name), "{said}");
     assert!(third.process.wait().expect("it ended").success());
-    third.process = FurtherMaster::command(&node, &root, "third", 2, None).spawn().expect("starts");
+    third.process = ExtraMaster::command(&node, &root, "third", 2, None).spawn().expect("starts");
     eventually("the survivor leads with all it knew", || {
-        let status = ask(&node, 8082, "/v1/bramble/status")?;
-        let kept = ask(&node, 8082, "/v2/apps/kept")?;
+        let status = get_json(&node, 8082, "/v1/bramble/status")?;
+        let kept = get_json(&node, 8082, "/v2/apps/kept")?;
         (status["elected"] == true && kept["app"]["id"] == "/kept").then_some(())
     });
-    let secrets = ask(&node, 8082, "/v1/bramble/secrets").expect("an answer");
+    let secrets = get_json(&node, 8082, "/v1/bramble/secrets").expect("an answer");
     assert_eq!(secrets["secrets"][0]["name"], "password");
     let app = json!({"id": "new", "cmd": "true", "cpus": 0.1, "mem": 16, "instances": 0});
     let mut curl = node.inside("curl");

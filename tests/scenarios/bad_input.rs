@@ -49,7 +49,7 @@ fn bad_requests_are_explained_and_change_nothing() {
 }
 
 #[test]
-fn a_hundred_megabytes_are_not_taken() {
+fn a_100_megabyte_body_is_rejected() {
     if !can_run_containers("large body") {
         return;
     }
@@ -92,7 +92,7 @@ fn a_hundred_megabytes_are_not_taken() {
 }
 
 #[test]
-fn what_fits_no_machine_waits_and_says_what_is_short() {
+fn an_unschedulable_app_reports_the_missing_resource() {
     if !can_run_containers("too large") {
         return;
     }
@@ -166,7 +166,7 @@ fn a_port_that_something_else_listens_on_is_not_offered() {
 }
 
 #[test]
-fn a_taken_port_and_a_taken_directory_are_named() {
+fn a_port_or_directory_in_use_is_reported() {
     if !can_run_containers("taken") {
         return;
     }
@@ -194,7 +194,7 @@ fn a_taken_port_and_a_taken_directory_are_named() {
 }
 
 #[test]
-fn a_slip_in_the_flags_leaves_nothing_behind() {
+fn an_invalid_flag_leaves_nothing_behind() {
     let rows = [
         ("--resources", "cpus:-1"),
         ("--resources", "colour:3"),
@@ -285,7 +285,7 @@ fn a_read_only_disk_is_named_at_start() {
 }
 
 #[test]
-fn strangers_are_kept_out() {
+fn remote_clients_are_rejected_without_open_api() {
     if !can_run_containers("access") {
         return;
     }
@@ -302,7 +302,7 @@ fn strangers_are_kept_out() {
         let output =
             node.inside("curl").args(["-sS", "-i", "--interface", "10.77.0.1", url]).output();
         let text = String::from_utf8_lossy(&output.expect("curl runs").stdout).to_string();
-        let answer = bramble_tests::Answer::parse(&text).expect(expected);
+        let answer = bramble_tests::Response::parse(&text).expect(expected);
         if expected == 401 {
             assert!(
                 answer.json()["message"].as_str().is_some_and(

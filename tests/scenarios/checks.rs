@@ -15,21 +15,21 @@ use std::sync::{Arc, Mutex};
 
 /// A TLS server with a self-signed certificate, in a node's network.
 #[derive(Clone)]
-struct Secure(Arc<Mutex<Said>>);
+struct TlsServer(Arc<Mutex<ServerState>>);
 
 #[derive(Default)]
-struct Said {
-    answer: String,
-    asked: Vec<String>,
+struct ServerState {
+    response: String,
+    requests: Vec<String>,
 }
 
 const PORT: u16 = 9443;
 
-impl Secure {
-    fn start(node: &Node) -> Secure {
-        let said = Arc::new(Mutex::new(Said::default()));
-        let shown = Secure(said.clone());
-        shown.answer("HTTP/1.1 200 OK\r\n\r\n");
+impl TlsServer {
+    fn start(node: &Node) -> TlsServer {
+        let said = Arc::new(Mutex::new(ServerState::default()));
+        let shown = TlsServer(said.clone());
+        shown.set_response("HTTP/1.1 200 OK\r\n\r\n");
         let listener = listen_inside(node);
         let config = self_signed();
         // The thread ends with the test's process.
@@ -42,13 +42,13 @@ impl Secure {
         shown
     }
 
-    fn answer(&self, answer: &str) {
-        self.0.lock().expect("no test panics with it").answer = answer.into();
+    fn set_response(&self, answer: &str) {
+        self.0.lock().expect("no test panics with it").response = answer.into();
     }
 
     /// The requests since the last call.
-    fn asked(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().expect("no test panics with it").asked)
+    fn take_requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().expect("no test panics with it").requests)
     }
 }
 
@@ -74,7 +74,7 @@ fn self_signed() -> Arc<ServerConfig> {
     Arc::new(config.expect("the key fits its certificate"))
 }
 
-fn serve(stream: TcpStream, config: Arc<ServerConfig>, said: &Mutex<Said>) {
+fn serve(stream: TcpStream, config: Arc<ServerConfig>, said: &Mutex<ServerState>) {
     let Ok(connection) = ServerConnection::new(config) else { return };
     let mut stream = StreamOwned::new(connection, stream);
     let mut head = Vec::new();
@@ -88,8 +88,8 @@ fn serve(stream: TcpStream, config: Arc<ServerConfig>, said: &Mutex<Said>) {
     let path = String::from_utf8_lossy(&head).split(' ').nth(1).unwrap_or_default().to_string();
     let answer = {
         let mut said = said.lock().expect("no test panics with it");
-        said.asked.push(path);
-        said.answer.clone()
+        said.requests.push(path);
+        said.response.clone()
     };
     let _ = stream.write_all(answer.as_bytes());
     stream.conn.send_close_notify();
@@ -102,12 +102,12 @@ fn results(node: &Node, app: &str) -> Vec<Value> {
 }
 
 #[test]
-fn https_is_asked_whoever_signed_and_redirects_are_not_followed() {
+fn https_checks_accept_any_certificate_and_do_not_follow_redirects() {
     if !can_run_containers("https checks") {
         return;
     }
     let node = Node::start();
-    let server = Secure::start(&node);
+    let server = TlsServer::start(&node);
     let check = |protocol: &str, path: &str| {
         json!({ "protocol": protocol, "port": PORT, "path": path, "intervalSeconds": 1,
             "timeoutSeconds": 10, "gracePeriodSeconds": 0, "delaySeconds": 0,
@@ -121,20 +121,20 @@ fn https_is_asked_whoever_signed_and_redirects_are_not_followed() {
         (seen.len() == 2 && seen.iter().all(|r| r["alive"] == alive)).then_some(seen)
     };
     eventually("both checks to succeed", || both(true));
-    let asked = server.asked();
+    let asked = server.take_requests();
     assert!(["/up", "/alive"].iter().all(|path| asked.iter().any(|a| a == path)), "{asked:?}");
 
-    server.answer("HTTP/1.1 302 Found\r\nLocation: https://127.0.0.1:9443/elsewhere\r\n\r\n");
-    server.asked();
+    server.set_response("HTTP/1.1 302 Found\r\nLocation: https://127.0.0.1:9443/elsewhere\r\n\r\n");
+    server.take_requests();
     let mut asked = Vec::new();
     eventually("some more probes", || {
-        asked.extend(server.asked());
+        asked.extend(server.take_requests());
         (asked.len() >= 6).then_some(())
     });
     assert!(!asked.iter().any(|path| path == "/elsewhere"), "{asked:?}");
     assert!(both(true).is_some(), "a redirect is a success");
 
-    server.answer("HTTP/1.1 500 Oops\r\n\r\n");
+    server.set_response("HTTP/1.1 500 Oops\r\n\r\n");
     let failed = eventually("both checks to fail", || both(false));
     for result in failed {
         let cause = result["lastFailureCause"].as_str().unwrap_or_default();

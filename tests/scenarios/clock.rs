@@ -53,7 +53,7 @@ fn change(node: &Node, round: u32) -> String {
 }
 
 #[test]
-fn a_cluster_that_was_in_another_century_goes_on() {
+fn a_cluster_survives_clock_jumps_of_decades() {
     if !can_run_containers("wrong clocks") {
         return;
     }

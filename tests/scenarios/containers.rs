@@ -31,7 +31,7 @@ fn exec(node: &Node, task: &str, command: &str) -> (String, i32) {
 }
 
 #[test]
-fn too_much_memory_is_named_as_the_reason() {
+fn an_oom_kill_is_reported_as_the_reason() {
     if !can_run_containers("oom") {
         return;
     }
@@ -122,7 +122,7 @@ fn memory_and_processes_have_limits_in_the_kernel() {
 }
 
 #[test]
-fn a_task_that_heeds_sigterm_ends_in_its_own_time() {
+fn a_task_that_handles_sigterm_exits_before_the_grace_period() {
     if !can_run_containers("sigterm") {
         return;
     }

@@ -77,7 +77,7 @@ fn why(node: &Node, app: &str, part: &str) {
 }
 
 #[test]
-fn an_app_has_its_stick_to_itself_and_follows_it() {
+fn an_app_has_exclusive_use_of_its_device_and_follows_it() {
     if !can_run_containers("devices") {
         return;
     }
@@ -130,7 +130,7 @@ fn an_app_has_its_stick_to_itself_and_follows_it() {
 }
 
 #[test]
-fn machines_tell_how_they_do() {
+fn nodes_report_hardware_health() {
     if !can_run_containers("hardware") {
         return;
     }

@@ -29,7 +29,7 @@ fn a_compose_file_and_a_line_of_docker_run() {
     let file = directory.join("compose.yaml");
     std::fs::write(&file, COMPOSE).expect("it is written");
     std::fs::write(directory.join(".env"), "WORD=hello\n").expect("it is written");
-    succeed(node.verb(&["deploy", &file.display().to_string(), "--wait"]));
+    succeed(node.command(&["deploy", &file.display().to_string(), "--wait"]));
     let app = node.get("/v2/apps/blog/web");
     assert_eq!(app["app"]["env"]["GREETING"], "hello", "{app}");
     // `web` reaches `db` by its service name.
@@ -40,7 +40,7 @@ fn a_compose_file_and_a_line_of_docker_run() {
         String::from_utf8_lossy(&output.stdout).contains("from the database").then_some(())
     });
     let run = ["run", "-d", "--name", "one", "-e", "A=b", "app", "sleep", "500"];
-    let said = succeed(node.verb(&run));
+    let said = succeed(node.command(&run));
     assert!(said.contains("/one is running on"), "{said}");
     let again = node.bramble(&run);
     let said = String::from_utf8_lossy(&again.stderr).into_owned();

@@ -24,7 +24,7 @@ const POD: &str = r#"{"id":"/pair","scaling":{"kind":"fixed","instances":2},
         "exec":{"command":{"shell":"sleep 100000"}}}]}"#;
 
 #[test]
-fn a_drained_machine_empties_while_capacity_is_kept() {
+fn draining_migrates_tasks_without_losing_capacity() {
     if !can_run_containers("drain") {
         return;
     }
@@ -45,7 +45,7 @@ fn a_drained_machine_empties_while_capacity_is_kept() {
     let from = node.running("only", 1)[0]["host"].as_str().expect("a host").to_string();
     let to = if from == name { "second" } else { name.as_str() };
 
-    let mut waiting = node.verb(&["drain", &from, "--wait"]);
+    let mut waiting = node.command(&["drain", &from, "--wait"]);
     let mut waiting = waiting.stdout(Stdio::piped()).spawn().expect("drain starts");
     let (mut least, mut most) = (usize::MAX, 0);
     let ended = eventually(&format!("the end of drain\n{}", node.log()), || {
@@ -95,7 +95,7 @@ fn a_drained_machine_empties_while_capacity_is_kept() {
 }
 
 #[test]
-fn what_cannot_move_is_named_and_stays() {
+fn tasks_that_cannot_migrate_are_reported_and_keep_running() {
     if !can_run_containers("drain") {
         return;
     }
@@ -131,7 +131,7 @@ fn what_cannot_move_is_named_and_stays() {
 }
 
 #[test]
-fn an_app_spreads_again_once_its_machine_is_back() {
+fn an_app_is_rebalanced_when_a_node_returns() {
     if !can_run_containers("rebalance") {
         return;
     }

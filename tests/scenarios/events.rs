@@ -1,6 +1,6 @@
 //! The event stream of the real binary, as `curl -N` shows it.
 
-use bramble_tests::{Node, PATIENCE, can_run_containers};
+use bramble_tests::{EVENTUALLY_TIMEOUT, Node, can_run_containers};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
@@ -36,7 +36,7 @@ impl Listener {
     }
 
     fn next(&self) -> Value {
-        self.events.recv_timeout(PATIENCE).expect("an event in time")
+        self.events.recv_timeout(EVENTUALLY_TIMEOUT).expect("an event in time")
     }
 
     /// All events until the end of a deployment.
@@ -102,7 +102,7 @@ fn without_starting(events: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn a_whole_life_is_told_in_order() {
+fn lifecycle_events_arrive_in_order() {
     if !can_run_containers("events") {
         return;
     }

@@ -17,7 +17,7 @@ fn run(program: &str, directory: &Path, arguments: &[&str]) {
 }
 
 /// Creates the web server's directory, with one script archived in every format.
-fn packed(node: &Node) -> std::path::PathBuf {
+fn archives(node: &Node) -> std::path::PathBuf {
     let www = node.root().join("www");
     std::fs::create_dir_all(www.join("bin")).expect("a directory");
     std::fs::write(www.join("bin/hello"), "#!/bin/sh\necho \"hello from $0\"\n").expect("a file");
@@ -35,12 +35,12 @@ fn stdout(node: &Node, app: &str) -> String {
 }
 
 #[test]
-fn every_packing_reaches_the_sandbox() {
+fn every_archive_format_is_extracted_into_the_sandbox() {
     if !can_run_containers("fetch") {
         return;
     }
     let node = Node::start();
-    let _server = serve(&node, &packed(&node));
+    let _server = serve(&node, &archives(&node));
     for (id, file) in
         [("gz", "a.tar.gz"), ("bz2", "a.tar.bz2"), ("xz", "a.tar.xz"), ("zip", "a.zip")]
     {
@@ -61,7 +61,7 @@ fn a_file_has_its_name_and_mode_and_the_cache_outlives_the_server() {
         return;
     }
     let node = Node::start();
-    let server = serve(&node, &packed(&node));
+    let server = serve(&node, &archives(&node));
     let app = r#"{"id":"tool","cmd":"tools/hi; sleep 10000","cpus":0.1,"mem":16,"fetch":[{"uri":"http://127.0.0.1:9000/bin/hello","executable":true,"cache":true,"destPath":"tools/hi"}]}"#;
     node.api("POST", "/v2/apps", Some(app)).expect(201);
     let first = node.running("tool", 1);
@@ -75,12 +75,12 @@ fn a_file_has_its_name_and_mode_and_the_cache_outlives_the_server() {
 }
 
 #[test]
-fn what_cannot_be_fetched_is_named() {
+fn a_failed_fetch_is_reported() {
     if !can_run_containers("failed fetch") {
         return;
     }
     let node = Node::start();
-    let _server = serve(&node, &packed(&node));
+    let _server = serve(&node, &archives(&node));
     let fetching = |id: &str, uri: &str| {
         let app = format!(
             r#"{{"id":"{id}","cmd":"sleep 10000","cpus":0.1,"mem":16,"fetch":[{{"uri":"{uri}"}}]}}"#
@@ -114,7 +114,7 @@ fn a_job_whose_command_is_a_url_is_downloaded_and_run() {
         return;
     }
     let node = Node::start();
-    let _server = serve(&node, &packed(&node));
+    let _server = serve(&node, &archives(&node));
     let job = r#"{"command": "http://127.0.0.1:9000/bin/hello", "retries": 0}"#;
     node.api("PUT", "/v1/bramble/jobs/script", Some(job)).expect(200);
     assert!(node.succeeds(&["job", "run", "script"]).contains("hello from"));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Runs `bramble cluster new` in a directory and returns the bootstrap file and the token.
-fn made(directory: &Path, name: &str) -> (PathBuf, String) {
+fn new_cluster(directory: &Path, name: &str) -> (PathBuf, String) {
     let mut new = Command::new(bramble());
     let output = new.args(["cluster", "new", name, "--json", "--out"]).arg(directory).output();
     let output = output.expect("it runs");
@@ -17,13 +17,13 @@ fn made(directory: &Path, name: &str) -> (PathBuf, String) {
 }
 
 #[test]
-fn a_founding_file_of_no_use_is_named_with_the_fix_and_stops_the_node() {
+fn an_unusable_bootstrap_file_stops_the_node_and_the_error_gives_the_fix() {
     if !can_run_containers("founding files of no use") {
         return;
     }
     let home = Node::builder().prepare();
-    let (file, _) = made(home.root(), "home");
-    let (_, foreign) = made(home.root(), "work");
+    let (file, _) = new_cluster(home.root(), "home");
+    let (_, foreign) = new_cluster(home.root(), "work");
     let good = std::fs::read_to_string(&file).expect("text");
     let write = |name: &str, text: &str| {
         let path = home.root().join(name);
@@ -62,12 +62,12 @@ fn a_founding_file_of_no_use_is_named_with_the_fix_and_stops_the_node() {
 }
 
 #[test]
-fn a_node_of_a_cluster_ignores_founding_files() {
+fn a_cluster_member_ignores_bootstrap_files() {
     if !can_run_containers("founding files given to a node of a cluster") {
         return;
     }
     let mut node = Node::start();
-    let (file, foreign) = made(node.root(), "other");
+    let (file, foreign) = new_cluster(node.root(), "other");
     let of = |node: &Node| node.get("/v1/bramble/status")["cluster"].clone();
     let own = of(&node);
     node.stop(nix::sys::signal::Signal::SIGTERM);

@@ -9,7 +9,7 @@ const NGINX: &str = r#"{"container":{"type":"DOCKER","docker":{"image":"feuyeux/
 const NGINX_REPLY: &str = r#"{"id":"/nginx","cmd":null,"args":null,"user":null,"env":{},"instances":1,"cpus":0.25,"mem":256.0,"disk":0.0,"executor":"","constraints":[],"uris":[],"storeUrls":[],"ports":[],"requirePorts":false,"backoffSeconds":1,"backoffFactor":1.15,"container":{"type":"DOCKER","volumes":[],"docker":{"image":"feuyeux/nginx","network":"BRIDGE","portMappings":[{"containerPort":80,"hostPort":0,"servicePort":80,"protocol":"tcp"}],"privileged":false,"parameters":{}}},"healthChecks":[],"dependencies":[],"upgradeStrategy":{"minimumHealthCapacity":1.0},"version":"VERSION"}"#;
 
 #[test]
-fn the_2015_deploys_get_the_2015_answers() {
+fn the_2015_requests_get_the_2015_responses() {
     if !can_run_containers("golden") {
         return;
     }
@@ -35,7 +35,7 @@ fn the_2015_deploys_get_the_2015_answers() {
 
 /// The fixtures of `normalize`: requests in the 0.7 form, with the replies that its rules give.
 #[test]
-fn every_classic_request_gets_its_classic_answer() {
+fn every_classic_request_gets_its_classic_response() {
     if !can_run_containers("classic requests") {
         return;
     }

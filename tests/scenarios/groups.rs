@@ -19,7 +19,7 @@ fn started(node: &Node, app: &str) -> String {
 }
 
 #[test]
-fn a_group_rolls_out_in_order_and_comes_back() {
+fn a_group_deploys_in_order_and_rolls_back() {
     if !can_run_containers("groups") {
         return;
     }
@@ -67,7 +67,7 @@ fn a_group_rolls_out_in_order_and_comes_back() {
 }
 
 #[test]
-fn a_thousand_apps_are_taken_at_once() {
+fn a_thousand_apps_are_accepted_in_one_request() {
     let node = Node::start();
     // No machine is large enough for them: this test is only about the master.
     let apps: Vec<Value> = (0..1000)

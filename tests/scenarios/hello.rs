@@ -1,6 +1,6 @@
 //! The hello app: a real limit of 2 MiB, its output, its end after 30 s, and Marathon's backoff.
 
-use bramble_tests::{Answer, Node, can_run_containers, eventually};
+use bramble_tests::{Node, Response, can_run_containers, eventually};
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
@@ -24,7 +24,7 @@ fn memory_limit(pid: i32) -> Option<u64> {
 }
 
 #[test]
-fn hello_runs_under_two_mebibytes_and_comes_again() {
+fn hello_runs_under_two_mebibytes_and_is_restarted() {
     if !can_run_containers("hello") {
         return;
     }
@@ -50,7 +50,7 @@ fn hello_runs_under_two_mebibytes_and_comes_again() {
 }
 
 #[test]
-fn a_nodes_first_words_work_anywhere_and_tell_no_secret() {
+fn the_banner_example_works_anywhere_and_the_token_is_not_logged() {
     let node = Node::start();
     let banner = eventually("the first words", || {
         let banner = node.banner();
@@ -58,7 +58,7 @@ fn a_nodes_first_words_work_anywhere_and_tell_no_secret() {
     });
     let run = |line: &str| {
         let output = node.inside("sh").args(["-c", line]).current_dir("/").output();
-        Answer::parse(&String::from_utf8_lossy(&output.expect("sh runs").stdout))
+        Response::parse(&String::from_utf8_lossy(&output.expect("sh runs").stdout))
     };
     let line = banner.lines().find_map(|line| line.strip_prefix("try ")).expect("it is there");
     assert_eq!(run(line).expect(201).json()["id"], "/hello");

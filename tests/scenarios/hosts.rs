@@ -93,9 +93,9 @@ fn a_rejected_ruleset_is_an_alert() {
         report.contains("Could not process rule") && report.contains("check-kernel"),
         "{report}"
     );
-    assert!(succeed(node.verb(&["status"])).contains("container networking is degraded"));
+    assert!(succeed(node.command(&["status"])).contains("container networking is degraded"));
 
-    let checked = node.verb(&["check-kernel"]).env("PATH", path).output().expect("it runs");
+    let checked = node.command(&["check-kernel"]).env("PATH", path).output().expect("it runs");
     assert_eq!(checked.status.code(), Some(1));
     assert!(text(&checked.stdout).contains("FAILED  nftables rules"), "{checked:?}");
 }

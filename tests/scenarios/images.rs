@@ -14,7 +14,7 @@ fn web() -> BusyboxImage {
 }
 
 #[test]
-fn a_loaded_web_server_answers_on_its_host_port() {
+fn a_loaded_web_server_responds_on_its_host_port() {
     if !can_run_containers("bridge") {
         return;
     }
@@ -92,7 +92,7 @@ fn published_ports_outlive_a_killed_bramble() {
 }
 
 #[test]
-fn image_settings_are_taken_as_docker_takes_them() {
+fn image_settings_apply_as_in_docker() {
     if !can_run_containers("image settings") {
         return;
     }

@@ -85,7 +85,7 @@ fn an_image_loaded_on_one_node_runs_on_another() {
 }
 
 #[test]
-fn the_holder_is_killed_in_the_middle_and_another_one_goes_on() {
+fn a_fetch_fails_over_when_the_source_peer_is_killed() {
     if !can_run_containers("a killed holder") {
         return;
     }

@@ -49,7 +49,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
     assert_eq!(all.as_array().map(Vec::len), Some(2), "{all}");
     assert_eq!(node.get("/v1/scheduler/jobs"), json!([]));
 
-    let mut command = node.verb(&["run", "tool", "sleep", "1000"]);
+    let mut command = node.command(&["run", "tool", "sleep", "1000"]);
     let waits = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let sleeps = || {
         let all = node.get("/v1/bramble/jobs");
@@ -64,7 +64,7 @@ fn a_single_run_has_its_output_and_its_exit_code() {
 }
 
 #[test]
-fn people_see_and_start_their_jobs() {
+fn jobs_are_listed_and_run_from_the_cli() {
     if !can_run_containers("jobs by verbs") {
         return;
     }
@@ -76,50 +76,53 @@ fn people_see_and_start_their_jobs() {
             "schedule": "0 3 1 1 *", "scheduleTimeZone": "Europe/Berlin"},
     ]);
     std::fs::write(&file, format!("\u{feff}{jobs}\r\n")).expect("it is written");
-    let made = succeed(node.verb(&["deploy", &file.display().to_string()]));
+    let made = succeed(node.command(&["deploy", &file.display().to_string()]));
     assert_eq!(made, "job backup\njob report\n");
-    let list = succeed(node.verb(&["jobs"]));
+    let list = succeed(node.command(&["jobs"]));
     assert!(list.contains("0 3 1 1 *") && list.contains("after backup"), "{list}");
-    assert_eq!(succeed(node.verb(&["job", "run", "backup"])), "saved backup all\n");
+    assert_eq!(succeed(node.command(&["job", "run", "backup"])), "saved backup all\n");
     eventually("the report", || (job(&node, "report")["successes"] == 1).then_some(()));
-    assert_eq!(succeed(node.verb(&["job", "logs", "report"])), "the report\n");
-    assert_eq!(succeed(node.verb(&["job", "run", "backup", "--", "some"])), "saved backup some\n");
-    let history = succeed(node.verb(&["job", "history", "backup"]));
+    assert_eq!(succeed(node.command(&["job", "logs", "report"])), "the report\n");
+    assert_eq!(
+        succeed(node.command(&["job", "run", "backup", "--", "some"])),
+        "saved backup some\n"
+    );
+    let history = succeed(node.command(&["job", "history", "backup"]));
     assert_eq!(history.matches("succeeded").count(), 2, "{history}");
-    let none = succeed(node.verb(&["job", "history", "backup", "failed"]));
+    let none = succeed(node.command(&["job", "history", "backup", "failed"]));
     assert_eq!(none.lines().count(), 1, "{none}");
 
     std::fs::write(&file, r#"{"name":"bad","command":"true","schedule":"0 0 30 2 *"}"#).unwrap();
     let refused = said(&node.bramble(&["deploy", &file.display().to_string()])).2;
     assert!(refused.contains("never matches"), "{refused}");
-    succeed(node.verb(&["job", "rm", "report"]));
+    succeed(node.command(&["job", "rm", "report"]));
     let gone = said(&node.bramble(&["job", "run", "report"]));
     assert!(gone.0 == Some(1) && gone.2.contains("'report' not found"), "{gone:?}");
 
     // A failed run raises an alert.
     put(&node, "broken", &json!({"command": "exit 3", "retries": 0}));
     assert_eq!(node.bramble(&["job", "run", "broken"]).status.code(), Some(3));
-    let status = succeed(node.verb(&["status"]));
+    let status = succeed(node.command(&["status"]));
     assert!(status.contains("broken: the last run of this job failed"), "{status}");
 }
 
 #[test]
-fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
+fn pending_runs_are_explained_and_ctrl_c_stops_only_the_callers_run() {
     if !can_run_containers("runs that wait") {
         return;
     }
     let node = Node::start();
     put(&node, "huge", &json!({"command": "true", "cpus": 640}));
-    succeed(node.verb(&["job", "run", "-d", "huge"]));
-    let told = succeed(node.verb(&["job", "history", "huge"]));
+    succeed(node.command(&["job", "run", "-d", "huge"]));
+    let told = succeed(node.command(&["job", "history", "huge"]));
     assert!(told.contains("no node can run it") && told.contains("cpus"), "{told}");
     let env = json!([{"name": "KEY", "value": {"secret": "none"}}]);
     put(&node, "secret", &json!({"command": "true", "environmentVariables": env}));
-    succeed(node.verb(&["job", "run", "-d", "secret"]));
-    let told = succeed(node.verb(&["why", "secret"]));
+    succeed(node.command(&["job", "run", "-d", "secret"]));
+    let told = succeed(node.command(&["why", "secret"]));
     assert!(told.contains("waiting for the missing secret none"), "{told}");
-    succeed(node.verb(&["job", "rm", "secret"]));
-    let why = succeed(node.verb(&["why", "huge"]));
+    succeed(node.command(&["job", "rm", "secret"]));
+    let why = succeed(node.command(&["why", "huge"]));
     assert!(
         why.starts_with("huge: starts on demand\n") && why.contains("no node can run it"),
         "{why}"
@@ -138,20 +141,20 @@ fn who_waits_for_a_run_learns_why_and_ends_only_his_own() {
     put(&node, "two", &first);
     let running = || job(&node, "two")["running"].as_u64().expect("a number");
     eventually("the first run", || (running() == 1).then_some(()));
-    let mut command = node.verb(&["job", "run", "two"]);
+    let mut command = node.command(&["job", "run", "two"]);
     let waits = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     eventually("both runs", || (running() == 2).then_some(()));
     kill(Pid::from_raw(waits.id() as i32), Signal::SIGINT).expect("it runs");
     assert_eq!(waits.wait_with_output().expect("it ends").status.code(), Some(130));
     eventually("the end of one", || (running() == 1).then_some(()));
 
-    succeed(node.verb(&["job", "kill", "two"]));
-    succeed(node.verb(&["job", "kill", "huge"]));
+    succeed(node.command(&["job", "kill", "two"]));
+    succeed(node.command(&["job", "kill", "huge"]));
     eventually("no more runs", || (running() == 0).then_some(()));
 }
 
 #[test]
-fn the_same_file_again_starts_nothing_and_one_with_a_mistake_changes_nothing() {
+fn redeploying_a_file_starts_nothing_and_an_invalid_file_changes_nothing() {
     if !can_run_containers("files of jobs") {
         return;
     }
@@ -201,14 +204,14 @@ fn the_same_file_again_starts_nothing_and_one_with_a_mistake_changes_nothing() {
     assert_eq!(job(&node, "hourly"), begun);
     let words = json!({"command": "printf", "shell": false, "arguments": ["none"]});
     put(&node, "words", &words);
-    let told = succeed(node.verb(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
+    let told = succeed(node.command(&["job", "run", "words", "--", "[%s]", "a b", "", "$HOME"]));
     assert_eq!(told, "[a b][][$HOME]");
     put(&node, "line", &json!({"command": "echo\n", "arguments": ["true"]}));
-    assert_eq!(succeed(node.verb(&["job", "run", "line"])), "true\n");
+    assert_eq!(succeed(node.command(&["job", "run", "line"])), "true\n");
 }
 
 #[test]
-fn starts_that_were_missed_are_made_up_as_the_job_says() {
+fn missed_runs_follow_the_jobs_policy() {
     if !can_run_containers("missed starts") {
         return;
     }

@@ -157,7 +157,7 @@ fn an_agent_finds_its_cluster_with_nothing_but_the_token() {
 }
 
 #[test]
-fn an_address_without_a_token_founds_nothing() {
+fn join_without_a_token_does_not_bootstrap_a_cluster() {
     if !can_run_containers("--join alone") {
         return;
     }

@@ -20,7 +20,7 @@ http.server.HTTPServer(('127.0.0.1', 9099), Receiver).serve_forever()
 ";
 
 #[test]
-fn somebody_is_told_what_needs_a_person() {
+fn alerts_are_delivered_to_the_webhook() {
     let test = "the webhook";
     if !can_run_containers(test) || !has_tools(test, &["python3"]) {
         return;
@@ -61,21 +61,21 @@ fn somebody_is_told_what_needs_a_person() {
     eventually("a failed delivery", || node.log().contains("to the webhook").then_some(()));
     assert!(!node.log().contains("hook/KEY"), "{}", node.log());
     let settings =
-        succeed(node.verb(&["up", "--print-config", "--webhook", "http://x/hidden-part"]));
+        succeed(node.command(&["up", "--print-config", "--webhook", "http://x/hidden-part"]));
     assert!(settings.contains("webhook") && !settings.contains("hidden-part"), "{settings}");
-    let status = succeed(node.verb(&["status"]));
+    let status = succeed(node.command(&["status"]));
     assert!(status.contains("/big: waiting for a node with enough capacity"), "{status}");
 }
 
 #[test]
-fn commands_show_what_happens_and_what_is_used() {
+fn commands_show_events_and_resource_usage() {
     let test = "top and events";
     if !can_run_containers(test) || !has_tools(test, &["bash", "tar"]) {
         return;
     }
     let node = Node::start();
     let log = node.root().join("events");
-    let mut events = node.verb(&["events", "busy"]);
+    let mut events = node.command(&["events", "busy"]);
     events.stdout(std::fs::File::create(&log).expect("a file"));
     let mut events = events.spawn().expect("it starts");
     eventually("the stream", || {
@@ -90,13 +90,14 @@ fn commands_show_what_happens_and_what_is_used() {
         std::fs::read_to_string(&log).ok()?.contains("TASK_RUNNING").then_some(())
     });
     events.kill().and_then(|()| events.wait()).expect("it ends");
-    let top: Value = serde_json::from_str(&succeed(node.verb(&["top", "--json"]))).expect("JSON");
+    let top: Value =
+        serde_json::from_str(&succeed(node.command(&["top", "--json"]))).expect("JSON");
     let app = &top["apps"][0];
     assert_eq!((&app["app"], &app["tasks"]), (&"/busy".into(), &1.into()), "{top}");
     assert!(app["cpus"].as_f64().is_some_and(|cpus| cpus > 0.01), "{top}");
 
     let bundle = node.root().join("bundle.tar.gz");
-    succeed(node.verb(&["support-bundle", &bundle.display().to_string()]));
+    succeed(node.command(&["support-bundle", &bundle.display().to_string()]));
     let mut unpack = Command::new("tar");
     unpack.arg("-xzOf").arg(&bundle);
     let content = succeed(unpack);
@@ -104,7 +105,7 @@ fn commands_show_what_happens_and_what_is_used() {
 
     // A shell completes commands.
     let script = node.root().join("completion");
-    std::fs::write(&script, succeed(node.verb(&["completion", "bash"]))).expect("it is written");
+    std::fs::write(&script, succeed(node.command(&["completion", "bash"]))).expect("it is written");
     let mut bash = Command::new("bash");
     let ask = "COMP_WORDS=(bramble dep); COMP_CWORD=1; _bramble bramble dep bramble; echo ${COMPREPLY[@]}";
     bash.arg("-c").arg(format!("source {}; {ask}", script.display()));

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// The node's address in its network.
 const ADDRESS: &str = "10.97.0.1";
 /// A DNS client resends its query after this long.
-const LOST: std::time::Duration = std::time::Duration::from_secs(4);
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(4);
 
 /// A node in a network: others reach its apps there.
 fn node() -> Node {
@@ -34,7 +34,7 @@ fn run(node: &Node, app: &Value) {
 }
 
 /// Queries the DNS server at `server` for a name.
-fn ask(node: &Node, kind: &str, name: &str, server: &str) -> String {
+fn query(node: &Node, kind: &str, name: &str, server: &str) -> String {
     let output =
         node.inside("busybox").args(["nslookup", &format!("-type={kind}"), name, server]).output();
     let output = output.expect("busybox runs");
@@ -75,14 +75,14 @@ fn apps_are_found_by_their_names() {
             "container": { "type": "DOCKER", "docker": { "image": "bramble-test/names:1", "network": "BRIDGE" } },
         }),
     );
-    let found = |name: &str, server: &str| has_address(&ask(&node, "a", name, server));
+    let found = |name: &str, server: &str| has_address(&query(&node, "a", name, server));
     eventually("the name of an app", || {
         found("web-prod.marathon.mesos", "127.0.0.1").then_some(())
     });
     // Other hosts query the node's LAN address.
     assert!(found("leader.mesos", ADDRESS) && !found("other.marathon.mesos", ADDRESS));
     let port = node.get("/v2/apps/prod/web/tasks")["tasks"][0]["ports"][0].to_string();
-    let services = ask(&node, "srv", "_http._web-prod._tcp.marathon.mesos", ADDRESS);
+    let services = query(&node, "srv", "_http._web-prod._tcp.marathon.mesos", ADDRESS);
     assert!(services.contains(&port), "{services}");
 
     // A container queries its own node, whose DNS server keeps running while bramble is down.
@@ -106,7 +106,7 @@ fn apps_are_found_by_their_names() {
     let before = gateways(&node);
     assert_eq!(before.len(), 1, "{before:?}");
     node.stop(Signal::SIGKILL);
-    assert!(has_address(&ask(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
+    assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
     node.up();
     assert_eq!(gateways(&node), before, "the gateway was taken over");
     eventually("the container's name server", || inside(&node).then_some(()));
@@ -119,8 +119,8 @@ fn apps_are_found_by_their_names() {
     node.spawn();
     eventually("another gateway", || (gateways(&node) != before).then_some(()));
     let asked = std::time::Instant::now();
-    assert!(has_address(&ask(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
-    assert!(asked.elapsed() < LOST, "a question was lost: {:?}", asked.elapsed());
+    assert!(has_address(&query(&node, "a", "web-prod.marathon.mesos", "127.0.0.1")));
+    assert!(asked.elapsed() < RETRY_DELAY, "a question was lost: {:?}", asked.elapsed());
     eventually("the container's name server", || inside(&node).then_some(()));
 
     // A killed gateway is replaced.

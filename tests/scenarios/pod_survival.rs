@@ -60,7 +60,7 @@ fn remove(node: &Node) {
 }
 
 #[test]
-fn pods_live_on_when_bramble_is_killed_and_are_taken_back() {
+fn pods_survive_a_killed_bramble_and_are_adopted() {
     if !can_run_containers("kill bramble under a pod") {
         return;
     }
@@ -87,7 +87,7 @@ fn pods_live_on_when_bramble_is_killed_and_are_taken_back() {
 }
 
 #[test]
-fn a_killed_executor_takes_its_whole_pod_along_and_it_is_replaced() {
+fn killing_an_executor_replaces_its_whole_pod() {
     if !can_run_containers("kill an executor of a pod") {
         return;
     }
@@ -101,7 +101,7 @@ fn a_killed_executor_takes_its_whole_pod_along_and_it_is_replaced() {
 }
 
 #[test]
-fn a_container_that_ends_while_bramble_is_away_ends_its_pod() {
+fn a_container_that_exits_while_bramble_is_down_stops_its_pod() {
     if !can_run_containers("end a container of a pod") {
         return;
     }
@@ -117,7 +117,7 @@ fn a_container_that_ends_while_bramble_is_away_ends_its_pod() {
 }
 
 #[test]
-fn a_pod_whose_making_was_cut_short_comes_up_whole() {
+fn a_pod_whose_creation_was_interrupted_starts_completely() {
     if !can_run_containers("kill bramble while it makes a pod") {
         return;
     }

@@ -123,7 +123,7 @@ fn containers_share_a_network_and_a_directory() {
 }
 
 #[test]
-fn one_container_that_fails_takes_the_pod_along() {
+fn one_failed_container_stops_the_pod() {
     if !can_run_containers("pods-fail") {
         return;
     }
@@ -157,7 +157,7 @@ fn one_container_that_fails_takes_the_pod_along() {
 }
 
 #[test]
-fn verbs_know_pods() {
+fn commands_support_pods() {
     if !can_run_containers("pods-verbs") {
         return;
     }

@@ -68,7 +68,7 @@ fn a_deployment_waits_until_its_tasks_are_ready() {
 }
 
 #[test]
-fn health_and_generic_results_say_everything() {
+fn health_and_generic_check_results_are_complete() {
     if !can_run_containers("check results") {
         return;
     }

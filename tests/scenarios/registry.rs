@@ -79,7 +79,7 @@ fn listed(node: &Node) -> String {
 }
 
 #[test]
-fn what_was_pulled_once_needs_no_registry() {
+fn a_cached_image_needs_no_registry() {
     if !can_run("anonymous pull") {
         return;
     }

@@ -13,20 +13,20 @@ const APP: &str = r#"{"id":"there","cmd":"echo begun; sleep 100000",
 const HERE: &str = r#"{"id":"here","cmd":"sleep 100000","cpus":0.1,"mem":16}"#;
 
 /// A master on one machine and an agent on another.
-struct Two {
+struct MasterAndAgent {
     master: Node,
     far: Node,
     agent: Option<JoinedAgent>,
 }
 
-impl Two {
-    fn start() -> Two {
+impl MasterAndAgent {
+    fn start() -> MasterAndAgent {
         let (mut master, far) = (Node::builder().prepare(), Node::builder().prepare());
         connect(&master, &far);
         master.up();
         let http = ["--http", "0.0.0.0:8080"];
         let agent = Some(master.joined_by(&far, "far", "10.99.0.1:7443", &http));
-        Two { master, far, agent }
+        MasterAndAgent { master, far, agent }
     }
 
     /// Builds a CLI command that runs on the agent's host.
@@ -37,14 +37,14 @@ impl Two {
         command
     }
 
-    fn verb(&self, arguments: &[&str]) -> Output {
+    fn succeeds(&self, arguments: &[&str]) -> Output {
         let output = self.command(arguments).output().expect("a verb runs");
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         output
     }
 }
 
-impl Drop for Two {
+impl Drop for MasterAndAgent {
     fn drop(&mut self) {
         // Stop the agent before its network is removed.
         drop(self.agent.take());
@@ -68,7 +68,7 @@ fn lines(command: &mut Command) -> (std::process::Child, Receiver<String>) {
 
 fn until(lines: &Receiver<String>, what: &str) {
     loop {
-        let line = lines.recv_timeout(bramble_tests::PATIENCE);
+        let line = lines.recv_timeout(bramble_tests::EVENTUALLY_TIMEOUT);
         if line.unwrap_or_else(|_| panic!("{what} was not told")).contains(what) {
             return;
         }
@@ -76,11 +76,11 @@ fn until(lines: &Receiver<String>, what: &str) {
 }
 
 #[test]
-fn an_agent_answers_for_the_cluster() {
+fn an_agent_proxies_the_cluster_api() {
     if !can_run_containers("the relay") {
         return;
     }
-    let two = Two::start();
+    let two = MasterAndAgent::start();
     let far = &two.far;
     assert_eq!(far.api("GET", "/ping", None).expect(200).body, "pong");
     let mut curl = far.inside("curl");
@@ -105,26 +105,26 @@ fn an_agent_answers_for_the_cluster() {
     until(&log, "begun");
     follow.kill().expect("it runs");
     follow.wait().expect("it ends");
-    let said = two.verb(&["exec", "there", "--", "echo", "hello"]);
+    let said = two.succeeds(&["exec", "there", "--", "echo", "hello"]);
     assert_eq!(String::from_utf8_lossy(&said.stdout), "hello\n");
     let failed = two.command(&["exec", "there", "--", "sh", "-c", "exit 7"]).output();
     assert_eq!(failed.expect("a verb runs").status.code(), Some(7));
 
     let image = BusyboxImage::new("relayed:1", &["sleep", "1000"]).save(far.root());
-    two.verb(&["load", &image.display().to_string()]);
-    let images = two.verb(&["images"]);
+    two.succeeds(&["load", &image.display().to_string()]);
+    let images = two.succeeds(&["images"]);
     assert!(String::from_utf8_lossy(&images.stdout).contains("relayed:1"));
-    assert!(two.verb(&["token"]).stdout.starts_with(b"BRAMBLE-1-"));
+    assert!(two.succeeds(&["token"]).stdout.starts_with(b"BRAMBLE-1-"));
     far.api("DELETE", "/v2/apps/there", None).expect(200);
     eventually("no task", || far.tasks("there").is_empty().then_some(()));
 }
 
 #[test]
-fn without_a_master_an_agent_tells_of_its_own_tasks() {
+fn a_disconnected_agent_reports_its_local_tasks() {
     if !can_run_containers("the relay alone") {
         return;
     }
-    let mut two = Two::start();
+    let mut two = MasterAndAgent::start();
     let app = APP.replace('\n', " ");
     two.far.api("POST", "/v2/apps", Some(&app)).expect(201);
     let before = two.far.running("there", 1).remove(0);
@@ -151,7 +151,7 @@ fn without_a_master_an_agent_tells_of_its_own_tasks() {
         assert_eq!(refused.header("retry-after"), Some("1"));
     }
 
-    let output = two.verb(&["ps"]);
+    let output = two.succeeds(&["ps"]);
     let id = before["id"].as_str().expect("an id");
     assert!(String::from_utf8_lossy(&output.stdout).contains(id), "{output:?}");
     let warned = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -178,7 +178,7 @@ fn without_a_master_an_agent_tells_of_its_own_tasks() {
 }
 
 #[test]
-fn a_master_that_does_not_lead_passes_everything_on() {
+fn a_follower_proxies_every_request_to_the_leader() {
     if !can_run_containers("the relay of masters") {
         return;
     }

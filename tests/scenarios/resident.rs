@@ -201,7 +201,7 @@ fn an_image_sees_its_volume_where_a_host_volume_points() {
 }
 
 #[test]
-fn another_agent_never_gets_it() {
+fn a_resident_instance_never_moves_to_another_agent() {
     if !can_run_containers("a resident's agent") {
         return;
     }

@@ -48,7 +48,7 @@ fn go(node: &Node, app: &str) {
 }
 
 #[test]
-fn a_running_task_is_given_more_and_can_use_it() {
+fn a_running_task_grows_in_place() {
     if !can_run_containers("resize") {
         return;
     }
@@ -88,7 +88,7 @@ fn a_running_task_is_given_more_and_can_use_it() {
 }
 
 #[test]
-fn what_does_not_fit_into_less_is_replaced() {
+fn a_task_that_cannot_shrink_is_replaced() {
     if !can_run_containers("resize down") {
         return;
     }
@@ -120,7 +120,7 @@ fn what_does_not_fit_into_less_is_replaced() {
 }
 
 #[test]
-fn without_room_a_new_task_takes_over_elsewhere() {
+fn a_task_moves_when_its_agent_has_no_capacity() {
     if !can_run_containers("resize without room") {
         return;
     }

@@ -75,7 +75,7 @@ fn scaling_keeps_what_runs_and_restart_replaces_it() {
 }
 
 #[test]
-fn a_roll_goes_on_after_the_master_was_killed_half_way() {
+fn a_rollout_resumes_after_the_master_is_killed() {
     if !can_run_containers("restart half way") {
         return;
     }

@@ -55,7 +55,7 @@ fn said(node: &Node, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn requests_find_their_app() {
+fn requests_are_routed_to_their_app() {
     let test = "routes";
     if !can_run_containers(test) || !has_tools(test, &["python3", "curl", "openssl"]) {
         return;
@@ -206,7 +206,7 @@ with socket.create_connection(("127.0.0.1", 80), 10) as client:
 }
 
 #[test]
-fn grpc_reaches_servers_that_speak_http2_alone() {
+fn grpc_reaches_http2_only_servers() {
     let test = "gRPC";
     if !can_run_containers(test) || !has_tools(test, &["nghttpd", "nghttp"]) {
         return;

@@ -13,12 +13,12 @@ const KEY: &[u8] = b"marker-5e81d0-key\0\xff\n";
 const MARKER: &[u8] = b"marker-5e81d0";
 
 /// Prints facts about its secrets, but not their values.
-const TELL: &str = "printf %s \"$PW\" | sha256sum; sha256sum key.pem; \
+const DESCRIBE_SECRETS: &str = "printf %s \"$PW\" | sha256sum; sha256sum key.pem; \
     stat -c '%a %U %s' key.pem; grep -c '/key.pem tmpfs ro' /proc/mounts";
 
 fn app() -> String {
     json!({
-        "id": "vaulted", "cmd": format!("{TELL}; exec sleep 100000"), "cpus": 0.1, "mem": 32,
+        "id": "vaulted", "cmd": format!("{DESCRIBE_SECRETS}; exec sleep 100000"), "cpus": 0.1, "mem": 32,
         "user": "nobody", "backoffSeconds": 0,
         "env": { "PW": { "secret": "pw" }, "PLAIN": "shown" },
         "secrets": { "pw": { "source": "/prod/password" }, "key": { "source": "tls/key" } },
@@ -29,8 +29,8 @@ fn app() -> String {
     .to_string()
 }
 
-/// The expected output of [`TELL`].
-fn told(password: &str) -> String {
+/// The expected output of [`DESCRIBE_SECRETS`].
+fn expected_output(password: &str) -> String {
     let (password, key) = (sha256(password.as_bytes()), sha256(KEY));
     format!("{password}  -\n{key}  key.pem\n400 nobody {}\n1\n", KEY.len())
 }
@@ -42,13 +42,13 @@ pub(crate) fn put(node: &Node, name: &str, value: &[u8]) -> String {
 }
 
 /// Collects what the API shows, and what the event stream has sent so far.
-struct Ears {
+struct LeakDetector {
     curl: Child,
     said: tempfile::NamedTempFile,
 }
 
-impl Ears {
-    fn open(node: &Node) -> Ears {
+impl LeakDetector {
+    fn open(node: &Node) -> LeakDetector {
         let said = tempfile::NamedTempFile::new().expect("a file can be made");
         let mut curl = node.inside("curl");
         curl.args(["-sN", "-H", "Accept: text/event-stream"]);
@@ -59,10 +59,10 @@ impl Ears {
             let text = std::fs::read_to_string(said.path()).ok()?;
             text.contains("event_stream_attached").then_some(())
         });
-        Ears { curl, said }
+        LeakDetector { curl, said }
     }
 
-    fn silent(&self, node: &Node) {
+    fn assert_no_leak(&self, node: &Node) {
         let mut heard = std::fs::read(self.said.path()).expect("what was said is there");
         assert!(contains(&heard, b"vaulted"), "the stream says nothing of the app");
         for path in [
@@ -86,7 +86,7 @@ impl Ears {
     }
 }
 
-impl Drop for Ears {
+impl Drop for LeakDetector {
     fn drop(&mut self) {
         let _ = self.curl.kill();
         let _ = self.curl.wait();
@@ -132,8 +132,8 @@ fn logs(node: &Node, task: &str) -> String {
     String::from_utf8_lossy(&node.bramble(&["logs", task]).stdout).into_owned()
 }
 
-fn says_all(node: &Node, task: &str, password: &str) {
-    let told = told(password);
+fn wait_for_expected_output(node: &Node, task: &str, password: &str) {
+    let told = expected_output(password);
     eventually("what the task says of its secrets", || (logs(node, task) == told).then_some(()));
 }
 
@@ -150,7 +150,7 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
         return;
     }
     let mut node = Node::start();
-    let ears = Ears::open(&node);
+    let ears = LeakDetector::open(&node);
     assert_eq!(
         put(&node, "prod/password", PASSWORD.as_bytes()),
         "prod/password is now at version 1\n"
@@ -158,9 +158,9 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
     put(&node, "tls/key", KEY);
     node.api("POST", "/v2/apps", Some(&app())).expect(201);
     let task = only_task(&node);
-    says_all(&node, &task, PASSWORD);
-    let beside = node.bramble(&["exec", &task, "--", "sh", "-c", TELL]);
-    assert_eq!(String::from_utf8_lossy(&beside.stdout), told(PASSWORD), "{beside:?}");
+    wait_for_expected_output(&node, &task, PASSWORD);
+    let beside = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
+    assert_eq!(String::from_utf8_lossy(&beside.stdout), expected_output(PASSWORD), "{beside:?}");
     eventually("a health check that sees the variable", || {
         let tasks = node.tasks("vaulted");
         (tasks[0]["healthCheckResults"][0]["alive"] == true).then_some(())
@@ -182,9 +182,9 @@ fn tasks_have_their_secrets_and_nothing_else_does() {
         let tasks = node.running("vaulted", 1);
         tasks[0]["id"].as_str().filter(|id| *id != task).map(str::to_string)
     });
-    says_all(&node, &next, PASSWORD);
+    wait_for_expected_output(&node, &next, PASSWORD);
     nothing_is_written(&node);
-    ears.silent(&node);
+    ears.assert_no_leak(&node);
     node.api("DELETE", "/v2/apps/vaulted", None).expect(200);
     node.wait_clean();
     nothing_is_written(&node);
@@ -204,12 +204,12 @@ fn an_app_waits_for_a_secret_that_is_missing() {
     assert!(node.tasks("vaulted").is_empty(), "nothing starts without it");
     put(&node, "prod/password", PASSWORD.as_bytes());
     let task = only_task(&node);
-    says_all(&node, &task, PASSWORD);
+    wait_for_expected_output(&node, &task, PASSWORD);
 
     // A new value is only for new tasks.
     assert!(put(&node, "prod/password", b"changed").contains("until you restart /vaulted"));
-    let beside = node.bramble(&["exec", &task, "--", "sh", "-c", TELL]);
-    assert_eq!(String::from_utf8_lossy(&beside.stdout), told(PASSWORD), "{beside:?}");
+    let beside = node.bramble(&["exec", &task, "--", "sh", "-c", DESCRIBE_SECRETS]);
+    assert_eq!(String::from_utf8_lossy(&beside.stdout), expected_output(PASSWORD), "{beside:?}");
     node.deployed();
     let restarted = node.bramble(&["restart", "vaulted"]);
     assert!(restarted.status.success(), "{restarted:?}");
@@ -217,7 +217,7 @@ fn an_app_waits_for_a_secret_that_is_missing() {
         let tasks = node.running("vaulted", 1);
         tasks[0]["id"].as_str().filter(|id| *id != task).map(str::to_string)
     });
-    says_all(&node, &task, "changed");
+    wait_for_expected_output(&node, &task, "changed");
 
     let listed = node.bramble(&["secret", "ls"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
@@ -291,7 +291,7 @@ fn containers_of_a_pod_have_their_own_secrets() {
             "volumeMounts": mounts })
     };
     let mut told_all =
-        container("keeper", TELL, json!([{ "name": "key", "mountPath": "key.pem" }]));
+        container("keeper", DESCRIBE_SECRETS, json!([{ "name": "key", "mountPath": "key.pem" }]));
     told_all["environment"] = json!({ "PW": { "secret": "pw" } });
     let pod = json!({
         "id": "/vaulted", "networks": [{ "mode": "host" }],
@@ -307,7 +307,7 @@ fn containers_of_a_pod_have_their_own_secrets() {
         let path = sandboxes.flatten().map(|entry| entry.path()).find(|path| mine(path))?;
         std::fs::read_to_string(path.join("stdout")).ok().filter(|text| !text.is_empty())
     };
-    let told = told(PASSWORD);
+    let told = expected_output(PASSWORD);
     eventually("what the pod's container says", || (said("keeper")? == told).then_some(()));
     let other = eventually("what its neighbour says", || said("other"));
     assert!(other.starts_with("<>\n") && !other.contains("key.pem"), "{other}");

@@ -14,7 +14,7 @@ fn version(cmd: &str, labels: Value) -> String {
 const ONE: &str = "sleep 10001";
 const TWO: &str = "sleep 10002";
 /// Exit code of `--wait` when the deployment is awaiting promotion.
-const WAITS: i32 = 5;
+const EXIT_AWAITING_PROMOTION: i32 = 5;
 
 fn deploy(node: &Node, definition: &str) -> Output {
     node.bramble_with_input(&["deploy", "-", "--wait"], definition.as_bytes())
@@ -53,7 +53,7 @@ fn a_canary_is_promoted() {
     }
     let (node, before) = running_one();
     let waits = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "10%" })));
-    assert_eq!(waits.status.code(), Some(WAITS), "{waits:?}");
+    assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
     let said = "/web: canary awaiting promotion, 1/1 new and 2/2 old instances ready. Run `bramble \
          promote web` to continue or `bramble withdraw web` to roll back";
     assert!(errors(&waits).contains(said), "{waits:?}");
@@ -81,7 +81,7 @@ fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
     }
     let (node, before) = running_one();
     let waits = deploy(&node, &version(TWO, json!({ "BRAMBLE_CANARY": "1" })));
-    assert_eq!(waits.status.code(), Some(WAITS), "{waits:?}");
+    assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
     let done = node.bramble(&["withdraw", "/web", "--wait"]);
     assert_eq!(String::from_utf8_lossy(&done.stdout), "done\n", "{done:?}");
     node.deployed();
@@ -91,14 +91,14 @@ fn a_canary_is_withdrawn_and_the_old_tasks_never_notice() {
 }
 
 #[test]
-fn a_second_set_waits_through_a_restart_of_the_master_and_is_promoted() {
+fn blue_green_survives_a_master_restart_and_is_promoted() {
     if !can_run_containers("blue-green") {
         return;
     }
     let (mut node, before) = running_one();
     let labels = json!({ "BRAMBLE_BLUEGREEN": "true", "BRAMBLE_ROLLBACK_AFTER": "5m" });
     let waits = deploy(&node, &version(TWO, labels));
-    assert_eq!(waits.status.code(), Some(WAITS), "{waits:?}");
+    assert_eq!(waits.status.code(), Some(EXIT_AWAITING_PROMOTION), "{waits:?}");
     assert!(
         errors(&waits).contains("/web: blue/green deployment awaiting promotion, 2/2 new"),
         "{waits:?}"
@@ -153,7 +153,7 @@ impl Drop for Events {
 }
 
 #[test]
-fn a_version_that_never_turns_healthy_goes_by_itself() {
+fn an_unhealthy_version_is_rolled_back_automatically() {
     if !can_run_containers("automatic rollback") {
         return;
     }

@@ -1,13 +1,13 @@
 //! Parts of Marathon's API that only the real binary has: leadership, logging, artifacts and the
 //! web UI.
 
-use bramble_tests::{Answer, Node, can_run_containers, eventually};
+use bramble_tests::{Node, Response, can_run_containers, eventually};
 use serde_json::json;
 
-fn curl(node: &Node, arguments: &[&str]) -> Answer {
+fn curl(node: &Node, arguments: &[&str]) -> Response {
     let mut command = node.inside("curl");
     let output = command.args(["-sS", "-i", "-m", "30"]).args(arguments).output();
-    Answer::parse(&String::from_utf8_lossy(&output.expect("curl runs").stdout))
+    Response::parse(&String::from_utf8_lossy(&output.expect("curl runs").stdout))
 }
 
 fn url(path: &str) -> String {
@@ -27,7 +27,7 @@ fn terms(node: &Node) -> Vec<u64> {
 }
 
 #[test]
-fn a_leader_that_abdicates_leads_again_and_no_task_notices() {
+fn a_leader_steps_down_and_is_reelected_without_affecting_tasks() {
     if !can_run_containers("abdication") {
         return;
     }

@@ -49,7 +49,7 @@ fn stays(node: &Node, app: &str, expected: &[String]) {
 }
 
 #[test]
-fn containers_live_on_when_bramble_is_killed_and_are_taken_back() {
+fn containers_survive_a_killed_bramble_and_are_adopted() {
     if !can_run_containers("kill bramble") {
         return;
     }
@@ -70,7 +70,7 @@ fn containers_live_on_when_bramble_is_killed_and_are_taken_back() {
 
 /// Bramble must be able to read its files, even if only a part of them was written.
 #[test]
-fn killed_at_any_moment_of_its_start_it_comes_back() {
+fn bramble_recovers_from_a_kill_at_any_point_of_startup() {
     const KILLS: u32 = 100;
     if !can_run_containers("kill a starting bramble") {
         return;
@@ -94,7 +94,7 @@ fn killed_at_any_moment_of_its_start_it_comes_back() {
 }
 
 #[test]
-fn what_ended_while_bramble_was_away_is_noticed() {
+fn tasks_that_exited_while_bramble_was_down_are_replaced() {
     if !can_run_containers("end while away") {
         return;
     }
@@ -113,7 +113,7 @@ fn what_ended_while_bramble_was_away_is_noticed() {
 }
 
 #[test]
-fn a_killed_executor_takes_its_container_along_and_is_replaced() {
+fn killing_an_executor_replaces_its_container() {
     if !can_run_containers("kill executor") {
         return;
     }

@@ -78,7 +78,7 @@ fn uninstall_asks_and_then_leaves_nothing() {
 }
 
 #[test]
-fn kept_data_makes_the_same_node_again() {
+fn keep_data_preserves_the_node_identity() {
     if !can_run_containers("uninstall --keep-data") {
         return;
     }

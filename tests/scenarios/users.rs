@@ -8,7 +8,7 @@ const ADDRESS: &str = "10.97.0.1";
 const PASSWORD: &str = "joe-password";
 
 /// Runs a command as a remote user, who has a home directory but no node.
-fn from_afar(node: &Node, arguments: &[&str], input: &str) -> Output {
+fn run_remotely(node: &Node, arguments: &[&str], input: &str) -> Output {
     let mut command = node.inside(&bramble_tests::bramble().display().to_string());
     command.args(arguments).args(["--run-dir", "/nowhere"]);
     command.env("HOME", node.root().join("home")).env_remove("XDG_CONFIG_HOME");
@@ -33,15 +33,15 @@ fn a_user_logs_in_from_another_machine() {
     node.connect(&format!("{ADDRESS}/24"));
     node.up();
     let url = format!("https://{ADDRESS}:8080");
-    let none = from_afar(&node, &["login", &url, "--user", "joe"], PASSWORD);
+    let none = run_remotely(&node, &["login", &url, "--user", "joe"], PASSWORD);
     assert!(!none.status.success() && said(&none).contains("bramble user add"), "{none:?}");
     let added = node.bramble_with_input(&["user", "add", "joe", "operate"], PASSWORD.as_bytes());
     assert!(added.status.success(), "{added:?}");
 
-    let shown = succeed(node.verb(&["ca", "--fingerprint"]));
+    let shown = succeed(node.command(&["ca", "--fingerprint"]));
     let login = |fingerprint: &str, password: &str| {
         let words = ["login", &url, "--user", "joe", "--fingerprint", fingerprint];
-        from_afar(&node, &words, password)
+        run_remotely(&node, &words, password)
     };
     let (rest, last) = shown.trim().split_at(shown.trim().len() - 1);
     let other = login(&format!("{rest}{}", if last == "0" { "1" } else { "0" }), PASSWORD);
@@ -53,10 +53,10 @@ fn a_user_logs_in_from_another_machine() {
 
     // Every command works remotely, with the user's permissions.
     let app = r#"{"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16}"#;
-    let deployed = from_afar(&node, &["deploy", "-", "--wait"], app);
+    let deployed = run_remotely(&node, &["deploy", "-", "--wait"], app);
     assert!(deployed.status.success(), "{deployed:?}");
-    assert!(said(&from_afar(&node, &["apps"], "")).contains("/web"));
-    let refused = said(&from_afar(&node, &["user", "rm", "ann"], ""));
+    assert!(said(&run_remotely(&node, &["apps"], "")).contains("/web"));
+    let refused = said(&run_remotely(&node, &["user", "rm", "ann"], ""));
     assert!(refused.contains("needs the 'admin' role on /"), "{refused}");
 
     // Jobs belong to no group, so the error names the permission that would cover them.
@@ -70,17 +70,18 @@ fn a_user_logs_in_from_another_machine() {
     assert!(refused.contains("'operate' role on /") && !refused.contains("@jobs"), "{refused}");
 
     // Users manage their own tokens, which do not outlast the login unless they give the password.
-    let limited = said(&from_afar(&node, &["user", "token", "joe", "ci"], ""));
+    let limited = said(&run_remotely(&node, &["user", "token", "joe", "ci"], ""));
     assert!(limited.contains("expires with your login"), "{limited}");
-    let lasting = from_afar(&node, &["user", "token", "joe", "cd", "--confirm-password"], PASSWORD);
+    let lasting =
+        run_remotely(&node, &["user", "token", "joe", "cd", "--confirm-password"], PASSWORD);
     assert!(lasting.status.success() && lasting.stderr.is_empty(), "{lasting:?}");
-    assert!(from_afar(&node, &["user", "rm-token", "joe", "ci"], "").status.success());
-    let own = said(&from_afar(&node, &["user", "ls"], ""));
+    assert!(run_remotely(&node, &["user", "rm-token", "joe", "ci"], "").status.success());
+    let own = said(&run_remotely(&node, &["user", "ls"], ""));
     assert!(own.contains("cd, login-") && !own.contains("ci ("), "{own}");
 
     // Marathon clients use basic authentication over HTTP or HTTPS.
     let ca = node.root().join("ca.pem");
-    std::fs::write(&ca, succeed(node.verb(&["ca"]))).expect("it is written");
+    std::fs::write(&ca, succeed(node.command(&["ca"]))).expect("it is written");
     let user = format!("joe:{PASSWORD}");
     for url in [format!("http://{ADDRESS}:8080/v2/apps"), format!("{url}/v2/apps")] {
         let mut curl = node.inside("curl");
@@ -109,13 +110,13 @@ fn a_user_logs_in_from_another_machine() {
     let login = || std::fs::read_to_string(node.root().join("home/.config/bramble/logins.json"));
     let before = login().expect("a login");
     for _ in 0..2 {
-        assert!(said(&from_afar(&node, &["apps"], "")).contains("/web"));
+        assert!(said(&run_remotely(&node, &["apps"], "")).contains("/web"));
         assert_ne!(login().expect("a login"), before, "it knows the next authority");
     }
 
     // Scripts use a token instead of a login.
-    let token = succeed(node.verb(&["user", "token", "joe", "ci"]));
-    let fingerprint = succeed(node.verb(&["ca", "--fingerprint"]));
+    let token = succeed(node.command(&["user", "token", "joe", "ci"]));
+    let fingerprint = succeed(node.command(&["ca", "--fingerprint"]));
     assert_ne!(fingerprint, shown);
     for (fingerprint, good) in [(&fingerprint, true), (&shown, false)] {
         let mut program = node.inside(&bramble_tests::bramble().display().to_string());
@@ -126,8 +127,8 @@ fn a_user_logs_in_from_another_machine() {
         assert_eq!(said(&output).contains("/web"), good, "{output:?}");
     }
 
-    let out = from_afar(&node, &["logout"], "");
+    let out = run_remotely(&node, &["logout"], "");
     assert!(out.status.success(), "{out:?}");
-    let users = succeed(node.verb(&["user", "ls"]));
+    let users = succeed(node.command(&["user", "ls"]));
     assert!(users.contains("joe") && !users.contains("login-"), "{users}");
 }

@@ -74,19 +74,19 @@ fn exec_passes_input_output_and_exit_code() {
 }
 
 #[test]
-fn exec_ends_with_its_command_and_takes_it_along() {
+fn exec_and_its_command_exit_together() {
     if !can_run_containers("the end of exec") {
         return;
     }
     let node = Node::start();
     node.bramble_with_input(&["deploy", "-", "--wait"], WEB.as_bytes());
     // An input that stays open, as of a terminal, does not delay the end.
-    let mut open = node.verb(&["exec", "-t", "/shop/web", "--", "sh", "-c", "exit 7"]);
+    let mut open = node.command(&["exec", "-t", "/shop/web", "--", "sh", "-c", "exit 7"]);
     let mut open = open.stdin(Stdio::piped()).spawn().expect("starts");
     let ended = eventually("the end of exec -t", || open.try_wait().ok().flatten());
     assert_eq!(ended.code(), Some(7));
     // If the command does not read its input, its output and exit code still arrive.
-    let mut unread = node.verb(&["exec", "/shop/web", "--", "sh", "-c", "echo out; exit 5"]);
+    let mut unread = node.command(&["exec", "/shop/web", "--", "sh", "-c", "echo out; exit 5"]);
     let input = node.root().join("unread");
     std::fs::write(&input, vec![b'x'; 16 << 20]).expect("written");
     for _ in 0..5 {
@@ -95,7 +95,7 @@ fn exec_ends_with_its_command_and_takes_it_along() {
         assert_eq!((out(&output).as_str(), output.status.code()), ("out\n", Some(5)), "{output:?}");
     }
     // A command without output ends together with its client.
-    let mut silent = node.verb(&["exec", "/shop/web", "--", "sleep", "54321"]);
+    let mut silent = node.command(&["exec", "/shop/web", "--", "sleep", "54321"]);
     let mut silent = silent.stdin(Stdio::null()).spawn().expect("starts");
     let seen = || {
         let all = ["exec", "/shop/web", "--", "sh", "-c", "cat /proc/[0-9]*/cmdline"];
@@ -109,7 +109,7 @@ fn exec_ends_with_its_command_and_takes_it_along() {
 
 /// A command does what was requested or names the right command; an ambiguous name deletes nothing.
 #[test]
-fn versions_images_and_groups_are_told_apart() {
+fn versions_images_and_groups_are_distinguished() {
     if !can_run_containers("versions, images, groups") {
         return;
     }
@@ -163,7 +163,7 @@ fn versions_images_and_groups_are_told_apart() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_error() {
+fn a_closed_pipe_is_not_an_error() {
     if !can_run_containers("closed pipes") {
         return;
     }
@@ -175,7 +175,7 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     for arguments in rows {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        let output = node.verb(arguments).stdout(writer).stderr(Stdio::piped()).output();
+        let output = node.command(arguments).stdout(writer).stderr(Stdio::piped()).output();
         let output = output.expect("it runs");
         assert_eq!(output.status.code(), Some(0), "{arguments:?}: {output:?}");
         assert!(output.stderr.is_empty(), "{arguments:?}: {output:?}");
@@ -183,7 +183,7 @@ fn a_reader_that_has_seen_enough_is_no_error() {
 }
 
 #[test]
-fn a_deploy_that_does_not_stand_says_why() {
+fn a_failed_deploy_reports_the_reason() {
     if !can_run_containers("deploy --wait") {
         return;
     }
@@ -217,7 +217,7 @@ fn logs_follow() {
     node.bramble_with_input(&["deploy", "-", "--wait"], app.as_bytes());
     let file = std::fs::File::create(node.root().join("follow")).expect("created");
     let mut child =
-        node.verb(&["logs", "-f", "-n", "1", "ticker"]).stdout(file).spawn().expect("starts");
+        node.command(&["logs", "-f", "-n", "1", "ticker"]).stdout(file).spawn().expect("starts");
     eventually("ticks written after the start", || {
         let text = std::fs::read_to_string(node.root().join("follow")).ok()?;
         (text.lines().count() >= 4).then_some(())

@@ -55,11 +55,15 @@ fn verdict(output: &Output) -> String {
 }
 
 /// Runs seeds in parallel, one per CPU, optionally with a planted bug. Returns the result of each.
-fn many(seeds: Range<u64>, planted: Option<Planted>) -> BTreeMap<u64, String> {
-    at_once(std::thread::available_parallelism().map_or(1, usize::from), seeds, planted)
+fn run_seeds(seeds: Range<u64>, planted: Option<Planted>) -> BTreeMap<u64, String> {
+    run_on_threads(std::thread::available_parallelism().map_or(1, usize::from), seeds, planted)
 }
 
-fn at_once(threads: usize, seeds: Range<u64>, planted: Option<Planted>) -> BTreeMap<u64, String> {
+fn run_on_threads(
+    threads: usize,
+    seeds: Range<u64>,
+    planted: Option<Planted>,
+) -> BTreeMap<u64, String> {
     let next = AtomicU64::new(seeds.start);
     let verdicts = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
@@ -85,7 +89,7 @@ pub fn run(plan: &Plan) -> ExitCode {
     }
     let began = Instant::now();
     let count = if plan.seeds == 0 { SEEDS } else { plan.seeds };
-    let verdicts = many(plan.from..plan.from + count, None);
+    let verdicts = run_seeds(plan.from..plan.from + count, None);
     let mut failures = 0;
     for (seed, verdict) in &verdicts {
         if verdict.starts_with("FAILED") {
@@ -107,7 +111,7 @@ fn exit_code(failures: u64) -> ExitCode {
 /// Replays some seeds, which must produce identical traces. They all run concurrently, to show that
 /// other processes do not affect the result.
 fn replays(verdicts: &BTreeMap<u64, String>) -> u64 {
-    let again = at_once(REPLAYED, 1..1 + REPLAYED as u64, None);
+    let again = run_on_threads(REPLAYED, 1..1 + REPLAYED as u64, None);
     let mut failures = 0;
     for (seed, verdict) in &again {
         if verdicts.get(seed) != Some(verdict) {
@@ -137,11 +141,11 @@ fn planted() -> u64 {
 /// this binary.
 fn caught(bug: Planted, planted: Option<Planted>) -> bool {
     let name = bug.name();
-    let likely = bug.seen_by()..bug.seen_by() + 1;
+    let likely = bug.likely_seed()..bug.likely_seed() + 1;
     let all = (1..=PLANTED_SEEDS_MAX).step_by(PLANTED_SEEDS_AT_ONCE);
     let all = all.map(|from| from..from + PLANTED_SEEDS_AT_ONCE as u64);
     for seeds in iter::once(likely).chain(all) {
-        for (seed, verdict) in many(seeds, planted) {
+        for (seed, verdict) in run_seeds(seeds, planted) {
             // Only a violation of an invariant that this bug breaks counts, not any other failure.
             let mut about = bug.breaks().iter();
             let Some(broken) = verdict.strip_prefix("FAILED ") else { continue };

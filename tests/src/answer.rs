@@ -4,13 +4,13 @@ use serde_json::Value;
 
 /// Status, headers (with lowercase names) and body of a response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: String,
 }
 
-impl Answer {
+impl Response {
     /// Parses the output of `curl -i`, skipping interim responses (100 Continue).
     pub fn parse(text: &str) -> Self {
         let mut rest = text;

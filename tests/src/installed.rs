@@ -21,7 +21,7 @@ fn sources() -> PathBuf {
 }
 
 /// A directory below the target directory that cargo uses.
-fn place() -> PathBuf {
+fn install_dir() -> PathBuf {
     let own = std::env::current_exe().expect("a test knows its own path");
     let target = own.ancestors().nth(3).expect("tests lie in target/<profile>/deps");
     target.join("conformance")
@@ -49,7 +49,7 @@ impl Client {
     }
 
     /// A scripted browser for the web UI.
-    pub fn page(test: &str) -> Option<Self> {
+    pub fn browser(test: &str) -> Option<Self> {
         Self::install(test, "page", &["python3", "chromium"])
     }
 
@@ -64,7 +64,7 @@ impl Client {
         if !has_tools(test, tools) {
             return None;
         }
-        let place = place();
+        let place = install_dir();
         let mut command = Command::new(sources().join("install.sh"));
         let output = command.arg(name).arg(&place).output().expect("bash runs");
         if output.status.success() {

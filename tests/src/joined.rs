@@ -1,6 +1,6 @@
 //! An additional agent in a node's cluster: a `bramble agent` with its own directories.
 
-use crate::{Node, PATIENCE, bramble, eventually, within};
+use crate::{EVENTUALLY_TIMEOUT, Node, bramble, eventually, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -83,7 +83,7 @@ impl JoinedAgent {
     /// Kills the agent's process and waits for it to exit. Its containers keep running.
     pub fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
-        within(PATIENCE, "the agent's end", || self.process.try_wait().ok().flatten());
+        within(EVENTUALLY_TIMEOUT, "the agent's end", || self.process.try_wait().ok().flatten());
     }
 
     /// Start it again with the same arguments, without waiting.
@@ -96,7 +96,9 @@ impl Drop for JoinedAgent {
     fn drop(&mut self) {
         let pid = Pid::from_raw(self.process.id() as i32);
         if kill(pid, Signal::SIGTERM).is_ok() {
-            within(PATIENCE, "the agent's end", || self.process.try_wait().ok().flatten());
+            within(EVENTUALLY_TIMEOUT, "the agent's end", || {
+                self.process.try_wait().ok().flatten()
+            });
         }
         let output = self.down.output().expect("bramble down runs");
         if !output.status.success() {

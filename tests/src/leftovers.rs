@@ -40,9 +40,9 @@ impl Leftovers {
 
 /// Kill every process whose command line contains a path below `root`, the directory of a test:
 /// executors that are not in their cgroup yet, and all others.
-pub(crate) fn end_all_of(root: &Path) {
+pub(crate) fn kill_processes_under(root: &Path) {
     let below = root.display().to_string();
-    for pid in crate::process::naming(&below) {
+    for pid in crate::process::pids_matching(&below) {
         let pid = nix::unistd::Pid::from_raw(pid);
         let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL);
     }

@@ -18,7 +18,7 @@ mod process;
 mod registry;
 mod wire;
 
-pub use answer::Answer;
+pub use answer::Response;
 pub use binary::{bramble, previous};
 pub use image::{BusyboxImage, host_architecture, sha256};
 pub use installed::Client;
@@ -27,7 +27,7 @@ pub use leftovers::Leftovers;
 pub use node::{Node, NodeBuilder};
 pub use process::{alive, cgroup_processes, children_named, is_zombie};
 pub use registry::{Protection, RunningRegistry, Server, has_registry_tools, skopeo_copy, succeed};
-pub use wire::{Lost, request};
+pub use wire::{RequestError, request};
 
 use std::io::Write;
 use std::path::Path;
@@ -35,24 +35,24 @@ use std::time::{Duration, Instant};
 
 /// Timeout for anything that tests expect. It is generous because the host may be slow, shared or
 /// emulated.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const EVENTUALLY_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long tests check that something does not happen.
-pub const WATCHED: Duration = Duration::from_secs(3);
+pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 /// Bounds of the poll interval.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Sleeps twice as long as the check that began at `look` took, so that polling does not starve the
 /// nodes on a slow host. The maximum covers checks that were slow only because they got no
 /// response.
 fn pause(look: Instant) {
-    std::thread::sleep((look.elapsed() * 2).clamp(LOOK_EVERY, LOOK_EVERY_MAX));
+    std::thread::sleep((look.elapsed() * 2).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
 }
 
 /// Repeat a check until `found` returns a value; panics with `what` if there is none within
-/// [`PATIENCE`].
+/// [`EVENTUALLY_TIMEOUT`].
 pub fn eventually<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
-    within(PATIENCE, what, found)
+    within(EVENTUALLY_TIMEOUT, what, found)
 }
 
 /// Like [`eventually`], with its own time limit.

@@ -1,9 +1,9 @@
 //! One node: a `bramble up` in a network namespace of its own.
 
-use crate::leftovers::{Leftovers, end_all_of, sweep};
+use crate::leftovers::{Leftovers, kill_processes_under, sweep};
 use crate::namespace::anchor;
 use crate::process::cgroup_directories;
-use crate::{Answer, BusyboxImage, PATIENCE, bramble, eventually, within};
+use crate::{BusyboxImage, EVENTUALLY_TIMEOUT, Response, bramble, eventually, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for an API response.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Distinguishes the nodes of one test process.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
@@ -240,7 +240,7 @@ impl Node {
     pub fn stop(&mut self, signal: Signal) {
         let Some(mut process) = self.process.take() else { return };
         kill(Pid::from_raw(process.id() as i32), signal).expect("the process exists");
-        within(PATIENCE, "the end of bramble", || process.try_wait().ok().flatten());
+        within(EVENTUALLY_TIMEOUT, "the end of bramble", || process.try_wait().ok().flatten());
     }
 
     /// Stop this node as a power failure does: bramble, executors and tasks end at once. What was
@@ -250,10 +250,10 @@ impl Node {
             let _ = process.kill();
             let _ = process.wait();
         }
-        end_all_of(self.root.path());
+        kill_processes_under(self.root.path());
         sweep(&self.cgroup_parent);
         // The gateway of a node that was killed.
-        end_all_of(self.root.path());
+        kill_processes_under(self.root.path());
         let _ = self.anchor.kill();
         let _ = self.anchor.wait();
         let _ = std::fs::remove_dir_all(self.run_dir());
@@ -283,7 +283,7 @@ impl Node {
         command.arg("--cgroup-parent").arg(&self.cgroup_parent);
         let output = command.output().expect("bramble down runs");
         if let Some(mut process) = self.process.take() {
-            within(PATIENCE, "the end of bramble", || process.try_wait().ok().flatten());
+            within(EVENTUALLY_TIMEOUT, "the end of bramble", || process.try_wait().ok().flatten());
         }
         output
     }
@@ -299,19 +299,19 @@ impl Node {
         if output.status.success()
             && let Some(mut process) = self.process.take()
         {
-            within(PATIENCE, "the end of bramble", || process.try_wait().ok().flatten());
+            within(EVENTUALLY_TIMEOUT, "the end of bramble", || process.try_wait().ok().flatten());
         }
         output
     }
 
     /// Runs a CLI command on this node and returns its output.
     pub fn bramble(&self, arguments: &[&str]) -> Output {
-        self.verb(arguments).output().expect("a verb runs")
+        self.command(arguments).output().expect("a verb runs")
     }
 
     /// Like [`Node::bramble`], with `input` on its standard input.
     pub fn bramble_with_input(&self, arguments: &[&str], input: &[u8]) -> Output {
-        let mut command = self.verb(arguments);
+        let mut command = self.command(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("a verb starts");
         child.stdin.take().expect("it has an input").write_all(input).expect("it reads");
@@ -326,21 +326,21 @@ impl Node {
     }
 
     /// Builds a CLI command for this node without starting it.
-    pub fn verb(&self, arguments: &[&str]) -> Command {
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.inside(&self.program.display().to_string());
         command.arg("--run-dir").arg(self.run_dir()).args(arguments).env_remove("BRAMBLE_URL");
         command
     }
 
     /// Calls the API over TCP from inside the node, and panics if there is no response.
-    pub fn api(&self, method: &str, path: &str, body: Option<&str>) -> Answer {
+    pub fn api(&self, method: &str, path: &str, body: Option<&str>) -> Response {
         self.try_api(method, path, body)
             .unwrap_or_else(|| panic!("{method} {path}: no response\n{}", self.log()))
     }
 
     /// Like [`Node::api`], but returns `None` if there is no response.
-    pub fn try_api(&self, method: &str, path: &str, body: Option<&str>) -> Option<Answer> {
-        self.ask(method, path, body, ANSWER_MAX).ok()
+    pub fn try_api(&self, method: &str, path: &str, body: Option<&str>) -> Option<Response> {
+        self.request(method, path, body, RESPONSE_TIMEOUT).ok()
     }
 
     /// `GET` a resource that must exist.
@@ -401,7 +401,7 @@ impl Node {
     pub fn wait_clean(&self) {
         let mut last = Leftovers::default();
         let start = std::time::Instant::now();
-        while start.elapsed() < PATIENCE {
+        while start.elapsed() < EVENTUALLY_TIMEOUT {
             last = self.leftovers();
             if last.is_empty() {
                 return;
@@ -422,7 +422,7 @@ impl Drop for Node {
         }
         sweep(&self.cgroup_parent);
         // The gateway of a node that was killed.
-        end_all_of(self.root.path());
+        kill_processes_under(self.root.path());
         let _ = self.anchor.kill();
         let _ = self.anchor.wait();
         if std::thread::panicking() {

@@ -51,7 +51,7 @@ fn collect(directory: &Path, found: &mut Vec<std::path::PathBuf>) {
 }
 
 /// Pids of all other processes whose command line contains `text`.
-pub(crate) fn naming(text: &str) -> Vec<i32> {
+pub(crate) fn pids_matching(text: &str) -> Vec<i32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.flatten().filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
     let others = pids.filter(|pid| *pid as u32 != std::process::id());

@@ -2,23 +2,23 @@
 //! many, and reports whether a write's outcome is unknown.
 
 use crate::namespace::within_network;
-use crate::{Answer, Node};
+use crate::{Node, Response};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 /// Maximum size of a response.
-const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const HTTP_PORT: u16 = 8080;
 
 /// The reason why no complete response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum RequestError {
     /// No connection: the request was not sent.
     Refused,
     /// The request was sent, but no complete response arrived. It may have taken effect, or may
     /// still do so.
-    Silent,
+    NoResponse,
 }
 
 /// Sends a request to a node's loopback address and waits up to `patience` for the complete
@@ -31,11 +31,11 @@ pub fn request(
     (method, path): (&str, &str),
     body: Option<&str>,
     patience: Duration,
-) -> Result<Answer, Lost> {
+) -> Result<Response, RequestError> {
     let start = Instant::now();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, HTTP_PORT));
     let connected = within_network(network_pid, || TcpStream::connect_timeout(&address, patience));
-    let Ok(Ok(mut stream)) = connected else { return Err(Lost::Refused) };
+    let Ok(Ok(mut stream)) = connected else { return Err(RequestError::Refused) };
     let (kind, body) = match body {
         Some(body) => ("Content-Type: application/json\r\n", body),
         None => ("", ""),
@@ -48,22 +48,22 @@ pub fn request(
     let left = || patience.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
     let sent =
         stream.set_write_timeout(Some(left())).and_then(|()| stream.write_all(text.as_bytes()));
-    sent.map_err(|_| Lost::Silent)?;
+    sent.map_err(|_| RequestError::NoResponse)?;
     let mut answer = Vec::new();
     let mut part = [0; 16 * 1024];
     loop {
-        if start.elapsed() > patience || answer.len() as u64 > ANSWER_BYTES_MAX {
-            return Err(Lost::Silent);
+        if start.elapsed() > patience || answer.len() as u64 > RESPONSE_BYTES_MAX {
+            return Err(RequestError::NoResponse);
         }
-        stream.set_read_timeout(Some(left())).map_err(|_| Lost::Silent)?;
+        stream.set_read_timeout(Some(left())).map_err(|_| RequestError::NoResponse)?;
         match stream.read(&mut part) {
             Ok(0) => break,
             Ok(read) => answer.extend_from_slice(&part[..read]),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(_) => return Err(Lost::Silent),
+            Err(_) => return Err(RequestError::NoResponse),
         }
     }
-    whole(&answer).ok_or(Lost::Silent)
+    parse_complete(&answer).ok_or(RequestError::NoResponse)
 }
 
 impl Node {
@@ -71,24 +71,24 @@ impl Node {
     ///
     /// # Errors
     /// No complete response arrived.
-    pub fn ask(
+    pub fn request(
         &self,
         method: &str,
         path: &str,
         body: Option<&str>,
         patience: Duration,
-    ) -> Result<Answer, Lost> {
+    ) -> Result<Response, RequestError> {
         request(self.network_pid(), (method, path), body, patience)
     }
 }
 
 /// Parses a response that ended with its connection. Returns `None` if it is truncated.
-fn whole(bytes: &[u8]) -> Option<Answer> {
+fn parse_complete(bytes: &[u8]) -> Option<Response> {
     let text = String::from_utf8_lossy(bytes);
     if !text.starts_with("HTTP/1.") || !text.contains("\r\n\r\n") {
         return None;
     }
-    let mut answer = Answer::parse(&text);
+    let mut answer = Response::parse(&text);
     if answer.header("transfer-encoding") == Some("chunked") {
         answer.body = unchunk(&answer.body)?;
     } else if let Some(length) = answer.header("content-length") {
@@ -116,15 +116,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_an_answer_is_none() {
+    fn a_truncated_response_is_none() {
         let head = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n";
-        assert_eq!(whole(format!("{head}12345").as_bytes()).expect("whole").body, "12345");
-        assert!(whole(format!("{head}1234").as_bytes()).is_none());
-        assert!(whole(b"HTTP/1.1 200 OK\r\nContent-Le").is_none());
-        assert!(whole(b"").is_none());
+        assert_eq!(parse_complete(format!("{head}12345").as_bytes()).expect("whole").body, "12345");
+        assert!(parse_complete(format!("{head}1234").as_bytes()).is_none());
+        assert!(parse_complete(b"HTTP/1.1 200 OK\r\nContent-Le").is_none());
+        assert!(parse_complete(b"").is_none());
         let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
         let whole_text = format!("{chunked}3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n");
-        assert_eq!(whole(whole_text.as_bytes()).expect("whole").body, "abcde");
-        assert!(whole(format!("{chunked}3\r\nabc\r\n2\r\n").as_bytes()).is_none());
+        assert_eq!(parse_complete(whole_text.as_bytes()).expect("whole").body, "abcde");
+        assert!(parse_complete(format!("{chunked}3\r\nabc\r\n2\r\n").as_bytes()).is_none());
     }
 }

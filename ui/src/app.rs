@@ -1,21 +1,21 @@
 //! App detail page: instances, actions, logs and versions.
 
 use crate::apps::status;
-use crate::html::{Action, Field, Form, Part, Text, add};
-use crate::{Request, Seen, View, instances, versions, waits};
-use bramble_core::model::{AppId, AppRecord, Grade};
-use bramble_core::services::{self, OpenTo, name_of};
+use crate::html::{Action, Field, Form, Text, UrlPart, add};
+use crate::{ClusterSnapshot, Request, View, instances, versions, waits};
+use bramble_core::model::{AppId, AppRecord, Role};
+use bramble_core::services::{self, PortExposure, name_of};
 
-pub fn view(seen: Seen<'_>, request: Request<'_>, id: &AppId) -> Option<View> {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> Option<View> {
     let (record, texts) = (seen.state.apps.get(id)?, request.texts);
     let mut html = format!("<p>{}</p>", Text(status(seen, texts, record)));
-    if request.may(Grade::Operate, id.as_str()) {
+    if request.may(Role::Operate, id.as_str()) {
         html += &actions(seen, request, record);
     }
     html += &waits::list(seen, request, record);
     html += &instances::table(seen, request, record);
     html += &addresses(seen, request, id);
-    let part = Part(id.as_str());
+    let part = UrlPart(id.as_str());
     add!(
         html,
         "<section><h2>{}</h2><div data-part=\"/ui/part/usage/apps{part}\" data-every=\"30\"></div></section>\
@@ -25,24 +25,24 @@ pub fn view(seen: Seen<'_>, request: Request<'_>, id: &AppId) -> Option<View> {
         Text(texts.logs)
     );
     let runs = seen.state.counts(id).running >= record.app.instances;
-    html += &instances::ends(request, record, runs);
+    html += &instances::exited_tasks(request, record, runs);
     html += &versions::list(request, record);
     Some(View::new(id.as_str(), html))
 }
 
-fn actions(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
+fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let (texts, id) = (request.texts, &record.app.id);
     if record.app.pod.is_some() {
         let remove = Action {
             label: texts.destroy,
             method: "DELETE",
-            path: format!("/v2/pods{}", Part(id.as_str())),
+            path: format!("/v2/pods{}", UrlPart(id.as_str())),
             body: String::new(),
             confirm: Some(format!("{id}: {}", texts.destroy_asks)),
         };
         return format!("<div class=\"actions\">{remove}</div>");
     }
-    let path = format!("/v2/apps{}", Part(id.as_str()));
+    let path = format!("/v2/apps{}", UrlPart(id.as_str()));
     let action = |label, method, suffix: &str, body: &str, confirm: Option<&str>| {
         let (path, body) = (format!("{path}{suffix}"), body.to_string());
         Action { label, method, path, body, confirm: confirm.map(|asks| format!("{id}: {asks}")) }
@@ -57,8 +57,8 @@ fn actions(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
         method: "PUT",
         path: path.clone(),
         body: r#"{"instances":"{+instances}"}"#,
-        fields: Field { label: texts.instances, name: "instances", more: &count }.to_string(),
-        shows: "",
+        fields: Field { label: texts.instances, name: "instances", attributes: &count }.to_string(),
+        result_field: "",
     };
     let mut html = format!("<div class=\"actions\">{scale}");
     html += &action(texts.restart, "POST", "/restart", "", None);
@@ -66,14 +66,16 @@ fn actions(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
     add!(
         html,
         "<a class=\"button\" href=\"/ui/create?of={}\">{}</a>",
-        Part(id.as_str()),
+        UrlPart(id.as_str()),
         Text(texts.edit)
     );
     html += &action(texts.destroy, "DELETE", "", "", Some(texts.destroy_asks));
-    for deployment in seen.state.deployments_touching(id).filter(|_| seen.state.held(id).is_some())
+    for deployment in
+        seen.state.deployments_touching(id).filter(|_| seen.state.staged_rollout(id).is_some())
     {
         for (label, verb) in [(texts.promote, "promote"), (texts.withdraw, "withdraw")] {
-            let path = format!("/v1/bramble/deployments/{}/{verb}", Part(deployment.id.as_str()));
+            let path =
+                format!("/v1/bramble/deployments/{}/{verb}", UrlPart(deployment.id.as_str()));
             let action = Action { label, method: "POST", path, body: String::new(), confirm: None };
             add!(html, "{action}");
         }
@@ -82,7 +84,7 @@ fn actions(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
 }
 
 /// Renders the app's addresses: its cluster DNS name, service ports and virtual hosts.
-fn addresses(seen: Seen<'_>, request: Request<'_>, id: &AppId) -> String {
+fn addresses(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> String {
     let mut html =
         format!("<p>{}: <code>{}</code>", Text(request.texts.address), Text(name_of(id)));
     let mut link = |url: String| {
@@ -90,7 +92,7 @@ fn addresses(seen: Seen<'_>, request: Request<'_>, id: &AppId) -> String {
     };
     for port in services::ports_of(seen.state, id) {
         let answers = |number: &u16| !port.taken.contains_key(number);
-        if port.options.open_to == OpenTo::Network {
+        if port.options.open_to == PortExposure::Network {
             port.numbers()
                 .filter(answers)
                 .for_each(|number| link(format!("http://{}:{number}/", request.host)));

@@ -1,23 +1,28 @@
 //! The app list and task status indicators.
 
-use crate::html::{Action, Head, Part, TABLE_END, Text, add, size};
+use crate::html::{Action, TABLE_END, TableHead, Text, UrlPart, add, size};
 use crate::texts::Texts;
-use crate::{Request, Seen, View, pager, trouble};
+use crate::{ClusterSnapshot, Request, View, pager, trouble};
 use bramble_core::attention;
-use bramble_core::model::{AppId, AppRecord, Goal, Grade, Instance, State, Task, TaskState};
+use bramble_core::model::{AppId, AppRecord, Goal, Instance, Role, State, Task, TaskState};
 
 /// Characters of a label that are shown.
 const LABEL_CHARS_MAX: usize = 60;
 
 /// A task status indicator: a colour, plus a symbol and label for users who cannot see colour.
-pub struct Mark {
+pub struct StatusIndicator {
     pub class: &'static str,
-    pub sign: &'static str,
-    pub word: &'static str,
+    pub symbol: &'static str,
+    pub label: &'static str,
 }
 
-pub fn mark(texts: &Texts, state: &State, instance: &Instance, task: &Task) -> Mark {
-    let of = |class, sign, word| Mark { class, sign, word };
+pub fn status_indicator(
+    texts: &Texts,
+    state: &State,
+    instance: &Instance,
+    task: &Task,
+) -> StatusIndicator {
+    let of = |class, sign, word| StatusIndicator { class, symbol: sign, label: word };
     match task.state {
         _ if instance.goal != Goal::Running => of("stops", "&#9662;", texts.stopping),
         _ if state.away.contains_key(&task.agent_id) => of("bad", "?", texts.unreachable),
@@ -29,19 +34,23 @@ pub fn mark(texts: &Texts, state: &State, instance: &Instance, task: &Task) -> M
     }
 }
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let found: Vec<&AppRecord> =
-        seen.state.apps.values().filter(|record| pager::fits(record, request.search)).collect();
+    let found: Vec<&AppRecord> = seen
+        .state
+        .apps
+        .values()
+        .filter(|record| pager::matches_search(record, request.search))
+        .collect();
     let mut html = pager::search(request, texts.search_hint);
-    html += &whole_group(seen, request);
+    html += &group_actions(seen, request);
     if found.is_empty() {
         let text = if seen.state.apps.is_empty() { texts.no_apps } else { texts.none_found };
         add!(html, "<p>{} <a href=\"/ui/create\">{}</a></p>", Text(text), Text(texts.create));
         return View::new(texts.apps, html);
     }
     let head = [texts.name, texts.status, texts.instances, texts.cpus, texts.memory];
-    add!(html, "{}", Head(&head));
+    add!(html, "{}", TableHead(&head));
     let (rows, pages) = pager::page(request, &found);
     for record in rows {
         let app = &record.app;
@@ -53,7 +62,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
             add!(
                 html,
                 " <a class=\"label\" href=\"/ui/apps?q={}\">{}</a>",
-                Part(&label),
+                UrlPart(&label),
                 Text(shown)
             );
         }
@@ -73,21 +82,21 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
 }
 
 /// Renders the group actions if the search query is a group path.
-fn whole_group(seen: Seen<'_>, request: Request<'_>) -> String {
+fn group_actions(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let group = request.search.trim_end_matches('/');
     let is_group =
         group.len() > 1 && request.search.starts_with('/') && request.search.ends_with('/');
     let within =
         |id: &AppId| id.as_str().strip_prefix(group).is_some_and(|rest| rest.starts_with('/'));
     let count = seen.state.apps.keys().filter(|id| within(id)).count();
-    if !is_group || count == 0 || !request.may(Grade::Operate, group) {
+    if !is_group || count == 0 || !request.may(Role::Operate, group) {
         return String::new();
     }
     let texts = request.texts;
     let destroy = Action {
         label: texts.destroy,
         method: "DELETE",
-        path: format!("/v2/groups{}?force=true", Part(group)),
+        path: format!("/v2/groups{}?force=true", UrlPart(group)),
         body: String::new(),
         confirm: Some(format!("{group} ({}: {count}): {}", texts.apps, texts.destroy_asks)),
     };
@@ -104,21 +113,21 @@ fn path(id: &str) -> String {
         add!(
             html,
             "<a class=\"group\" href=\"/ui/apps?q={}\">{}</a>",
-            Part(&groups[..=end]),
+            UrlPart(&groups[..=end]),
             Text(&groups[begin..end])
         );
         begin = end;
     }
-    add!(html, "/<a href=\"/ui/apps{}\">{}</a>", Part(id), Text(name));
+    add!(html, "/<a href=\"/ui/apps{}\">{}</a>", UrlPart(id), Text(name));
     html
 }
 
-pub fn status(seen: Seen<'_>, texts: &Texts, record: &AppRecord) -> String {
+pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) -> String {
     let (state, id) = (seen.state, &record.app.id);
     // The reason a deployment is stuck is more useful than the status "deploying".
-    let concern = attention::of_app(state, record, seen.now);
+    let concern = attention::app_alert(state, record, seen.now);
     if let Some(concern) = concern.filter(|_| record.app.instances > 0) {
-        return trouble::words(texts, concern).0;
+        return trouble::describe(texts, concern).0;
     }
     let counts = state.counts(id);
     let word = match () {

@@ -11,12 +11,12 @@ pub struct Line<'a> {
     pub name: &'a str,
     pub points: &'a [(u64, f64)],
     /// Formats a value for display.
-    pub shown: fn(f64) -> String,
+    pub format_value: fn(f64) -> String,
 }
 
 /// Renders a line chart from `begin` to `end`. Points more than `gap` seconds apart are not joined.
 pub fn line(line: &Line<'_>, begin: u64, end: u64, gap: u64) -> String {
-    let Line { name, points, shown } = line;
+    let Line { name, points, format_value: shown } = line;
     let last = points.last().map_or(0.0, |(_, value)| *value);
     let most = points.iter().fold(0.0_f64, |most, (_, value)| most.max(*value));
     let label = format!("{name}: {} (<= {})", shown(last), shown(most));

@@ -58,7 +58,7 @@ pub fn view(request: Request<'_>) -> View {
         Text(texts.where_to),
         Text(texts.create_now)
     );
-    View { title: texts.create.into(), html, needs: &["create.js"] }
+    View { title: texts.create.into(), html, assets: &["create.js"] }
 }
 
 /// Renders the import box for `docker run` commands and Compose files.

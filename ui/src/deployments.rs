@@ -1,11 +1,11 @@
 //! Active deployments and their steps.
 
-use crate::html::{Action, Part, Since, Text, add};
+use crate::html::{Action, Since, Text, UrlPart, add};
 use crate::texts::Texts;
-use crate::{Request, Seen, View};
-use bramble_core::model::{ActionKind, Deployment, Grade};
+use crate::{ClusterSnapshot, Request, View};
+use bramble_core::model::{ActionKind, Deployment, Role};
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut all: Vec<&Deployment> = seen.state.deployments.values().map(|one| &**one).collect();
     all.sort_by_key(|deployment| deployment.version);
@@ -20,7 +20,7 @@ fn section(request: Request<'_>, deployment: &Deployment) -> String {
     let (texts, affected) = (request.texts, deployment.affected());
     let mut html = String::from("<section><h2>");
     for app in &affected {
-        add!(html, "<a href=\"/ui/apps{}\">{}</a> ", Part(app.as_str()), Text(app.as_str()));
+        add!(html, "<a href=\"/ui/apps{}\">{}</a> ", UrlPart(app.as_str()), Text(app.as_str()));
     }
     add!(html, "</h2><p>{}</p><ol>", Since(deployment.version));
     for (number, step) in deployment.plan.steps.iter().enumerate() {
@@ -32,13 +32,13 @@ fn section(request: Request<'_>, deployment: &Deployment) -> String {
         let actions: Vec<String> = step
             .actions
             .iter()
-            .map(|action| format!("{}: {}", action.app_id, word(texts, action.kind)))
+            .map(|action| format!("{}: {}", action.app_id, action_label(texts, action.kind)))
             .collect();
         add!(html, "<li><i class=\"{class}\">{sign}</i> {}</li>", Text(actions.join(", ")));
     }
     html += "</ol>";
-    if affected.iter().all(|app| request.may(Grade::Operate, app.as_str())) {
-        let path = format!("/v2/deployments/{}", Part(deployment.id.as_str()));
+    if affected.iter().all(|app| request.may(Role::Operate, app.as_str())) {
+        let path = format!("/v2/deployments/{}", UrlPart(deployment.id.as_str()));
         let back = Action {
             label: texts.take_back,
             method: "DELETE",
@@ -51,7 +51,7 @@ fn section(request: Request<'_>, deployment: &Deployment) -> String {
     html + "</section>"
 }
 
-fn word(texts: &Texts, kind: ActionKind) -> &'static str {
+fn action_label(texts: &Texts, kind: ActionKind) -> &'static str {
     match kind {
         ActionKind::Start => texts.start,
         ActionKind::Stop => texts.kill,

@@ -3,13 +3,13 @@
 use crate::html::{Text, add};
 use crate::texts::{Language, Texts};
 use crate::{Request, View};
-use bramble_core::model::Grade;
+use bramble_core::model::Role;
 
 /// Renders a full page. `hash` identifies the view's content; the script sends it to long-poll for
 /// changes.
 pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
     let texts = request.texts;
-    let mut html = head(&view.title, texts, view.needs);
+    let mut html = head(&view.title, texts, view.assets);
     add!(
         html,
         "<a class=\"skip\" href=\"#main\">{}</a><header><a class=\"brand\" href=\"/ui/\">bramble</a><nav aria-label=\"{}\">",
@@ -30,8 +30,8 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
         ("create", texts.create),
     ] {
         let is_seen = match path {
-            "images" | "volumes" | "events" => request.may(Grade::View, "/"),
-            "create" => request.may_somewhere(Grade::Operate),
+            "images" | "volumes" | "events" => request.may(Role::View, "/"),
+            "create" => request.may_somewhere(Role::Operate),
             _ => true,
         };
         if !is_seen {
@@ -50,7 +50,7 @@ pub fn frame(view: &View, request: Request<'_>, hash: &str) -> String {
         );
     }
     // Views with their own script are static, so they are not polled.
-    let hash = if view.needs.is_empty() { hash } else { "" };
+    let hash = if view.assets.is_empty() { hash } else { "" };
     add!(
         html,
         "</header><p id=\"offline\" role=\"status\" hidden>{}</p>\
@@ -72,14 +72,14 @@ pub struct LoginForm<'a> {
     /// Redirect target after login.
     pub next: &'a str,
     /// The error from the previous attempt, and the username that was entered.
-    pub wrong: Option<(&'a str, &'a str)>,
+    pub error: Option<(&'a str, &'a str)>,
     /// Whether the cluster has no users yet, so the form creates the first one.
     pub first: bool,
 }
 
 /// Renders the login page.
 pub fn login(texts: &'static Texts, form: LoginForm<'_>) -> String {
-    let LoginForm { next, wrong, first } = form;
+    let LoginForm { next, error: wrong, first } = form;
     let typed = wrong.map_or("", |(_, typed)| typed);
     let mut html = head(texts.log_in, texts, &[]);
     add!(

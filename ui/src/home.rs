@@ -1,11 +1,11 @@
 //! Home page: a grid of which apps run on which nodes.
 
-use crate::html::{Part, Text, add};
+use crate::html::{Text, UrlPart, add};
 use crate::machines::{by_name, meters};
-use crate::{Request, Seen, View, apps, pager, trouble};
+use crate::{ClusterSnapshot, Request, View, apps, pager, trouble};
 use bramble_core::model::{Agent, AppRecord};
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = trouble::list(seen, request);
     if seen.state.apps.is_empty() {
@@ -38,24 +38,33 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
         add!(
             html,
             "<th scope=\"col\"{away}><a href=\"/ui/machines/{}\">{}</a>{leads}{}</th>",
-            Part(agent.id.as_str()),
+            UrlPart(agent.id.as_str()),
             Text(&agent.name),
             meters(seen, request, agent)
         );
     }
     html += "</tr></thead><tbody>";
-    let found: Vec<&AppRecord> =
-        seen.state.apps.values().filter(|record| pager::fits(record, request.search)).collect();
+    let found: Vec<&AppRecord> = seen
+        .state
+        .apps
+        .values()
+        .filter(|record| pager::matches_search(record, request.search))
+        .collect();
     let (rows, pages) = pager::page(request, &found);
     rows.iter().for_each(|record| html += &row(seen, request, record, &agents));
     html += "</tbody></table></div>";
     View::new(texts.home, html + &pages)
 }
 
-fn row(seen: Seen<'_>, request: Request<'_>, record: &AppRecord, agents: &[&Agent]) -> String {
+fn row(
+    seen: ClusterSnapshot<'_>,
+    request: Request<'_>,
+    record: &AppRecord,
+    agents: &[&Agent],
+) -> String {
     let id = record.app.id.as_str();
     let mut html =
-        format!("<tr><th scope=\"row\"><a href=\"/ui/apps{}\">{}</a></th>", Part(id), Text(id));
+        format!("<tr><th scope=\"row\"><a href=\"/ui/apps{}\">{}</a></th>", UrlPart(id), Text(id));
     let tasks: Vec<_> = seen
         .state
         .instances_of(&record.app.id)
@@ -64,14 +73,14 @@ fn row(seen: Seen<'_>, request: Request<'_>, record: &AppRecord, agents: &[&Agen
     for agent in agents {
         html += "<td>";
         for (instance, task) in tasks.iter().filter(|(_, task)| task.agent_id == agent.id) {
-            let mark = apps::mark(request.texts, seen.state, instance, task);
+            let mark = apps::status_indicator(request.texts, seen.state, instance, task);
             add!(
                 html,
                 "<i class=\"{}\" title=\"{}\" role=\"img\" aria-label=\"{}\">{}</i>",
                 mark.class,
-                Text(mark.word),
-                Text(mark.word),
-                mark.sign
+                Text(mark.label),
+                Text(mark.label),
+                mark.symbol
             );
         }
         html += "</td>";

@@ -36,9 +36,9 @@ impl Write for Escape<'_, '_> {
 }
 
 /// Percent-encodes a URL component, except for `/`.
-pub struct Part<'a>(pub &'a str);
+pub struct UrlPart<'a>(pub &'a str);
 
-impl Display for Part<'_> {
+impl Display for UrlPart<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for byte in self.0.bytes() {
             match byte {
@@ -104,12 +104,12 @@ pub struct Form<'a> {
     pub body: &'a str,
     pub fields: String,
     /// The response field to display.
-    pub shows: &'a str,
+    pub result_field: &'a str,
 }
 
 impl Display for Form<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Form { label, method, path, body, fields, shows } = self;
+        let Form { label, method, path, body, fields, result_field: shows } = self;
         write!(
             f,
             "<form class=\"inline\" data-method=\"{method}\" data-path=\"{}\" data-body=\"{}\" autocomplete=\"off\">\
@@ -127,12 +127,12 @@ pub struct Field<'a> {
     pub label: &'a str,
     pub name: &'a str,
     /// Additional attributes, as raw HTML.
-    pub more: &'a str,
+    pub attributes: &'a str,
 }
 
 impl Display for Field<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Field { label, name, more } = self;
+        let Field { label, name, attributes: more } = self;
         write!(f, "<label>{} <input name=\"{name}\" {more}></label>", Text(label))
     }
 }
@@ -158,9 +158,9 @@ impl Display for Until {
 }
 
 /// Opens a table and renders its header row.
-pub struct Head<'a>(pub &'a [&'a str]);
+pub struct TableHead<'a>(pub &'a [&'a str]);
 
-impl Display for Head<'_> {
+impl Display for TableHead<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<div class=\"wide\" tabindex=\"0\"><table><thead><tr>")?;
         for name in self.0 {
@@ -173,7 +173,7 @@ impl Display for Head<'_> {
     }
 }
 
-/// Closes a table opened with [`Head`].
+/// Closes a table opened with [`TableHead`].
 pub const TABLE_END: &str = "</tbody></table></div>";
 
 /// Formats a byte count as KiB, MiB or GiB.

@@ -1,9 +1,9 @@
 //! Images page: the nodes that have each image, and an upload area for archives.
 
-use crate::html::{Action, Head, Part, TABLE_END, Text, add, size};
+use crate::html::{Action, TABLE_END, TableHead, Text, UrlPart, add, size};
 use crate::texts::Texts;
 use crate::{Request, View};
-use bramble_core::model::Grade;
+use bramble_core::model::Role;
 use bramble_protocol::native::ImageView;
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const DIGEST_CHARS: usize = 19;
 pub fn view(request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = String::new();
-    if request.may(Grade::Operate, "/") {
+    if request.may(Role::Operate, "/") {
         add!(
             html,
             "<form id=\"load\"><label>{} <input type=\"file\" accept=\".tar,.gz,.tgz,.zst,.xz,.bz2\" multiple></label>\
@@ -35,7 +35,7 @@ pub fn list(
     operates: bool,
 ) -> String {
     let head = [texts.image, texts.size, texts.digest, texts.machines, ""];
-    let mut html = Head(&head).to_string();
+    let mut html = TableHead(&head).to_string();
     for image in images {
         let name = |id: &String| names.get(id).cloned().unwrap_or_else(|| id.clone());
         let machines: Vec<String> = image.agents.iter().map(name).collect();
@@ -43,7 +43,7 @@ pub fn list(
         let remove = Action {
             label: texts.remove,
             method: "DELETE",
-            path: format!("/v1/bramble/images/{}", Part(&image.reference)),
+            path: format!("/v1/bramble/images/{}", UrlPart(&image.reference)),
             body: String::new(),
             confirm: Some(format!("{}: {}", image.reference, texts.remove_image_asks)),
         };

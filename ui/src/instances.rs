@@ -1,15 +1,15 @@
 //! An app's instances and recently exited tasks.
 
-use crate::apps::mark;
-use crate::html::{Action, Head, Part, Since, TABLE_END, Text, add};
-use crate::{Request, Seen};
-use bramble_core::model::{AppRecord, Grade, Instance, Task, TaskEnd, TaskId};
+use crate::apps::status_indicator;
+use crate::html::{Action, Since, TABLE_END, TableHead, Text, UrlPart, add};
+use crate::{ClusterSnapshot, Request};
+use bramble_core::model::{AppRecord, Instance, Role, Task, TaskExit, TaskId};
 
-pub fn table(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
+pub fn table(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     let head =
         [texts.status, texts.machine, texts.address, texts.age, texts.restarts, texts.last_end, ""];
-    let mut html = Head(&head).to_string();
+    let mut html = TableHead(&head).to_string();
     for instance in seen.state.instances_of(&record.app.id) {
         match &instance.task {
             Some(task) => html += &row(seen, request, record, instance, task),
@@ -19,7 +19,7 @@ pub fn table(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String
                  <td></td><td>{}</td><td></td></tr>",
                 Text(texts.waiting),
                 Since(instance.since),
-                last_end(record, instance)
+                last_exit(record, instance)
             ),
         }
     }
@@ -27,7 +27,7 @@ pub fn table(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String
 }
 
 fn row(
-    seen: Seen<'_>,
+    seen: ClusterSnapshot<'_>,
     request: Request<'_>,
     record: &AppRecord,
     instance: &Instance,
@@ -40,12 +40,12 @@ fn row(
     let is_mixed = seen.state.instances_of(&record.app.id).any(|one| config(one) != new);
     let name = if config(instance) == new { texts.new_version } else { texts.old_version };
     let version = is_mixed.then_some(name);
-    let mark = mark(texts, seen.state, instance, task);
+    let mark = status_indicator(texts, seen.state, instance, task);
     let mut html = format!(
         "<tr><td><i class=\"{}\" aria-hidden=\"true\">{}</i> {}",
         mark.class,
-        mark.sign,
-        Text(mark.word)
+        mark.symbol,
+        Text(mark.label)
     );
     if let Some(version) = version {
         add!(html, "<br><small>{}</small>", Text(version));
@@ -56,11 +56,11 @@ fn row(
     add!(
         html,
         "</td><td><a href=\"/ui/machines/{}\">{}</a></td><td>",
-        Part(task.agent_id.as_str()),
+        UrlPart(task.agent_id.as_str()),
         Text(&task.host)
     );
     for port in &task.ports {
-        let at = format!("{}:{port}", task.reached_at());
+        let at = format!("{}:{port}", task.advertised_host());
         add!(html, "<a href=\"http://{}/\" rel=\"noreferrer\">{}</a> ", Text(&at), Text(&at));
     }
     let since = task.started_at.unwrap_or(task.staged_at);
@@ -69,9 +69,9 @@ fn row(
         "</td><td>{}</td><td>{}</td><td>{}</td><td>",
         Since(since),
         runs_before(&task.id) + task.restarts,
-        last_end(record, instance)
+        last_exit(record, instance)
     );
-    if request.may(Grade::Operate, id) {
+    if request.may(Role::Operate, id) {
         let named = |container: &str| task.id.of_container(container);
         let containers = record.app.pod.iter().flat_map(|pod| &pod.containers);
         let mut tasks: Vec<TaskId> = containers.filter_map(|one| named(&one.name)).collect();
@@ -82,7 +82,7 @@ fn row(
             add!(
                 html,
                 "<a class=\"button\" href=\"/ui/terminal/{}\">{}</a> ",
-                Part(task.as_str()),
+                UrlPart(task.as_str()),
                 Text(texts.terminal)
             );
         }
@@ -90,7 +90,7 @@ fn row(
             let kill = Action {
                 label: texts.kill,
                 method: "DELETE",
-                path: format!("/v2/apps{}/tasks/{}", Part(id), Part(task.id.as_str())),
+                path: format!("/v2/apps{}/tasks/{}", UrlPart(id), UrlPart(task.id.as_str())),
                 body: String::new(),
                 confirm: Some(format!("{id}, {}: {}", task.host, texts.kill_asks)),
             };
@@ -101,8 +101,8 @@ fn row(
 }
 
 /// Returns the exit message of the instance's previous task.
-fn last_end(record: &AppRecord, instance: &Instance) -> String {
-    let own = |end: &&TaskEnd| end.task_id.instance().as_ref() == Some(&instance.id);
+fn last_exit(record: &AppRecord, instance: &Instance) -> String {
+    let own = |end: &&TaskExit| end.task_id.instance().as_ref() == Some(&instance.id);
     record.ends.iter().rfind(own).map(|end| Text(&end.message).to_string()).unwrap_or_default()
 }
 
@@ -114,7 +114,7 @@ fn runs_before(task: &TaskId) -> u32 {
 
 /// Renders the tasks that exited unexpectedly, with their last output. The section is expanded
 /// unless the app `runs`.
-pub fn ends(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
+pub fn exited_tasks(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
     if record.ends.is_empty() {
         return String::new();
     }
@@ -128,7 +128,7 @@ pub fn ends(request: Request<'_>, record: &AppRecord, runs: bool) -> String {
             Since(end.at),
             Text(&end.host),
             Text(&end.message),
-            Part(end.task_id.as_str()),
+            UrlPart(end.task_id.as_str()),
             Text(texts.logs)
         );
         if !end.last_words.is_empty() {

@@ -1,26 +1,24 @@
 //! Job detail page: trigger, runs, output and actions.
 
-use crate::html::{Action, Form, Head, Part, Since, TABLE_END, Text, add};
-use crate::jobs::{command, next, outcome, run_now, starts, status};
+use crate::html::{Action, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
+use crate::jobs::{command, next, outcome, run_now, status, trigger};
 use crate::texts::Texts;
-use crate::{Request, Seen, View};
-use bramble_core::model::{
-    Cause, Grade, Instance, JobName, JobRecord, PastRun, TaskState, Trigger,
-};
-use bramble_core::place::why_a_run_waits;
+use crate::{ClusterSnapshot, Request, View};
+use bramble_core::model::{Cause, Instance, JobName, JobRecord, PastRun, Role, TaskState, Trigger};
+use bramble_core::place::run_pending_reason;
 use bramble_protocol::chronos::JobView;
 use serde_json::{Value, to_string, to_string_pretty, to_value};
 
-pub fn view(seen: Seen<'_>, request: Request<'_>, name: &JobName) -> Option<View> {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, name: &JobName) -> Option<View> {
     let (record, texts) = (seen.state.jobs.get(name)?, request.texts);
     let mut html = String::new();
-    if request.may(Grade::Operate, name.path().as_str()) {
+    if request.may(Role::Operate, name.path().as_str()) {
         html += &actions(request, seen, record);
     }
     html += "<dl>";
     for (label, value) in [
         (texts.status, Text(status(seen, texts, record)).to_string()),
-        (texts.starts, starts(texts, record)),
+        (texts.starts, trigger(texts, record)),
         (texts.next_start, next(record)),
         (texts.command, format!("<code>{}</code>", Text(command(record)))),
         (texts.description, Text(&record.job.description).to_string()),
@@ -42,13 +40,13 @@ pub fn view(seen: Seen<'_>, request: Request<'_>, name: &JobName) -> Option<View
 fn definition(request: Request<'_>, record: &JobRecord) -> String {
     let (texts, job) = (request.texts, &record.job);
     let json = to_string_pretty(&JobView::of(record)).unwrap_or_default();
-    if job.trigger == Trigger::Single || !request.may(Grade::Operate, job.name.path().as_str()) {
+    if job.trigger == Trigger::Single || !request.may(Role::Operate, job.name.path().as_str()) {
         return format!("<pre>{}</pre>", Text(json));
     }
     let form = Form {
         label: texts.put,
         method: "PUT",
-        path: format!("/v1/bramble/jobs/{}", Part(job.name.as_str())),
+        path: format!("/v1/bramble/jobs/{}", UrlPart(job.name.as_str())),
         body: "{=definition}",
         fields: format!(
             "<textarea class=\"code\" name=\"definition\" rows=\"{}\" spellcheck=\"false\" aria-label=\"{}\">\n{}</textarea>",
@@ -56,25 +54,25 @@ fn definition(request: Request<'_>, record: &JobRecord) -> String {
             Text(texts.definition),
             Text(&json)
         ),
-        shows: "name",
+        result_field: "name",
     };
     form.to_string()
 }
 
 /// Renders links to the jobs that depend on this job.
-fn children(seen: Seen<'_>, name: &JobName) -> String {
+fn children(seen: ClusterSnapshot<'_>, name: &JobName) -> String {
     let waits = |record: &&JobRecord| matches!(&record.job.trigger, Trigger::Parents(parents) if parents.contains(name));
     let names = seen.state.jobs.values().map(|record| &**record).filter(waits);
     let link = |record: &JobRecord| {
         let name = record.job.name.as_str();
-        format!("<a href=\"/ui/jobs/{}\">{}</a>", Part(name), Text(name))
+        format!("<a href=\"/ui/jobs/{}\">{}</a>", UrlPart(name), Text(name))
     };
     names.map(link).collect::<Vec<_>>().join(", ")
 }
 
-fn actions(request: Request<'_>, seen: Seen<'_>, record: &JobRecord) -> String {
+fn actions(request: Request<'_>, seen: ClusterSnapshot<'_>, record: &JobRecord) -> String {
     let (texts, name) = (request.texts, record.job.name.as_str());
-    let path = format!("/v1/bramble/jobs/{}", Part(name));
+    let path = format!("/v1/bramble/jobs/{}", UrlPart(name));
     let mut html = format!("<div class=\"actions\">{}", run_now(texts, name));
     if !seen.state.runs_of(&record.job.name).is_empty() {
         let kill = Action {
@@ -109,10 +107,10 @@ fn actions(request: Request<'_>, seen: Seen<'_>, record: &JobRecord) -> String {
     html
 }
 
-fn runs(seen: Seen<'_>, request: Request<'_>, record: &JobRecord) -> String {
+fn runs(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
     let texts = request.texts;
     let head = [texts.status, texts.due, texts.started, texts.took, texts.tries, texts.machine, ""];
-    let mut html = format!("<h2>{}</h2>{}", Text(texts.runs), Head(&head));
+    let mut html = format!("<h2>{}</h2>{}", Text(texts.runs), TableHead(&head));
     let mut present = seen.state.runs_of(&record.job.name);
     present.sort_by_key(|one| std::cmp::Reverse(one.owner.run().map(|run| run.due)));
     present.into_iter().for_each(|one| html += &active(seen, request, one));
@@ -120,7 +118,7 @@ fn runs(seen: Seen<'_>, request: Request<'_>, record: &JobRecord) -> String {
     html + TABLE_END
 }
 
-fn active(seen: Seen<'_>, request: Request<'_>, instance: &Instance) -> String {
+fn active(seen: ClusterSnapshot<'_>, request: Request<'_>, instance: &Instance) -> String {
     let (texts, Some(run)) = (request.texts, instance.owner.run()) else { return String::new() };
     let task = instance.task.as_ref();
     let runs = task.filter(|task| task.state == TaskState::Running);
@@ -131,7 +129,7 @@ fn active(seen: Seen<'_>, request: Request<'_>, instance: &Instance) -> String {
     };
     let mut html =
         format!("<tr><td><i class=\"starts\" aria-hidden=\"true\">{sign}</i> {}", Text(word));
-    let waits = || why_a_run_waits(seen.state, seen.offers.to_vec(), instance, seen.now);
+    let waits = || run_pending_reason(seen.state, seen.offers.to_vec(), instance, seen.now);
     let told = task.map_or_else(waits, |task| task.message.clone());
     if !told.is_empty() {
         add!(html, "<br><small>{}</small>", Text(told));
@@ -151,7 +149,7 @@ fn active(seen: Seen<'_>, request: Request<'_>, instance: &Instance) -> String {
             html,
             "<details><summary>{}</summary><pre class=\"log\" data-log=\"/v1/bramble/tasks/{}/logs?follow=true\"></pre></details>",
             Text(texts.logs),
-            Part(task.id.as_str())
+            UrlPart(task.id.as_str())
         );
     } else if let Some(failed) = &run.failed {
         html += &outputs(texts, failed.task_id.as_str());
@@ -185,7 +183,7 @@ fn past(request: Request<'_>, run: &PastRun) -> String {
 /// Renders links to a task's stdout and stderr.
 fn outputs(texts: &Texts, task: &str) -> String {
     let link = |(output, label): (&str, &str)| {
-        let path = format!("/ui/api/v1/bramble/tasks/{}/logs{output}", Part(task));
+        let path = format!("/ui/api/v1/bramble/tasks/{}/logs{output}", UrlPart(task));
         format!("<a href=\"{path}\" target=\"_blank\">{}</a> ", Text(label))
     };
     [("", texts.logs), ("?stderr=true", texts.errors)].map(link).concat()

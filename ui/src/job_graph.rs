@@ -1,7 +1,7 @@
 //! SVG graph of job dependencies, with parents on the left.
 
-use crate::Seen;
-use crate::html::{Part, Text, add};
+use crate::ClusterSnapshot;
+use crate::html::{Text, UrlPart, add};
 use crate::texts::Texts;
 use bramble_core::model::{JobName, JobRecord, Trigger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +13,13 @@ const WIDTH: usize = 190;
 const HEIGHT: usize = 34;
 const GAP: usize = 60;
 /// Top margin for edges that are routed above other jobs.
-const ABOVE: usize = 26;
+const TOP_MARGIN: usize = 26;
 /// Characters of a name that fit.
 const NAME_CHARS: usize = 22;
 
 /// Renders the matching jobs that have parents or children. Returns an empty string if there are
 /// none or too many.
-pub fn drawing(seen: Seen<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
+pub fn render(seen: ClusterSnapshot<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> String {
     let links: Vec<(&JobName, &JobName)> = found.iter().flat_map(|record| links(record)).collect();
     let named: BTreeSet<&JobName> = links.iter().flat_map(|(one, other)| [*one, *other]).collect();
     if named.is_empty() || named.len() > JOBS_MAX {
@@ -32,11 +32,11 @@ pub fn drawing(seen: Seen<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> Stri
         .map(|(name, column)| {
             let row = rows.entry(*column).or_default();
             *row += 1;
-            (*name, (column * (WIDTH + GAP), (*row - 1) * (HEIGHT + 14) + ABOVE))
+            (*name, (column * (WIDTH + GAP), (*row - 1) * (HEIGHT + 14) + TOP_MARGIN))
         })
         .collect();
     let width = (rows.keys().max().unwrap_or(&0) + 1) * (WIDTH + GAP) - GAP;
-    let height = rows.values().max().unwrap_or(&1) * (HEIGHT + 14) + ABOVE;
+    let height = rows.values().max().unwrap_or(&1) * (HEIGHT + 14) + TOP_MARGIN;
     let mut svg = format!(
         "<details open><summary>{}</summary><div class=\"wide\"><svg class=\"jobs\" width=\"{width}\" \
          height=\"{height}\" viewBox=\"0 0 {width} {height}\" role=\"group\" aria-label=\"{}\">",
@@ -52,7 +52,7 @@ pub fn drawing(seen: Seen<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> Stri
         let (from, to) = (x + bend, to_x - bend.min(*to_x));
         // A line to a later column passes above the jobs between.
         let pass = match to_x - x.min(*to_x) > GAP {
-            true => y.min(to_y).saturating_sub(HEIGHT / 2 + ABOVE / 2),
+            true => y.min(to_y).saturating_sub(HEIGHT / 2 + TOP_MARGIN / 2),
             false => y,
         };
         match pass == y {
@@ -76,7 +76,7 @@ pub fn drawing(seen: Seen<'_>, texts: &Texts, found: &[&Arc<JobRecord>]) -> Stri
             svg,
             "<a href=\"/ui/jobs/{}\"><rect class=\"{class}\" x=\"{}\" y=\"{y}\" width=\"{}\" height=\"{HEIGHT}\" rx=\"6\"/>\
              <text x=\"{}\" y=\"{}\">{}</text></a>",
-            Part(name.as_str()),
+            UrlPart(name.as_str()),
             x + 1,
             WIDTH - 2,
             x + 10,

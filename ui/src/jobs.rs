@@ -1,16 +1,16 @@
 //! The job list and the form for creating a job.
 
-use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, Until, add};
+use crate::html::{Action, Field, Form, Since, TABLE_END, TableHead, Text, Until, UrlPart, add};
 use crate::texts::Texts;
-use crate::{Request, Seen, View, job_graph, pager};
-use bramble_core::model::{Grade, JobRecord, Outcome, Trigger};
+use crate::{ClusterSnapshot, Request, View, job_graph, pager};
+use bramble_core::model::{JobRecord, Outcome, Role, Trigger};
 use bramble_protocol::chronos::schedule;
 use std::sync::Arc;
 
 /// Characters of a command that are shown.
 const COMMAND_CHARS_MAX: usize = 60;
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let word = request.search.to_lowercase();
     let fits = |record: &&Arc<JobRecord>| {
@@ -33,33 +33,33 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
             texts.command,
             "",
         ];
-        html += &Head(&head).to_string();
+        html += &TableHead(&head).to_string();
         let (rows, pages) = pager::page(request, &found);
         rows.iter().for_each(|record| html += &row(seen, request, record));
         html += TABLE_END;
         html += &pages;
     }
-    html += &job_graph::drawing(seen, texts, &found);
-    if request.may(Grade::Operate, "/") {
+    html += &job_graph::render(seen, texts, &found);
+    if request.may(Role::Operate, "/") {
         add!(html, "<section><h2>{}</h2>{}</section>", Text(texts.new_job), form(texts));
     }
     View::new(texts.jobs, html)
 }
 
-fn row(seen: Seen<'_>, request: Request<'_>, record: &JobRecord) -> String {
+fn row(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &JobRecord) -> String {
     let (texts, name) = (request.texts, &record.job.name);
     let command: String = command(record).chars().take(COMMAND_CHARS_MAX).collect();
     let mut html = format!(
         "<tr><td><a href=\"/ui/jobs/{}\">{}</a></td><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td>",
-        Part(name.as_str()),
+        UrlPart(name.as_str()),
         Text(name),
         Text(status(seen, texts, record)),
-        starts(texts, record),
+        trigger(texts, record),
         next(record),
         last(texts, record),
         Text(command)
     );
-    if request.may(Grade::Operate, name.path().as_str()) {
+    if request.may(Role::Operate, name.path().as_str()) {
         add!(html, "{}", run_now(texts, name.as_str()));
     }
     html + "</td></tr>"
@@ -69,14 +69,14 @@ pub fn run_now<'a>(texts: &'a Texts, name: &str) -> Action<'a> {
     Action {
         label: texts.run_now,
         method: "POST",
-        path: format!("/v1/bramble/jobs/{}/runs", Part(name)),
+        path: format!("/v1/bramble/jobs/{}/runs", UrlPart(name)),
         body: String::new(),
         confirm: None,
     }
 }
 
 /// Returns the job's current status.
-pub fn status(seen: Seen<'_>, texts: &Texts, record: &JobRecord) -> String {
+pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &JobRecord) -> String {
     let runs = seen.state.runs_of(&record.job.name);
     let running = runs.iter().filter(|run| run.task.is_some()).count();
     match (running, runs.len()) {
@@ -89,7 +89,7 @@ pub fn status(seen: Seen<'_>, texts: &Texts, record: &JobRecord) -> String {
 }
 
 /// Renders the job's trigger, with links to its parent jobs.
-pub fn starts(texts: &Texts, record: &JobRecord) -> String {
+pub fn trigger(texts: &Texts, record: &JobRecord) -> String {
     match &record.job.trigger {
         Trigger::Schedule(own) => {
             let mut html = format!("<code>{}</code>", Text(schedule(record)));
@@ -100,7 +100,7 @@ pub fn starts(texts: &Texts, record: &JobRecord) -> String {
         }
         Trigger::Parents(parents) => {
             let link =
-                |name: &str| format!("<a href=\"/ui/jobs/{}\">{}</a>", Part(name), Text(name));
+                |name: &str| format!("<a href=\"/ui/jobs/{}\">{}</a>", UrlPart(name), Text(name));
             let links: Vec<String> = parents.iter().map(|parent| link(parent.as_str())).collect();
             format!("{} {}", Text(texts.after), links.join(", "))
         }
@@ -141,7 +141,7 @@ pub fn command(record: &JobRecord) -> String {
 
 /// Renders a form with the common job fields. Other fields require the API.
 fn form(texts: &Texts) -> String {
-    let field = |label, name, more| Field { label, name, more }.to_string();
+    let field = |label, name, more| Field { label, name, attributes: more }.to_string();
     let fields = [
         field(
             texts.name,
@@ -169,7 +169,7 @@ fn form(texts: &Texts) -> String {
                \"scheduleTimeZone\":\"{zone}\",\"parents\":\"{parents}\",\"cpus\":\"{+cpus}\",\
                \"mem\":\"{+mem}\",\"retries\":\"{+retries}\",\"container\":{\"image\":\"{image}\"}}",
         fields: fields.concat() + "<datalist id=\"schedules\">" + &options + "</datalist>",
-        shows: "name",
+        result_field: "name",
     };
     form.to_string()
 }

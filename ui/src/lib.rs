@@ -35,27 +35,27 @@ pub use frame::{LoginForm, frame, login};
 pub use texts::{Language, Texts};
 
 use bramble_core::model::{
-    AgentId, AppId, Grade, JobName, NodeId, Offer, Rights, State, Time, Vitals, grade_at,
+    AgentId, AppId, JobName, NodeId, Offer, Permissions, Role, State, Time, Vitals, role_at,
 };
 use std::collections::BTreeMap;
 
 /// Static assets: name, content type and content.
 pub const FILES: [(&str, &str, &str); 6] = [
     ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
-    ("script.js", SCRIPT_KIND, include_str!("script.js")),
-    ("create.js", SCRIPT_KIND, include_str!("create.js")),
-    ("terminal.js", SCRIPT_KIND, include_str!("terminal.js")),
+    ("script.js", SCRIPT_CONTENT_TYPE, include_str!("script.js")),
+    ("create.js", SCRIPT_CONTENT_TYPE, include_str!("create.js")),
+    ("terminal.js", SCRIPT_CONTENT_TYPE, include_str!("terminal.js")),
     ("terminal.css", "text/css; charset=utf-8", include_str!("terminal.css")),
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
 ];
-const SCRIPT_KIND: &str = "text/javascript; charset=utf-8";
+const SCRIPT_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
 
 /// The cluster data that a view is rendered from.
 #[derive(Clone, Copy)]
-pub struct Seen<'a> {
+pub struct ClusterSnapshot<'a> {
     pub state: &'a State,
     /// The unfiltered state, for node utilisation. `state` has only the apps that the user may see.
-    pub whole: &'a State,
+    pub unfiltered: &'a State,
     /// The master that serves the request.
     pub leader: Option<&'a NodeId>,
     /// Offers of the nodes connected to that master.
@@ -78,17 +78,17 @@ pub struct Request<'a> {
     pub host: &'a str,
     pub texts: &'static Texts,
     /// `None` for a local user on the node, who has all permissions.
-    pub user: Option<(&'a str, &'a Rights)>,
+    pub user: Option<(&'a str, &'a Permissions)>,
 }
 
 impl Request<'_> {
     /// Whether the user has at least this role at `path`.
-    pub fn may(&self, grade: Grade, path: &str) -> bool {
-        self.user.is_none_or(|(_, rights)| grade_at(rights, path) >= Some(grade))
+    pub fn may(&self, grade: Role, path: &str) -> bool {
+        self.user.is_none_or(|(_, rights)| role_at(rights, path) >= Some(grade))
     }
 
     /// Whether the user has at least this role in any group.
-    pub fn may_somewhere(&self, grade: Grade) -> bool {
+    pub fn may_somewhere(&self, grade: Role) -> bool {
         self.user.is_none_or(|(_, rights)| rights.values().any(|given| *given >= grade))
     }
 }
@@ -99,23 +99,23 @@ pub struct View {
     pub title: String,
     pub html: String,
     /// Additional scripts and stylesheets that the view needs.
-    pub needs: &'static [&'static str],
+    pub assets: &'static [&'static str],
 }
 
 impl View {
     fn new(title: impl Into<String>, html: String) -> View {
-        View { title: title.into(), html, needs: &[] }
+        View { title: title.into(), html, assets: &[] }
     }
 }
 
 /// Returns the placeholder for a view that does not exist.
-pub fn gone(texts: &Texts) -> View {
+pub fn not_found(texts: &Texts) -> View {
     let link = format!("<p><a href=\"/ui/\">{}</a></p>", html::Text(texts.home));
     View::new(texts.none_found, link)
 }
 
 /// Renders the view at the request's path, or returns `None` if there is none.
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> Option<View> {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> Option<View> {
     let path = request.path.trim_matches('/');
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     match (first, rest) {

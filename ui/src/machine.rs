@@ -1,11 +1,11 @@
 //! Node detail page: hardware, attributes, tasks and actions.
 
-use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, add};
+use crate::html::{Action, Field, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
 use crate::machines::{meters, status};
-use crate::{Request, Seen, View, apps};
-use bramble_core::model::{Agent, AgentId, Grade, Vitals};
+use crate::{ClusterSnapshot, Request, View, apps};
+use bramble_core::model::{Agent, AgentId, Role, Vitals};
 
-pub fn view(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> Option<View> {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> Option<View> {
     let (agent, texts) = (seen.state.agents.get(id)?, request.texts);
     let mut html = format!(
         "<p>{} {}</p><p>{}</p>",
@@ -13,7 +13,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> Option<View> 
         Text(&agent.reach.host),
         meters(seen, request, agent)
     );
-    if request.may(Grade::Admin, "/") {
+    if request.may(Role::Admin, "/") {
         html += &actions(seen, request, agent);
     }
     html += &tasks(seen, request, id);
@@ -21,7 +21,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> Option<View> 
         html,
         "<section><h2>{}</h2><div data-part=\"/ui/part/usage/machines/{}\" data-every=\"30\"></div></section>",
         Text(texts.usage),
-        Part(id.as_str())
+        UrlPart(id.as_str())
     );
     if let Some(vitals) = seen.vitals.get(id) {
         html += &hardware(request, vitals);
@@ -31,9 +31,9 @@ pub fn view(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> Option<View> 
     Some(View::new(&*agent.name, html))
 }
 
-fn actions(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> String {
+fn actions(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
     let (texts, path) =
-        (request.texts, format!("/v1/bramble/agents/{}/drain", Part(agent.id.as_str())));
+        (request.texts, format!("/v1/bramble/agents/{}/drain", UrlPart(agent.id.as_str())));
     let drain = match seen.state.draining.contains_key(&agent.id) {
         true => Action {
             label: texts.undrain,
@@ -53,27 +53,27 @@ fn actions(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> String {
     let remove = Action {
         label: texts.remove_machine,
         method: "DELETE",
-        path: format!("/v1/bramble/nodes/{}", Part(agent.id.as_str())),
+        path: format!("/v1/bramble/nodes/{}", UrlPart(agent.id.as_str())),
         body: String::new(),
         confirm: Some(format!("{}: {}", agent.name, texts.remove_machine_asks)),
     };
     format!("<div class=\"actions\">{drain}{remove}</div>")
 }
 
-fn tasks(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> String {
+fn tasks(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
     let texts = request.texts;
-    let mut html = Head(&[texts.apps, texts.status, texts.age]).to_string();
+    let mut html = TableHead(&[texts.apps, texts.status, texts.age]).to_string();
     for (instance, task) in seen.state.tasks_on(id) {
-        let mark = apps::mark(texts, seen.state, instance, task);
+        let mark = apps::status_indicator(texts, seen.state, instance, task);
         add!(
             html,
             "<tr><th scope=\"row\"><a href=\"/ui/apps{}\">{}</a></th><td><i class=\"{}\" aria-hidden=\"true\">{}</i> {}</td>\
              <td>{}</td></tr>",
-            Part(instance.app_id.as_str()),
+            UrlPart(instance.app_id.as_str()),
             Text(instance.app_id.as_str()),
             mark.class,
-            mark.sign,
-            Text(mark.word),
+            mark.symbol,
+            Text(mark.label),
             Since(task.started_at.unwrap_or(task.staged_at))
         );
     }
@@ -97,7 +97,7 @@ fn hardware(request: Request<'_>, vitals: &Vitals) -> String {
     html + "</dl></section>"
 }
 
-fn devices(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> String {
+fn devices(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
     let offer = seen.offers.iter().find(|offer| offer.agent_id == *id);
     let Some(offer) = offer.filter(|offer| !offer.devices.is_empty()) else { return String::new() };
     let mut html = format!("<details><summary>{}</summary><ul>", Text(request.texts.devices));
@@ -107,9 +107,9 @@ fn devices(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> String {
     html + "</ul></details>"
 }
 
-fn attributes(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> String {
-    let (texts, path) = (request.texts, format!("/v1/bramble/agents/{}", Part(id.as_str())));
-    let may = request.may(Grade::Admin, "/");
+fn attributes(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AgentId) -> String {
+    let (texts, path) = (request.texts, format!("/v1/bramble/agents/{}", UrlPart(id.as_str())));
+    let may = request.may(Role::Admin, "/");
     let mut html = format!("<section><h2>{}</h2><ul class=\"plain\">", Text(texts.attributes));
     for (name, value) in seen.state.attributes_of(id) {
         add!(html, "<li><span class=\"label\">{}</span>", Text(format_args!("{name}:{value}")));
@@ -128,15 +128,15 @@ fn attributes(seen: Seen<'_>, request: Request<'_>, id: &AgentId) -> String {
     }
     html += "</ul>";
     if may {
-        let name = Field { label: texts.name, name: "name", more: "required" };
-        let value = Field { label: texts.value, name: "value", more: "required" };
+        let name = Field { label: texts.name, name: "name", attributes: "required" };
+        let value = Field { label: texts.value, name: "value", attributes: "required" };
         let put = Form {
             label: texts.put,
             method: "PATCH",
             path,
             body: r#"{"attributes":{"{name}":"{value}"}}"#,
             fields: format!("{name}{value}"),
-            shows: "",
+            result_field: "",
         };
         add!(html, "{put}");
     }

@@ -1,11 +1,11 @@
 //! The node list, with resource allocation.
 
 use crate::apps::cores;
-use crate::html::{Head, Part, TABLE_END, Text, add, size};
-use crate::{Request, Seen, View};
-use bramble_core::model::{Agent, Grade};
+use crate::html::{TABLE_END, TableHead, Text, UrlPart, add, size};
+use crate::{ClusterSnapshot, Request, View};
+use bramble_core::model::{Agent, Role};
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let head = [
         texts.machine,
@@ -16,13 +16,13 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
         texts.memory,
         texts.disk,
     ];
-    let mut html = Head(&head).to_string();
+    let mut html = TableHead(&head).to_string();
     for agent in by_name(seen) {
         let temperature = seen.vitals.get(&agent.id).and_then(|vitals| vitals.temperature_c);
         add!(
             html,
             "<tr><th scope=\"row\"><a href=\"/ui/machines/{}\">{}</a>",
-            Part(agent.id.as_str()),
+            UrlPart(agent.id.as_str()),
             Text(&agent.name)
         );
         for (name, value) in seen.state.attributes_of(&agent.id) {
@@ -35,13 +35,13 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
             Text(&agent.reach.host),
             temperature.map_or(String::new(), |degrees| format!("{degrees} &deg;C"))
         );
-        for amount in amounts(seen, request, agent) {
-            add!(html, "<td>{}</td>", Text(amount.words));
+        for amount in allocations(seen, request, agent) {
+            add!(html, "<td>{}</td>", Text(amount.summary));
         }
         html += "</tr>";
     }
     html += TABLE_END;
-    if request.may(Grade::Admin, "/") {
+    if request.may(Role::Admin, "/") {
         add!(
             html,
             "<section><h2>{}</h2><div data-part=\"/ui/part/join\"></div></section>",
@@ -52,13 +52,13 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
 }
 
 /// Returns all nodes, sorted by name.
-pub fn by_name(seen: Seen<'_>) -> Vec<&Agent> {
+pub fn by_name(seen: ClusterSnapshot<'_>) -> Vec<&Agent> {
     let mut agents: Vec<&Agent> = seen.state.agents.values().collect();
     agents.sort_by_key(|agent| (&agent.name, &agent.id));
     agents
 }
 
-pub fn status(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> &'static str {
+pub fn status(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> &'static str {
     let texts = request.texts;
     match () {
         () if !agent.reachable => texts.away,
@@ -69,19 +69,23 @@ pub fn status(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> &'static s
 }
 
 /// Allocated and total amounts of one resource on a node.
-struct Amount {
+struct ResourceAllocation {
     name: &'static str,
     used: u64,
     total: u64,
-    words: String,
+    summary: String,
 }
 
-fn amounts(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> [Amount; 3] {
-    let (used, total) = (seen.whole.used_on(&agent.id).resources, &agent.total);
+fn allocations(
+    seen: ClusterSnapshot<'_>,
+    request: Request<'_>,
+    agent: &Agent,
+) -> [ResourceAllocation; 3] {
+    let (used, total) = (seen.unfiltered.used_on(&agent.id).resources, &agent.total);
     let texts = request.texts;
     let amount = |name, used: u64, total: u64, shown: fn(u64) -> String| {
         let words = format!("{} {} {}", shown(used), texts.of, shown(total));
-        Amount { name, used, total, words }
+        ResourceAllocation { name, used, total, summary: words }
     };
     [
         amount(texts.cpus, used.cpus_milli, total.cpus_milli, cores),
@@ -91,9 +95,11 @@ fn amounts(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> [Amount; 3] {
 }
 
 /// Renders a node's resource allocation as meters.
-pub fn meters(seen: Seen<'_>, request: Request<'_>, agent: &Agent) -> String {
+pub fn meters(seen: ClusterSnapshot<'_>, request: Request<'_>, agent: &Agent) -> String {
     let mut html = String::from("<span class=\"meters\">");
-    for Amount { name, used, total, words } in amounts(seen, request, agent) {
+    for ResourceAllocation { name, used, total, summary: words } in
+        allocations(seen, request, agent)
+    {
         let label = format!("{name}: {words}");
         add!(
             html,

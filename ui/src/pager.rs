@@ -2,22 +2,22 @@
 //! them all.
 
 use crate::Request;
-use crate::html::{Part, Text, add};
+use crate::html::{Text, UrlPart, add};
 use bramble_core::model::AppRecord;
 
 /// Rows of a page.
-const ROWS: usize = 100;
+const ROWS_PER_PAGE: usize = 100;
 
 /// Returns the rows of the requested page and the navigation links.
 pub fn page<'a, T>(request: Request<'_>, all: &'a [T]) -> (&'a [T], String) {
-    let pages = all.len().div_ceil(ROWS).max(1);
+    let pages = all.len().div_ceil(ROWS_PER_PAGE).max(1);
     let now = request.page.clamp(1, pages);
-    let shown = &all[(now - 1) * ROWS..(now * ROWS).min(all.len())];
+    let shown = &all[(now - 1) * ROWS_PER_PAGE..(now * ROWS_PER_PAGE).min(all.len())];
     if pages == 1 {
         return (shown, String::new());
     }
     let link = |page: usize, name: &str| {
-        let (path, search) = (Part(request.path), Part(request.search));
+        let (path, search) = (UrlPart(request.path), UrlPart(request.search));
         format!("<a href=\"/ui/{path}?page={page}&amp;q={search}\">{}</a>", Text(name))
     };
     let texts = request.texts;
@@ -46,7 +46,7 @@ pub fn search(request: Request<'_>, hint: &str) -> String {
 
 /// Whether every search term occurs in the app's ID, image or labels. A term that starts with `/`
 /// matches an ID prefix.
-pub fn fits(record: &AppRecord, search: &str) -> bool {
+pub fn matches_search(record: &AppRecord, search: &str) -> bool {
     let app = &record.app;
     let id = app.id.as_str().to_lowercase();
     let image =

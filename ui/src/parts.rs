@@ -3,7 +3,7 @@
 
 use crate::apps::cores;
 use crate::chart::{Line, line};
-use crate::html::{Action, Head, TABLE_END, Text, add, size};
+use crate::html::{Action, TABLE_END, TableHead, Text, add, size};
 use crate::texts::Texts;
 use bramble_protocol::native::MasterView;
 use bramble_protocol::usage::{Span, UsageStep};
@@ -36,7 +36,8 @@ fn charts(texts: &Texts, span: Span, steps: &[UsageStep], now_s: u64) -> String 
         let at = |place: usize| now_s.saturating_sub(place as u64 * step_s);
         let points = steps.iter().enumerate().rev().map(|(place, step)| (at(place), value(step)));
         let points: Vec<(u64, f64)> = points.collect();
-        html += &line(&Line { name, points: &points, shown }, begin, now_s, step_s * 2);
+        html +=
+            &line(&Line { name, points: &points, format_value: shown }, begin, now_s, step_s * 2);
     };
     let rate = |count: u32| f64::from(count) / step_s as f64;
     chart(texts.cpus, |value| cores(value as u64), &|step| f64::from(step.cpu_milli));
@@ -53,7 +54,7 @@ fn charts(texts: &Texts, span: Span, steps: &[UsageStep], now_s: u64) -> String 
 
 /// Renders the masters and their Raft roles.
 pub fn masters(texts: &Texts, masters: &[MasterView]) -> String {
-    let mut html = Head(&[texts.machine, texts.status, texts.address]).to_string();
+    let mut html = TableHead(&[texts.machine, texts.status, texts.address]).to_string();
     for master in masters {
         let status = match (master.leader, master.standing.as_str()) {
             (true, _) => texts.leads,

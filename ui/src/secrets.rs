@@ -1,13 +1,13 @@
 //! Secrets: their names, never their values.
 
-use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, add};
-use crate::{Request, Seen, View};
-use bramble_core::model::Grade;
+use crate::html::{Action, Field, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
+use crate::{ClusterSnapshot, Request, View};
+use bramble_core::model::Role;
 use bramble_protocol::is_cluster_secret;
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let mut html = Head(&[texts.name, texts.changed, texts.apps, ""]).to_string();
+    let mut html = TableHead(&[texts.name, texts.changed, texts.apps, ""]).to_string();
     for (name, record) in &seen.state.secrets {
         add!(
             html,
@@ -17,20 +17,20 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
         );
         let (apps, jobs) = seen.state.secret_users(name);
         for id in apps.iter().map(|id| id.as_str()) {
-            add!(html, "<a href=\"/ui/apps{}\">{}</a> ", Part(id), Text(id));
+            add!(html, "<a href=\"/ui/apps{}\">{}</a> ", UrlPart(id), Text(id));
         }
         for job in jobs.iter().map(|job| job.as_str()) {
-            add!(html, "<a href=\"/ui/jobs/{}\">{}</a> ", Part(job), Text(job));
+            add!(html, "<a href=\"/ui/jobs/{}\">{}</a> ", UrlPart(job), Text(job));
         }
         if is_cluster_secret(name) {
             add!(html, "{}", Text(texts.cluster_secret));
         }
         html += "</td><td>";
-        if request.may(Grade::Operate, name) && !is_cluster_secret(name) {
+        if request.may(Role::Operate, name) && !is_cluster_secret(name) {
             let remove = Action {
                 label: texts.remove,
                 method: "DELETE",
-                path: format!("/v1/bramble/secrets/{}", Part(name)),
+                path: format!("/v1/bramble/secrets/{}", UrlPart(name)),
                 body: String::new(),
                 confirm: Some(format!("{name}: {}", texts.remove_secret_asks)),
             };
@@ -39,15 +39,18 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
         html += "</td></tr>";
     }
     html += TABLE_END;
-    if !request.may_somewhere(Grade::Operate) {
+    if !request.may_somewhere(Role::Operate) {
         return View::new(texts.secrets, html);
     }
-    let name =
-        Field { label: texts.name, name: "name", more: "required placeholder=\"shop/password\"" };
+    let name = Field {
+        label: texts.name,
+        name: "name",
+        attributes: "required placeholder=\"shop/password\"",
+    };
     let value = Field {
         label: texts.value,
         name: "value",
-        more: "required type=\"password\" autocomplete=\"new-password\"",
+        attributes: "required type=\"password\" autocomplete=\"new-password\"",
     };
     let put = Form {
         label: texts.put,
@@ -55,7 +58,7 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
         path: "/v1/bramble/secrets/{name}".into(),
         body: r#"{"value":"{value}"}"#,
         fields: format!("{name}{value}"),
-        shows: "",
+        result_field: "",
     };
     add!(html, "{put}");
     View::new(texts.secrets, html)

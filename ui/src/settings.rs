@@ -1,20 +1,20 @@
 //! Users and their tokens, the masters, and a backup.
 
-use crate::html::{Action, Field, Form, Head, Part, Since, TABLE_END, Text, add};
-use crate::{Request, Seen, View};
-use bramble_core::model::{Grade, User};
+use crate::html::{Action, Field, Form, Since, TABLE_END, TableHead, Text, UrlPart, add};
+use crate::{ClusterSnapshot, Request, View};
+use bramble_core::model::{Role, User};
 
 const NEW_PASSWORD: &str =
     "type=\"password\" minlength=\"8\" autocomplete=\"new-password\" required";
 const CURRENT_PASSWORD: &str = "type=\"password\" autocomplete=\"current-password\" required";
 
-pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
+pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
     let mut html = String::new();
     if let Some((name, _)) = request.user {
         html += &own(seen, request, name);
     }
-    if request.may(Grade::Admin, "/") {
+    if request.may(Role::Admin, "/") {
         html += &users(seen, request);
     }
     add!(
@@ -22,41 +22,45 @@ pub fn view(seen: Seen<'_>, request: Request<'_>) -> View {
         "<section><h2>{}</h2><div data-part=\"/ui/part/masters\" data-every=\"5\"></div></section>",
         Text(texts.masters)
     );
-    if request.may(Grade::Admin, "/") {
+    if request.may(Role::Admin, "/") {
         add!(
             html,
             "<section><h2>{}</h2><p>{}</p><form class=\"inline\" method=\"post\" action=\"/ui/backup\">\
              {}<button>{}</button></form></section>",
             Text(texts.backup),
             Text(texts.backup_hint),
-            Field { label: texts.passphrase, name: "passphrase", more: NEW_PASSWORD },
+            Field { label: texts.passphrase, name: "passphrase", attributes: NEW_PASSWORD },
             Text(texts.download)
         );
     }
     View::new(texts.settings, html)
 }
 
-fn own(seen: Seen<'_>, request: Request<'_>, name: &str) -> String {
+fn own(seen: ClusterSnapshot<'_>, request: Request<'_>, name: &str) -> String {
     let texts = request.texts;
-    let current = |more| Field { label: texts.current_password, name: "current", more };
+    let current = |more| Field { label: texts.current_password, name: "current", attributes: more };
     let password = Form {
         label: texts.change_password,
         method: "PUT",
         path: "/v1/bramble/whoami".into(),
         body: r#"{"password":"{password}","currentPassword":"{current}"}"#,
         fields: format!("{}{}", current(CURRENT_PASSWORD), new_password(request)),
-        shows: "",
+        result_field: "",
     };
-    let named = Field { label: texts.name, name: "token", more: "required placeholder=\"ci\"" };
-    let days =
-        Field { label: texts.days, name: "days", more: "type=\"number\" min=\"1\" max=\"3650\"" };
+    let named =
+        Field { label: texts.name, name: "token", attributes: "required placeholder=\"ci\"" };
+    let days = Field {
+        label: texts.days,
+        name: "days",
+        attributes: "type=\"number\" min=\"1\" max=\"3650\"",
+    };
     let token = Form {
         label: texts.make_token,
         method: "PUT",
         path: "/v1/bramble/whoami/tokens/{token}".into(),
         body: r#"{"days":"{+days}","currentPassword":"{current}"}"#,
         fields: format!("{named}{days}{}", current(CURRENT_PASSWORD.trim_end_matches(" required"))),
-        shows: "token",
+        result_field: "token",
     };
     let user = seen.state.users.get(name);
     let tokens = user.map(|user| tokens(request, "/v1/bramble/whoami", user)).unwrap_or_default();
@@ -69,14 +73,14 @@ fn own(seen: Seen<'_>, request: Request<'_>, name: &str) -> String {
 }
 
 fn new_password(request: Request<'_>) -> Field<'_> {
-    Field { label: request.texts.new_password, name: "password", more: NEW_PASSWORD }
+    Field { label: request.texts.new_password, name: "password", attributes: NEW_PASSWORD }
 }
 
 /// A user's tokens, each with a button that removes it below the API path `owner`.
 fn tokens(request: Request<'_>, owner: &str, user: &User) -> String {
     let mut html = String::new();
     for (token, record) in &user.tokens {
-        let remove = remove(request, format!("{owner}/tokens/{}", Part(token)), token);
+        let remove = remove(request, format!("{owner}/tokens/{}", UrlPart(token)), token);
         add!(html, "{} ({}) {remove}<br>", Text(token), Since(record.created_at));
     }
     html
@@ -88,11 +92,11 @@ fn remove(request: Request<'_>, path: String, what: &str) -> String {
     Action { label, method: "DELETE", path, body: String::new(), confirm }.to_string()
 }
 
-fn users(seen: Seen<'_>, request: Request<'_>) -> String {
+fn users(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
     let mut html = format!("<section><h2>{}</h2>", Text(texts.users));
     if !seen.state.users.is_empty() {
-        add!(html, "{}", Head(&[texts.name, texts.rights, texts.tokens, ""]));
+        add!(html, "{}", TableHead(&[texts.name, texts.rights, texts.tokens, ""]));
         seen.state.users.iter().for_each(|(name, user)| html += &row(request, name, user));
         html += TABLE_END;
     }
@@ -100,10 +104,10 @@ fn users(seen: Seen<'_>, request: Request<'_>) -> String {
         .iter()
         .map(|(grade, word)| format!("<option value=\"{grade}\">{}</option>", Text(word)))
         .collect();
-    let name = Field { label: texts.name, name: "name", more: "required" };
+    let name = Field { label: texts.name, name: "name", attributes: "required" };
     let role = format!(
         "{}<label>{} <select name=\"grade\">{grades}</select></label>",
-        Field { label: texts.group, name: "group", more: "required value=\"/\"" },
+        Field { label: texts.group, name: "group", attributes: "required value=\"/\"" },
         Text(texts.rights)
     );
     let password = new_password(request);
@@ -118,7 +122,7 @@ fn users(seen: Seen<'_>, request: Request<'_>) -> String {
         (texts.change_password, r#"{"password":"{password}"}"#, format!("{name}{password}")),
     ] {
         let path = "/v1/bramble/users/{name}".into();
-        add!(html, "{}", Form { label, method: "PUT", path, body, fields, shows: "" });
+        add!(html, "{}", Form { label, method: "PUT", path, body, fields, result_field: "" });
     }
     html += "</section>";
     html
@@ -129,13 +133,13 @@ fn row(request: Request<'_>, name: &str, user: &User) -> String {
     let mut html = format!("<tr><th scope=\"row\">{}</th><td>", Text(name));
     for (group, grade) in &user.rights {
         let grade = match grade {
-            Grade::View => texts.view,
-            Grade::Operate => texts.operate,
-            Grade::Admin => texts.admin,
+            Role::View => texts.view,
+            Role::Operate => texts.operate,
+            Role::Admin => texts.admin,
         };
         add!(html, "{}: {}<br>", Text(group.as_str()), Text(grade));
     }
-    let path = format!("/v1/bramble/users/{}", Part(name));
+    let path = format!("/v1/bramble/users/{}", UrlPart(name));
     let tokens = tokens(request, &path, user);
     add!(html, "</td><td>{tokens}</td><td>{}</td></tr>", remove(request, path, name));
     html

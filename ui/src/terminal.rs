@@ -1,6 +1,6 @@
 //! A terminal in a task.
 
-use crate::html::{Part, Text, add};
+use crate::html::{Text, UrlPart, add};
 use crate::{Request, View};
 
 pub fn view(request: Request<'_>, task: &str) -> View {
@@ -8,7 +8,7 @@ pub fn view(request: Request<'_>, task: &str) -> View {
     let app = task.split_once(".instance-").map(|(app, _)| app.replace('_', "/"));
     let mut html = String::new();
     if let Some(app) = app {
-        add!(html, "<p><a href=\"/ui/apps/{}\">/{}</a></p>", Part(&app), Text(&app));
+        add!(html, "<p><a href=\"/ui/apps/{}\">/{}</a></p>", UrlPart(&app), Text(&app));
     }
     add!(
         html,
@@ -16,7 +16,7 @@ pub fn view(request: Request<'_>, task: &str) -> View {
          role=\"application\" aria-label=\"{}\" aria-description=\"{}\"></div>\
          <p id=\"terminal-keys\" hidden>{}</p><p id=\"terminal-state\" role=\"status\" data-ended=\"{}\" data-lost=\"{}\"></p>\
          <p><button type=\"button\" id=\"terminal-again\" hidden>{}</button> <small>{}</small></p>",
-        Part(task),
+        UrlPart(task),
         Text(texts.terminal),
         Text(texts.terminal_hint),
         keys(),
@@ -25,7 +25,7 @@ pub fn view(request: Request<'_>, task: &str) -> View {
         Text(texts.again),
         Text(texts.terminal_hint)
     );
-    View { title: texts.terminal.into(), html, needs: &["terminal.css", "terminal.js"] }
+    View { title: texts.terminal.into(), html, assets: &["terminal.css", "terminal.js"] }
 }
 
 /// Renders buttons for keys that mobile keyboards lack.

@@ -76,15 +76,26 @@ fn add_jobs(state: &mut State, text: &str) {
     }
 }
 
-fn shown(state: &State, path: &str, language: Language) -> Option<String> {
+fn render_as_admin(state: &State, path: &str, language: Language) -> Option<String> {
     let vitals = BTreeMap::new();
-    let seen =
-        Seen { state, whole: state, leader: None, offers: &[], vitals: &vitals, now: Time(20_000) };
-    let rights = Rights::from([(bramble_core::model::GroupId::root(), Grade::Admin)]);
-    shown_to(seen, path, language, &rights)
+    let seen = ClusterSnapshot {
+        state,
+        unfiltered: state,
+        leader: None,
+        offers: &[],
+        vitals: &vitals,
+        now: Time(20_000),
+    };
+    let rights = Permissions::from([(bramble_core::model::GroupId::root(), Role::Admin)]);
+    render_with_permissions(seen, path, language, &rights)
 }
 
-fn shown_to(seen: Seen<'_>, path: &str, language: Language, rights: &Rights) -> Option<String> {
+fn render_with_permissions(
+    seen: ClusterSnapshot<'_>,
+    path: &str,
+    language: Language,
+    rights: &Permissions,
+) -> Option<String> {
     let request = Request {
         path,
         search: "",
@@ -97,7 +108,7 @@ fn shown_to(seen: Seen<'_>, path: &str, language: Language, rights: &Rights) -> 
 }
 
 #[test]
-fn each_view_shows_what_it_is_about() {
+fn each_view_shows_its_content() {
     let state = state("rack");
     for (path, parts) in [
         ("", &["/ui/apps/shop/web", "pi-1", "unreachable", "unhealthy", "&#10005;"][..]),
@@ -120,53 +131,58 @@ fn each_view_shows_what_it_is_about() {
         ("settings", &["/v1/bramble/users/{name}", "/ui/backup"]),
         ("terminal/shop_web.instance-1._app.1", &["/ui/terminal.js", "/ui/apps/shop/web"]),
     ] {
-        let html = shown(&state, path, Language::English).expect("a view");
+        let html = render_as_admin(&state, path, Language::English).expect("a view");
         for part in parts {
             assert!(html.contains(part), "{path}: no {part} in {html}");
         }
     }
     for path in ["x", "apps/none", "machines/x", "terminal"] {
-        assert!(shown(&state, path, Language::English).is_none(), "{path}");
+        assert!(render_as_admin(&state, path, Language::English).is_none(), "{path}");
     }
-    let korean =
-        shown(&state, "machines", Language::of("ko-KR,ko;q=0.9,en;q=0.8")).expect("a view");
+    let korean = render_as_admin(
+        &state,
+        "machines",
+        Language::from_accept_language("ko-KR,ko;q=0.9,en;q=0.8"),
+    )
+    .expect("a view");
     assert!(korean.contains("<html lang=\"ko\">") && korean.contains("머신"));
 }
 
 #[test]
-fn nobody_sees_buttons_for_what_he_may_not_do() {
+fn buttons_are_hidden_without_permission() {
     let state = state("rack");
     let vitals = BTreeMap::new();
-    let seen = Seen {
+    let seen = ClusterSnapshot {
         state: &state,
-        whole: &state,
+        unfiltered: &state,
         leader: None,
         offers: &[],
         vitals: &vitals,
         now: Time(5),
     };
-    let rights = |grade| Rights::from([(bramble_core::model::GroupId::new("/shop"), grade)]);
+    let rights = |grade| Permissions::from([(bramble_core::model::GroupId::new("/shop"), grade)]);
     for (grade, path, buttons) in [
-        (Grade::View, "apps/shop/web", false),
-        (Grade::Operate, "apps/shop/web", true),
-        (Grade::Operate, "machines/pi-1", false),
+        (Role::View, "apps/shop/web", false),
+        (Role::Operate, "apps/shop/web", true),
+        (Role::Operate, "machines/pi-1", false),
     ] {
-        let html = shown_to(seen, path, Language::English, &rights(grade)).expect("a view");
+        let html =
+            render_with_permissions(seen, path, Language::English, &rights(grade)).expect("a view");
         assert_eq!(html.contains("data-method"), buttons, "{path}: {html}");
     }
 }
 
 #[test]
-fn long_lists_come_in_pages() {
+fn long_lists_are_paginated() {
     let mut state = state("rack");
     for number in 0..250 {
         let id = AppId::new(format!("/many/app-{number:03}"));
         state.apps.insert(id.clone(), AppRecord::new(App::with_defaults(id)));
     }
     let vitals = BTreeMap::new();
-    let seen = Seen {
+    let seen = ClusterSnapshot {
         state: &state,
-        whole: &state,
+        unfiltered: &state,
         leader: None,
         offers: &[],
         vitals: &vitals,
@@ -185,16 +201,17 @@ fn long_lists_come_in_pages() {
 }
 
 #[test]
-fn names_stay_text() {
+fn names_are_escaped() {
     let state = state(HOSTILE);
     for path in ["", "apps", "apps/shop/web", "machines", "machines/pi-1", "jobs", "jobs/nightly"] {
-        let html = shown(&state, path, Language::English).expect("a view");
+        let html = render_as_admin(&state, path, Language::English).expect("a view");
         assert!(!html.contains("<script>") && !html.contains('\u{202e}'), "{path}: {html}");
         assert!(html.contains("&lt;script&gt;"), "{path}");
     }
     for first in [false, true] {
         let wrong = Some((HOSTILE, HOSTILE));
-        let form = login(Language::English.texts(), LoginForm { next: HOSTILE, wrong, first });
+        let form =
+            login(Language::English.texts(), LoginForm { next: HOSTILE, error: wrong, first });
         assert!(!form.contains("<script>a") && form.contains("wrong"));
         assert_eq!(form.contains("name=\"code\""), first);
     }

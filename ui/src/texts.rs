@@ -1,6 +1,6 @@
 //! Translations of the web UI. A string that is missing in any language is a compile error.
 
-use bramble_core::model::Trouble;
+use bramble_core::model::Occurrence;
 
 /// A web UI language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Language {
     }
 
     /// Returns the first supported language in an `Accept-Language` header, or English.
-    pub fn of(list: &str) -> Language {
+    pub fn from_accept_language(list: &str) -> Language {
         let known = |wanted: &str| {
             let code = wanted.trim().get(..2)?.to_ascii_lowercase();
             Language::ALL.into_iter().find(|language| language.code() == code)
@@ -330,11 +330,11 @@ texts! {
 
 impl Texts {
     /// Returns the label for a hardware condition: never, earlier or now.
-    pub fn trouble(&self, trouble: Trouble) -> &'static str {
+    pub fn trouble(&self, trouble: Occurrence) -> &'static str {
         match trouble {
-            Trouble::Never => self.never,
-            Trouble::Earlier => self.earlier,
-            Trouble::Now => self.now,
+            Occurrence::Never => self.never,
+            Occurrence::Earlier => self.earlier,
+            Occurrence::Now => self.now,
         }
     }
 }

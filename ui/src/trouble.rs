@@ -1,14 +1,14 @@
 //! Alerts and their remedies.
 
-use crate::html::{Part, Text, add};
+use crate::html::{Text, UrlPart, add};
 use crate::texts::{Language, Texts};
-use crate::{Request, Seen};
-use bramble_core::attention::{Concern, Subject, attention};
+use crate::{ClusterSnapshot, Request};
+use bramble_core::attention::{AlertKind, AlertSubject, active_alerts};
 
 /// Renders the active alerts, each with its remedy.
-pub fn list(seen: Seen<'_>, request: Request<'_>) -> String {
+pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
     let texts = request.texts;
-    let all = attention(seen.state, seen.vitals, seen.now);
+    let all = active_alerts(seen.state, seen.vitals, seen.now);
     if all.is_empty() {
         return format!("<p class=\"well\">{}</p>", Text(texts.all_well));
     }
@@ -19,11 +19,11 @@ pub fn list(seen: Seen<'_>, request: Request<'_>) -> String {
     };
     for one in &all {
         let link = match &one.subject {
-            Subject::Machine { id, .. } => format!("machines/{}", Part(id.as_str())),
-            Subject::App(id) => format!("apps{}", Part(id.as_str())),
-            Subject::Job(name) => format!("jobs/{}", Part(name.as_str())),
+            AlertSubject::Node { id, .. } => format!("machines/{}", UrlPart(id.as_str())),
+            AlertSubject::App(id) => format!("apps{}", UrlPart(id.as_str())),
+            AlertSubject::Job(name) => format!("jobs/{}", UrlPart(name.as_str())),
         };
-        let (what, remedy) = words(texts, one.concern);
+        let (what, remedy) = describe(texts, one.concern);
         add!(
             html,
             "<li><a href=\"/ui/{link}\">{}</a>: {}{end}{}</li>",
@@ -35,24 +35,24 @@ pub fn list(seen: Seen<'_>, request: Request<'_>) -> String {
     html + "</ul></section>"
 }
 
-pub fn words(texts: &Texts, concern: Concern) -> (String, &'static str) {
+pub fn describe(texts: &Texts, concern: AlertKind) -> (String, &'static str) {
     let (what, remedy) = match concern {
-        Concern::MachineAway => (texts.away, texts.away_remedy),
-        Concern::Undervoltage => (texts.undervoltage, texts.undervoltage_remedy),
-        Concern::Throttled => (texts.throttled, texts.throttled_remedy),
-        Concern::DiskFull => (texts.disk_full, texts.disk_full_remedy),
-        Concern::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
-        Concern::Storage => (texts.storage_damaged, texts.network_broken_remedy),
-        Concern::AppFails { machines: 0 | 1 } => (texts.fails, texts.fails_remedy),
-        Concern::AppFails { machines } => {
+        AlertKind::NodeUnreachable => (texts.away, texts.away_remedy),
+        AlertKind::Undervoltage => (texts.undervoltage, texts.undervoltage_remedy),
+        AlertKind::Throttled => (texts.throttled, texts.throttled_remedy),
+        AlertKind::DiskFull => (texts.disk_full, texts.disk_full_remedy),
+        AlertKind::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
+        AlertKind::Storage => (texts.storage_damaged, texts.network_broken_remedy),
+        AlertKind::AppFails { machines: 0 | 1 } => (texts.fails, texts.fails_remedy),
+        AlertKind::AppFails { machines } => {
             return (texts.fails_on.replace("{n}", &machines.to_string()), texts.fails_remedy);
         }
-        Concern::AppWaits { for_secret: false } | Concern::JobWaits => {
+        AlertKind::AppWaits { for_secret: false } | AlertKind::JobWaits => {
             (texts.waits_for_place, texts.waits_remedy)
         }
-        Concern::AppWaits { for_secret: true } => (texts.waits_for_secret, texts.waits_remedy),
-        Concern::JobFailed => (texts.job_failed, texts.job_failed_remedy),
-        Concern::WaitsForYou => (texts.waits_for_you, texts.waits_for_you_remedy),
+        AlertKind::AppWaits { for_secret: true } => (texts.waits_for_secret, texts.waits_remedy),
+        AlertKind::JobFailed => (texts.job_failed, texts.job_failed_remedy),
+        AlertKind::AwaitingPromotion => (texts.waits_for_you, texts.waits_for_you_remedy),
     };
     (what.into(), remedy)
 }

@@ -1,21 +1,21 @@
 //! An app's versions, their differences, and the change history.
 
 use crate::Request;
-use crate::html::{Action, Part, Since, Text, add};
-use bramble_core::model::{App, AppRecord, Deed, Grade};
+use crate::html::{Action, Since, Text, UrlPart, add};
+use bramble_core::model::{App, AppRecord, AuditEntry, Role};
 use bramble_protocol::rest::app::{canonical, differences};
 use bramble_protocol::timestamp;
 
 pub fn list(request: Request<'_>, record: &AppRecord) -> String {
     if record.app.pod.is_some() {
-        return notes(request, record);
+        return history(request, record);
     }
     let texts = request.texts;
     let definition = serde_json::to_string_pretty(&canonical(&record.app)).unwrap_or_default();
     format!(
         "{}{}<details><summary>{}</summary><pre tabindex=\"0\">{}</pre></details>",
         versions(request, record),
-        notes(request, record),
+        history(request, record),
         Text(texts.definition),
         Text(definition)
     )
@@ -31,11 +31,11 @@ fn versions(request: Request<'_>, record: &AppRecord) -> String {
             add!(html, "<b>{}</b></li>", Text(texts.now));
             continue;
         }
-        if request.may(Grade::Operate, id) {
+        if request.may(Role::Operate, id) {
             let action = Action {
                 label: texts.go_back,
                 method: "PUT",
-                path: format!("/v2/apps{}", Part(id)),
+                path: format!("/v2/apps{}", UrlPart(id)),
                 body: format!("{{\"version\":\"{version}\"}}"),
                 confirm: None,
             };
@@ -57,18 +57,18 @@ fn changes(request: Request<'_>, now: &App, then: &App) -> String {
     html + "</ul>"
 }
 
-fn notes(request: Request<'_>, record: &AppRecord) -> String {
+fn history(request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     let mut html = format!("<details><summary>{}</summary><ul>", Text(texts.history));
     for note in record.notes.iter().rev() {
         let who = note.user.as_deref().unwrap_or(texts.this_machine);
         let by = |deed: &str| format!("{who} ({}): {deed}", note.from);
         let what = match &note.deed {
-            Deed::Deployed => by(texts.deployed),
-            Deed::TakenBack => by(texts.take_back),
-            Deed::Promoted => by(texts.promote),
-            Deed::Stopped { .. } => by(texts.kill),
-            Deed::Scaled { before, instances, reason } => {
+            AuditEntry::Deployed => by(texts.deployed),
+            AuditEntry::TakenBack => by(texts.take_back),
+            AuditEntry::Promoted => by(texts.promote),
+            AuditEntry::Stopped { .. } => by(texts.kill),
+            AuditEntry::Scaled { before, instances, reason } => {
                 format!("{}: {before} -> {instances}. {reason}", texts.instances)
             }
         };

@@ -1,6 +1,6 @@
 //! Persistent volumes.
 
-use crate::html::{Action, Head, Part, TABLE_END, Text, add, size};
+use crate::html::{Action, TABLE_END, TableHead, Text, UrlPart, add, size};
 use crate::texts::Texts;
 use crate::{Request, View};
 use bramble_protocol::native::{VolumeState, VolumeView};
@@ -16,7 +16,7 @@ pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
         return format!("<p>{}</p>", Text(texts.no_volumes));
     }
     let head = [texts.name, texts.apps, texts.machine, texts.status, texts.size, ""];
-    let mut html = Head(&head).to_string();
+    let mut html = TableHead(&head).to_string();
     for volume in volumes {
         let app = volume.app.as_deref().unwrap_or_default();
         let state = match volume.state {
@@ -31,7 +31,7 @@ pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
             "<tr><th scope=\"row\">{}</th><td><a href=\"/ui/apps{}\">{}</a></td><td>{}</td><td>{}</td>\
              <td>{used} {} {}</td><td>",
             Text(&volume.id),
-            Part(app),
+            UrlPart(app),
             Text(app),
             Text(&volume.host),
             Text(state),
@@ -42,7 +42,7 @@ pub fn list(texts: &Texts, volumes: &[VolumeView], operates: bool) -> String {
             let remove = Action {
                 label: texts.remove,
                 method: "DELETE",
-                path: format!("/v1/bramble/volumes/{}", Part(&volume.id)),
+                path: format!("/v1/bramble/volumes/{}", UrlPart(&volume.id)),
                 body: String::new(),
                 confirm: Some(format!("{}: {}", volume.id, texts.remove_volume_asks)),
             };

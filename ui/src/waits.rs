@@ -3,16 +3,16 @@
 use crate::apps::cores;
 use crate::html::{Text, add, size};
 use crate::texts::Texts;
-use crate::{Request, Seen};
+use crate::{ClusterSnapshot, Request};
 use bramble_core::model::{AgentId, AppRecord};
-use bramble_core::place::{Reason, present};
+use bramble_core::place::{Reason, forecast_pending};
 
-pub fn list(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String {
+pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
     let texts = request.texts;
     if !seen.state.instances_of(&record.app.id).any(|instance| instance.is_waiting()) {
         return String::new();
     }
-    let outlook = present(seen.state, seen.offers.to_vec(), &record.app);
+    let outlook = forecast_pending(seen.state, seen.offers.to_vec(), &record.app);
     if outlook.unplaced == 0 {
         return String::new();
     }
@@ -23,8 +23,9 @@ pub fn list(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String 
     let name = |id: &AgentId| {
         seen.state.agents.get(id).map_or_else(|| id.to_string(), |agent| agent.name.clone())
     };
-    for (agent, reasons) in &outlook.in_the_way {
-        let reasons: Vec<String> = reasons.iter().map(|reason| words(texts, reason)).collect();
+    for (agent, reasons) in &outlook.blockers {
+        let reasons: Vec<String> =
+            reasons.iter().map(|reason| describe_reason(texts, reason)).collect();
         add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(reasons.join("; ")));
     }
     for agent in &outlook.silent {
@@ -33,7 +34,7 @@ pub fn list(seen: Seen<'_>, request: Request<'_>, record: &AppRecord) -> String 
     html + "</ul></section>"
 }
 
-fn words(texts: &Texts, reason: &Reason) -> String {
+fn describe_reason(texts: &Texts, reason: &Reason) -> String {
     let short = |what: &str, need: String, free: String| {
         format!("{what}: {}", texts.short_of.replace("{need}", &need).replace("{free}", &free))
     };
@@ -61,8 +62,8 @@ fn words(texts: &Texts, reason: &Reason) -> String {
         // Rare reasons use the CLI's untranslated text.
         Reason::UnfulfilledRole { .. }
         | Reason::Forbidden { .. }
-        | Reason::TaskLeaves
-        | Reason::KnowsNoJobs { .. }
+        | Reason::TaskMigrating
+        | Reason::JobsUnsupported { .. }
         | Reason::DeclinedScarceResources => reason.describe(),
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the status, content type and start of the body from a raw HTTP response, which may be
 //! incomplete. Does no I/O.
 
-use bramble_core::model::HttpAnswer;
+use bramble_core::model::ProbeResponse;
 
 /// Bytes of a body that are kept: the body is sent in a report and stored.
 const BODY_BYTES_MAX: usize = 2048;
@@ -20,7 +20,7 @@ pub(super) fn first_status(bytes: &[u8]) -> Option<u16> {
 }
 
 /// Parses the final response, skipping informational responses.
-pub(super) fn parse(bytes: &[u8]) -> Option<HttpAnswer> {
+pub(super) fn parse(bytes: &[u8]) -> Option<ProbeResponse> {
     let status = first_status(bytes)?;
     let end = find(bytes, HEAD_END).unwrap_or(bytes.len());
     let body = bytes.get(end + HEAD_END.len()..).unwrap_or_default();
@@ -35,10 +35,10 @@ pub(super) fn parse(bytes: &[u8]) -> Option<HttpAnswer> {
     };
     let chunked = header("transfer-encoding").is_some_and(|v| v.to_lowercase().contains("chunked"));
     let body = if chunked { unchunked(body) } else { body.to_vec() };
-    Some(HttpAnswer {
+    Some(ProbeResponse {
         status,
-        content_type: cut(header("content-type").unwrap_or_default(), CONTENT_TYPE_BYTES_MAX),
-        body: cut(String::from_utf8_lossy(&body).into_owned(), BODY_BYTES_MAX),
+        content_type: truncate(header("content-type").unwrap_or_default(), CONTENT_TYPE_BYTES_MAX),
+        body: truncate(String::from_utf8_lossy(&body).into_owned(), BODY_BYTES_MAX),
     })
 }
 
@@ -63,7 +63,7 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
     bytes.windows(wanted.len()).position(|window| window == wanted)
 }
 
-fn cut(mut text: String, bytes_max: usize) -> String {
+fn truncate(mut text: String, bytes_max: usize) -> String {
     let end = (0..=bytes_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
     text.truncate(end.unwrap_or_default());
     text
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_read_as_far_as_they_came() {
+    fn parses_partial_responses() {
         let long = format!("HTTP/1.1 200 OK\r\n\r\n{}", "ä".repeat(BODY_BYTES_MAX));
         let cases = [
             (

@@ -5,8 +5,8 @@
 
 use super::answer;
 use super::target::HttpTarget;
-use bramble_core::health::Probed;
-use bramble_core::model::HttpAnswer;
+use bramble_core::health::ProbeOutcome;
+use bramble_core::model::ProbeResponse;
 use bramble_net::AnyCertificate;
 use rustls::crypto::ring;
 use rustls::pki_types::ServerName;
@@ -18,22 +18,22 @@ use tokio_rustls::TlsConnector;
 
 /// Maximum bytes read from a response. Reading past the status line spares the server a connection
 /// reset.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Result of a probe, with the cause of a failure as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
-    pub probed: Probed,
+    pub probed: ProbeOutcome,
     pub cause: Option<String>,
 }
 
 impl Outcome {
     pub(super) fn success() -> Self {
-        Self { probed: Probed::Success, cause: None }
+        Self { probed: ProbeOutcome::Success, cause: None }
     }
 
     pub(super) fn failure(cause: impl Into<String>) -> Self {
-        Self { probed: Probed::Failure, cause: Some(cause.into()) }
+        Self { probed: ProbeOutcome::Failure, cause: Some(cause.into()) }
     }
 }
 
@@ -47,10 +47,10 @@ pub(super) async fn tcp(address: SocketAddr) -> Outcome {
 
 /// Succeeds if a GET returns a status from 200 to 399. Redirects are not followed.
 pub(super) async fn http(target: &HttpTarget, ignore_1xx: bool) -> Outcome {
-    let answer = ask(target).await;
+    let answer = send_request(target).await;
     match answer.as_ref().map(|bytes| answer::first_status(bytes)) {
         Ok(Some(200..=399)) => Outcome::success(),
-        Ok(Some(100..=199)) if ignore_1xx => Outcome { probed: Probed::Nothing, cause: None },
+        Ok(Some(100..=199)) if ignore_1xx => Outcome { probed: ProbeOutcome::Ignored, cause: None },
         Ok(Some(status)) => Outcome::failure(format!("received HTTP status {status}")),
         Ok(None) => Outcome::failure("the response is not valid HTTP"),
         Err(cause) => Outcome::failure(cause),
@@ -58,12 +58,12 @@ pub(super) async fn http(target: &HttpTarget, ignore_1xx: bool) -> Outcome {
 }
 
 /// Sends a GET and returns the parsed response, or `None` if there is no response.
-pub(super) async fn answered(target: &HttpTarget) -> Option<HttpAnswer> {
-    answer::parse(&ask(target).await.ok()?)
+pub(super) async fn get_response(target: &HttpTarget) -> Option<ProbeResponse> {
+    answer::parse(&send_request(target).await.ok()?)
 }
 
 /// Returns the response bytes received, or an error message if there are none.
-async fn ask(target: &HttpTarget) -> Result<Vec<u8>, String> {
+async fn send_request(target: &HttpTarget) -> Result<Vec<u8>, String> {
     let address = target.address;
     let connected = TcpStream::connect(address).await;
     let stream = connected.map_err(|error| format!("failed to connect to {address}: {error}"))?;
@@ -93,7 +93,7 @@ async fn exchange(
     stream.flush().await.map_err(broken)?;
     let mut bytes = Vec::new();
     // Bytes that came before a connection broke count: the status is in the first ones.
-    let ended = stream.take(ANSWER_BYTES_MAX).read_to_end(&mut bytes).await;
+    let ended = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await;
     match ended {
         Err(error) if bytes.is_empty() => Err(broken(error)),
         _ => Ok(bytes),
@@ -139,20 +139,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn http_answers_are_judged_by_their_first_status() {
+    async fn http_probe_uses_the_first_status() {
         let cases = [
-            ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false, Probed::Success),
-            ("HTTP/1.0 204 No Content\r\n\r\n", false, Probed::Success),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false, ProbeOutcome::Success),
+            ("HTTP/1.0 204 No Content\r\n\r\n", false, ProbeOutcome::Success),
             ("HTTP/1.1 302 Found\r\nLocation: http://nowhere.invalid/\r\n\r\n", false, {
-                Probed::Success
+                ProbeOutcome::Success
             }),
-            ("HTTP/1.1 404 Not Found\r\n\r\n", false, Probed::Failure),
-            ("HTTP/1.1 500 Oops\r\n\r\n", true, Probed::Failure),
-            ("HTTP/1.1 102 Processing\r\n\r\n", false, Probed::Failure),
-            ("HTTP/1.1 102 Processing\r\n\r\n", true, Probed::Nothing),
-            ("SSH-2.0-OpenSSH_9.2\r\n", false, Probed::Failure),
-            ("HTTP/1.1 20", false, Probed::Failure),
-            ("", false, Probed::Failure),
+            ("HTTP/1.1 404 Not Found\r\n\r\n", false, ProbeOutcome::Failure),
+            ("HTTP/1.1 500 Oops\r\n\r\n", true, ProbeOutcome::Failure),
+            ("HTTP/1.1 102 Processing\r\n\r\n", false, ProbeOutcome::Failure),
+            ("HTTP/1.1 102 Processing\r\n\r\n", true, ProbeOutcome::Ignored),
+            ("SSH-2.0-OpenSSH_9.2\r\n", false, ProbeOutcome::Failure),
+            ("HTTP/1.1 20", false, ProbeOutcome::Failure),
+            ("", false, ProbeOutcome::Failure),
         ];
         for (answer, ignore_1xx, expected) in cases {
             let (address, served) = serve_once(answer).await;
@@ -170,13 +170,13 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
-        assert_eq!(tcp(address).await.probed, Probed::Failure);
+        assert_eq!(tcp(address).await.probed, ProbeOutcome::Failure);
         for tls in [false, true] {
             let target = HttpTarget { address, tls, path: "/".into() };
-            assert_eq!(http(&target, false).await.probed, Probed::Failure);
+            assert_eq!(http(&target, false).await.probed, ProbeOutcome::Failure);
         }
         let _listener = socket.listen(1).unwrap();
-        assert_eq!(tcp(address).await.probed, Probed::Success);
+        assert_eq!(tcp(address).await.probed, ProbeOutcome::Success);
     }
 
     #[tokio::test]
@@ -188,7 +188,7 @@ mod tests {
             stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
         });
         let target = HttpTarget { address, tls: true, path: "/".into() };
-        assert_eq!(http(&target, false).await.probed, Probed::Failure);
+        assert_eq!(http(&target, false).await.probed, ProbeOutcome::Failure);
         served.await.unwrap();
     }
 }

@@ -4,8 +4,8 @@
 
 use super::probe::{self, Outcome};
 use super::target::{self, HttpTarget, Target};
-use crate::checks::RunsCommands;
-use bramble_core::health::Probed;
+use crate::checks::CommandRunner;
+use bramble_core::health::ProbeOutcome;
 use bramble_core::model::{
     Assignment, Check, CheckProbe, CheckResult, HealthCheck, HealthCheckKind, ReadinessCheck,
     ReadinessResult,
@@ -26,7 +26,7 @@ const EARLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The result of one probe.
 #[derive(Debug)]
-pub(super) enum Finding {
+pub(super) enum ProbeResult {
     /// Result of the health check with this index.
     Health(usize, Outcome),
     /// Result of the readiness check with this index.
@@ -36,17 +36,17 @@ pub(super) enum Finding {
 
 /// State shared by all probe loops of a task.
 pub(super) struct Prober<P> {
-    pub performer: Arc<P>,
+    pub driver: Arc<P>,
     pub assignment: Arc<Assignment>,
     pub ip: Option<String>,
     pub gate: Arc<Semaphore>,
-    pub found: mpsc::Sender<Finding>,
+    pub found: mpsc::Sender<ProbeResult>,
 }
 
 impl<P> Clone for Prober<P> {
     fn clone(&self) -> Self {
         Self {
-            performer: Arc::clone(&self.performer),
+            driver: Arc::clone(&self.driver),
             assignment: Arc::clone(&self.assignment),
             ip: self.ip.clone(),
             gate: Arc::clone(&self.gate),
@@ -55,7 +55,7 @@ impl<P> Clone for Prober<P> {
     }
 }
 
-impl<P: RunsCommands> Prober<P> {
+impl<P: CommandRunner> Prober<P> {
     /// Starts to probe every check, except readiness checks that `ready` (by index) says have
     /// passed.
     pub(super) fn spawn_all(self, ready: &[bool], probing: &mut JoinSet<()>) {
@@ -109,12 +109,12 @@ impl<P: RunsCommands> Prober<P> {
             let outcome = self.bounded(timeout, self.probe(&target, check.ignore_http_1xx)).await;
             let late = || Outcome::failure(format!("no response within {timeout} ms"));
             let outcome = outcome.unwrap_or_else(late);
-            early &= outcome.probed != Probed::Success;
+            early &= outcome.probed != ProbeOutcome::Success;
             // Early probes do not count as failures; only scheduled probes do.
             if early && at < due {
                 continue;
             }
-            if self.found.send(Finding::Health(index, outcome)).await.is_err() {
+            if self.found.send(ProbeResult::Health(index, outcome)).await.is_err() {
                 return;
             }
             due = Instant::now() + interval(check.interval_ms);
@@ -126,12 +126,13 @@ impl<P: RunsCommands> Prober<P> {
     async fn readiness(self, index: usize, check: ReadinessCheck, target: HttpTarget) {
         let began = Instant::now();
         loop {
-            let answer = self.bounded(check.timeout_ms, probe::answered(&target)).await.flatten();
+            let answer =
+                self.bounded(check.timeout_ms, probe::get_response(&target)).await.flatten();
             let status = answer.as_ref().map(|answer| answer.status);
             let ready = status.is_some_and(|s| check.ready_status_codes.contains(&s));
             let last_response = answer.filter(|_| check.preserve_last_response);
             let result = ReadinessResult { name: check.name.clone(), ready, last_response };
-            if self.found.send(Finding::Readiness(index, result)).await.is_err() || ready {
+            if self.found.send(ProbeResult::Readiness(index, result)).await.is_err() || ready {
                 return;
             }
             let (usual, early) = (interval(check.interval_ms), self.assignment.spec.probe_early);
@@ -142,13 +143,13 @@ impl<P: RunsCommands> Prober<P> {
     async fn generic(self, check: Check, target: Target) {
         tokio::time::sleep(Duration::from_millis(check.delay_ms)).await;
         loop {
-            let result = self.bounded(check.timeout_ms, self.look(&target)).await;
+            let result = self.bounded(check.timeout_ms, self.run_check(&target)).await;
             let result = result.unwrap_or(match check.probe {
                 CheckProbe::Exec { .. } => CheckResult::Exit(None),
                 CheckProbe::Http { .. } => CheckResult::Http(None),
                 CheckProbe::Tcp { .. } => CheckResult::Tcp(false),
             });
-            if self.found.send(Finding::Check(result)).await.is_err() {
+            if self.found.send(ProbeResult::Check(result)).await.is_err() {
                 return;
             }
             tokio::time::sleep(interval(check.interval_ms)).await;
@@ -175,18 +176,20 @@ impl<P: RunsCommands> Prober<P> {
         }
     }
 
-    async fn look(&self, target: &Target) -> CheckResult {
+    async fn run_check(&self, target: &Target) -> CheckResult {
         match target {
-            Target::Http(http) => CheckResult::Http(probe::answered(http).await.map(|a| a.status)),
+            Target::Http(http) => {
+                CheckResult::Http(probe::get_response(http).await.map(|a| a.status))
+            }
             Target::Tcp(address) => {
-                CheckResult::Tcp(probe::tcp(*address).await.probed == Probed::Success)
+                CheckResult::Tcp(probe::tcp(*address).await.probed == ProbeOutcome::Success)
             }
             Target::Command(line) => CheckResult::Exit(self.run_inside(line).await.ok()),
         }
     }
 
     async fn run_inside(&self, line: &str) -> Result<i32, String> {
-        self.performer.run_inside(&self.assignment.task_id, line).await
+        self.driver.run_inside(&self.assignment.task_id, line).await
     }
 }
 

@@ -1,32 +1,32 @@
 use super::*;
 use crate::samples::{assignment, check, readiness};
-use bramble_core::health::Probed::{self, Failure, Success};
-use bramble_core::model::{CheckResult, HealthCheckKind, HttpAnswer};
+use bramble_core::health::ProbeOutcome::{self, Failure, Success};
+use bramble_core::model::{CheckResult, HealthCheckKind, ProbeResponse};
 
 fn spec(health: Vec<HealthCheck>) -> TaskSpec {
     TaskSpec { health_checks: health, readiness: vec![readiness(80)], ..assignment("a", true).spec }
 }
 
-fn resumed(probes: Option<ProbeReport>) -> Resumed {
-    Resumed { healthy: None, probes, running_since_ms: 0 }
+fn resumed(probes: Option<ProbeReport>) -> InitialCheckState {
+    InitialCheckState { healthy: None, probes, running_since_ms: 0 }
 }
 
 fn checks(health: Vec<HealthCheck>) -> Checks {
     Checks::resume(&spec(health), resumed(None), mpsc::channel(1).1)
 }
 
-fn health(index: usize, probed: Probed) -> Finding {
+fn health(index: usize, probed: ProbeOutcome) -> ProbeResult {
     let cause = (probed == Failure).then(|| "refused".to_string());
-    Finding::Health(index, Outcome { probed, cause })
+    ProbeResult::Health(index, Outcome { probed, cause })
 }
 
 /// The task's health, plus `alive` and the consecutive failure count of each check.
-type Said = (Option<bool>, Vec<(Option<bool>, u32)>);
+type HealthSummary = (Option<bool>, Vec<(Option<bool>, u32)>);
 
-fn said(verdict: Option<Verdict>) -> Option<Said> {
+fn summarize(verdict: Option<CheckEvent>) -> Option<HealthSummary> {
     match verdict? {
-        Verdict::Kill => Some((None, vec![])),
-        Verdict::Turned { healthy, probes } => {
+        CheckEvent::Kill => Some((None, vec![])),
+        CheckEvent::Changed { healthy, probes } => {
             let each = probes.health.iter().map(|h| (h.alive, h.consecutive_failures));
             Some((healthy, each.collect()))
         }
@@ -34,7 +34,7 @@ fn said(verdict: Option<Verdict>) -> Option<Said> {
 }
 
 #[test]
-fn only_turns_are_told_and_every_check_counts() {
+fn only_transitions_are_reported_and_every_check_counts() {
     let mut checks = checks(vec![check(HealthCheckKind::Http), check(HealthCheckKind::Tcp)]);
     let (up, down) = (Some(true), Some(false));
     let steps = [
@@ -48,42 +48,42 @@ fn only_turns_are_told_and_every_check_counts() {
         (1, Success, Some((up, vec![(up, 0), (up, 0)]))),
     ];
     for (step, (index, probed, expected)) in steps.into_iter().enumerate() {
-        assert_eq!(said(checks.count(health(index, probed), 0)), expected, "step {step}");
+        assert_eq!(summarize(checks.count(health(index, probed), 0)), expected, "step {step}");
     }
 }
 
 #[test]
 fn a_failure_has_its_cause() {
     let mut checks = checks(vec![check(HealthCheckKind::Http)]);
-    let Some(Verdict::Turned { probes, .. }) = checks.count(health(0, Failure), 0) else {
+    let Some(CheckEvent::Changed { probes, .. }) = checks.count(health(0, Failure), 0) else {
         panic!("expected a health transition");
     };
     assert_eq!(probes.health[0].cause.as_deref(), Some("refused"));
 }
 
-fn answer(ready: bool, status: u16, body: &str) -> Finding {
+fn readiness_result(ready: bool, status: u16, body: &str) -> ProbeResult {
     let last_response =
-        Some(HttpAnswer { status, content_type: String::new(), body: body.to_string() });
-    Finding::Readiness(0, ReadinessResult { name: "r".into(), ready, last_response })
+        Some(ProbeResponse { status, content_type: String::new(), body: body.to_string() });
+    ProbeResult::Readiness(0, ReadinessResult { name: "r".into(), ready, last_response })
 }
 
 #[test]
-fn readiness_and_generic_checks_tell_turns() {
+fn readiness_and_generic_checks_report_transitions() {
     let mut checks = checks(vec![]);
     let steps = [
-        (answer(false, 503, "1"), true),
-        (answer(false, 503, "2"), false),
-        (answer(false, 404, "2"), true),
-        (Finding::Check(CheckResult::Exit(Some(1))), true),
-        (Finding::Check(CheckResult::Exit(Some(1))), false),
-        (Finding::Check(CheckResult::Exit(None)), true),
-        (answer(true, 200, "up"), true),
+        (readiness_result(false, 503, "1"), true),
+        (readiness_result(false, 503, "2"), false),
+        (readiness_result(false, 404, "2"), true),
+        (ProbeResult::Check(CheckResult::Exit(Some(1))), true),
+        (ProbeResult::Check(CheckResult::Exit(Some(1))), false),
+        (ProbeResult::Check(CheckResult::Exit(None)), true),
+        (readiness_result(true, 200, "up"), true),
     ];
     let mut last = ProbeReport::default();
     for (step, (found, told)) in steps.into_iter().enumerate() {
         let verdict = checks.count(found, 0);
         assert_eq!(verdict.is_some(), told, "step {step}");
-        if let Some(Verdict::Turned { healthy, probes }) = verdict {
+        if let Some(CheckEvent::Changed { healthy, probes }) = verdict {
             assert_eq!(healthy, None, "readiness is not health");
             last = probes;
         }
@@ -93,7 +93,7 @@ fn readiness_and_generic_checks_tell_turns() {
 }
 
 #[test]
-fn a_restarted_agent_goes_on_where_it_was() {
+fn a_restarted_agent_resumes_its_checks() {
     let told = ProbeReport {
         health: vec![HealthReport { alive: Some(false), consecutive_failures: 1, cause: None }],
         readiness: vec![ReadinessResult { name: "r".into(), ready: true, last_response: None }],
@@ -101,11 +101,11 @@ fn a_restarted_agent_goes_on_where_it_was() {
     };
     let spec = spec(vec![check(HealthCheckKind::Http)]);
     let checks = Checks::resume(&spec, resumed(Some(told.clone())), mpsc::channel(1).1);
-    assert_eq!(checks.told, told);
+    assert_eq!(checks.reported, told);
     assert_eq!(checks.healths[0].consecutive_failures, 1);
     // Probes that do not match the definitions are ignored.
     let other = ProbeReport { readiness: vec![], ..told };
     let checks = Checks::resume(&spec, resumed(Some(other)), mpsc::channel(1).1);
-    assert!(!checks.told.readiness[0].ready);
+    assert!(!checks.reported.readiness[0].ready);
     assert_eq!(checks.healths[0].alive, None);
 }

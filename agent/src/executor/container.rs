@@ -56,8 +56,8 @@ pub fn create(
     let config = complete(spec, &identity, &root, &files, network.as_ref())?;
     let bundle = task_dir.join(BUNDLE_DIR);
     write_bundle(&bundle, &config)?;
-    give_sandbox(&spec.sandbox, &identity);
-    rootfs::give_directories(&root, &spec.owners);
+    chown_sandbox(&spec.sandbox, &identity);
+    rootfs::restore_directory_owners(&root, &spec.owners);
     let mut seeded = Vec::new();
     for (directory, inside) in &spec.seeds {
         let filled = seed::fill(&root, Path::new(inside), Path::new(directory));
@@ -69,7 +69,7 @@ pub fn create(
     // own.
     let keeps = |volume| identity.uid == 0 && seeded.contains(&volume);
     for volume in spec.volumes.iter().filter(|volume| !keeps(volume)) {
-        give(Path::new(volume), &identity);
+        chown_to_user(Path::new(volume), &identity);
     }
     rootfs::make_targets(&root, &config)
         .map_err(|source| ExecutorError::Write { path: root.clone(), source })?;
@@ -253,21 +253,21 @@ fn write_bundle(bundle: &Path, config: &Spec) -> Result<(), ExecutorError> {
     fs::create_dir_all(bundle)
         .map_err(|source| ExecutorError::Write { path: bundle.to_path_buf(), source })?;
     let text = serde_json::to_vec(config).map_err(ExecutorError::OciConfig)?;
-    super::session::write_renamed(&bundle.join("config.json"), &text)
+    super::session::write_atomically(&bundle.join("config.json"), &text)
 }
 
 /// The sandbox and the files fetched into it belong to the task's user (as in Mesos), who has to
 /// write there. No process of the task runs yet, so the tree does not change meanwhile.
-fn give_sandbox(sandbox: &str, identity: &Identity) {
+fn chown_sandbox(sandbox: &str, identity: &Identity) {
     if identity.uid == 0 && identity.gid == 0 {
         return;
     }
     let mut directories = vec![PathBuf::from(sandbox)];
-    give(Path::new(sandbox), identity);
+    chown_to_user(Path::new(sandbox), identity);
     while let Some(directory) = directories.pop() {
         let Ok(entries) = fs::read_dir(&directory) else { continue };
         for entry in entries.flatten() {
-            give(&entry.path(), identity);
+            chown_to_user(&entry.path(), identity);
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 directories.push(entry.path());
             }
@@ -277,7 +277,7 @@ fn give_sandbox(sandbox: &str, identity: &Identity) {
 
 /// Changes the owner of the directory only (as in Mesos): files in a volume keep the owners that
 /// earlier tasks gave them.
-fn give(path: &Path, identity: &Identity) {
+fn chown_to_user(path: &Path, identity: &Identity) {
     // A file system without owners (FAT, some network disks) still works for tasks that run as
     // root.
     let _unsupported = std::os::unix::fs::lchown(path, Some(identity.uid), Some(identity.gid));

@@ -49,7 +49,7 @@ fn join(exec_dir: &Path) -> Result<Pid, ExecutorError> {
     let task: ExecutorSpec = read(&task_dir.join(SPEC_FILE))?;
     let process = exec_dir.join("process.json");
     let text = process_of(&task_dir.join(BUNDLE_DIR).join("config.json"), &exec)?;
-    session::write_renamed(&process, text.as_bytes())?;
+    session::write_atomically(&process, text.as_bytes())?;
     let secret_env = match task.secrets {
         true => secrets::env_of_running(task_dir)?,
         false => Vec::new(),

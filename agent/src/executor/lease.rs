@@ -14,7 +14,7 @@ pub struct Lease {
     until_ms: u64,
     alarm: Alarm,
     /// The container was asked to end; a renewal does not change that.
-    over: bool,
+    expired: bool,
 }
 
 impl Lease {
@@ -25,7 +25,7 @@ impl Lease {
     pub fn open() -> Result<Self, ExecutorError> {
         let step = "failed to create the lease timer";
         let alarm = Alarm::new().map_err(|source| ExecutorError::Process { step, source })?;
-        Ok(Self { until_ms: 0, alarm, over: false })
+        Ok(Self { until_ms: 0, alarm, expired: false })
     }
 
     /// Readable when [`Lease::due`] has to be called.
@@ -35,32 +35,32 @@ impl Lease {
 
     /// Extends the lease to `until_ms`; never shortens it.
     pub fn extend(&mut self, until_ms: u64) {
-        if until_ms <= self.until_ms || self.over {
+        if until_ms <= self.until_ms || self.expired {
             return;
         }
         self.until_ms = until_ms;
-        self.alarm.set(Some(lease::ends(until_ms).0));
+        self.alarm.set(Some(lease::stop_and_kill_times(until_ms).0));
     }
 
     /// Returns whether a container may begin to run.
     pub fn may_begin(&self) -> bool {
-        !self.over && lease::may_begin(self.until_ms, uptime_ms())
+        !self.expired && lease::may_begin(self.until_ms, uptime_ms())
     }
 
     /// Returns whether the lease has exited the container.
-    pub fn is_over(&self) -> bool {
-        self.over
+    pub fn is_expired(&self) -> bool {
+        self.expired
     }
 
     /// Returns the remaining grace period once the lease is expiring (zero if the container must be
     /// killed), or `None` before that.
     pub fn due(&mut self) -> Option<Duration> {
-        let (ask_ms, kill_ms) = lease::ends(self.until_ms);
+        let (ask_ms, kill_ms) = lease::stop_and_kill_times(self.until_ms);
         let now = uptime_ms();
         if now < ask_ms {
             return None;
         }
-        self.over = true;
+        self.expired = true;
         self.alarm.set((now < kill_ms).then_some(kill_ms));
         Some(Duration::from_millis(kill_ms.saturating_sub(now)))
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn it_asks_then_kills_and_no_renewal_comes_too_late() {
+    fn expiry_stops_then_kills_and_ignores_late_renewals() {
         let mut lease = Lease::open().expect("opens");
         assert!(!lease.may_begin() && !fires(&lease, 0));
         let now = uptime_ms();
@@ -92,7 +92,7 @@ mod tests {
         let left = lease.due().expect("due");
         assert!(left > Duration::ZERO && left <= Duration::from_millis(lease::LEASE_GRACE_MS));
         lease.extend(uptime_ms() + 3_600_000);
-        assert!(lease.is_over() && !lease.may_begin());
+        assert!(lease.is_expired() && !lease.may_begin());
         assert!(fires(&lease, 20_000), "time to kill");
         assert_eq!(lease.due(), Some(Duration::ZERO));
         assert!(!fires(&lease, 0), "nothing more to say");

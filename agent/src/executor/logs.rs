@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_goes_on_at_the_end() {
+    fn reopening_appends() {
         let dir = tempfile::tempdir().expect("temporary directory");
         open(dir.path(), LOG_BYTES_MIN).append(b"one\n");
         open(dir.path(), LOG_BYTES_MIN).append(b"two\n");

@@ -34,7 +34,7 @@ use bramble_protocol::executor::{
 use nix::mount::{MsFlags, mount};
 use nix::sys::signalfd::SignalFd;
 use peers::Peers;
-use serve::{Ended, Service};
+use serve::{LoopExit, Service};
 use std::fs;
 use std::path::Path;
 
@@ -84,12 +84,12 @@ fn prepare(task_dir: &Path) -> Result<(Session, ExecutorSpec), ExecutorError> {
     let spec = read_spec(task_dir)?;
     // Hundreds of jobs may start at once; lower their priority so that they do not delay apps.
     let name = task_dir.file_name().unwrap_or_default();
-    let is_job = name.as_encoded_bytes().starts_with(InstanceId::OF_JOBS.as_bytes());
+    let is_job = name.as_encoded_bytes().starts_with(InstanceId::JOB_PREFIX.as_bytes());
     let usual_nice = is_job.then(session::lower_priority).flatten();
     let secrets = secrets::receive(&spec)?;
     let peers = Peers::bind(task_dir)?;
-    session::quiet(task_dir)?;
-    session::own_mounts()?;
+    session::redirect_stdio(task_dir)?;
+    session::unshare_mounts()?;
     Ok((Session { signals, peers, secrets, usual_nice }, spec))
 }
 
@@ -119,7 +119,7 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
     }
     bramble_net::trim_memory();
     match Service::new(spec, &cgroup, signals, peers, created, lease).run() {
-        Ok(Ended { record, mut peers }) => {
+        Ok(LoopExit { record, mut peers }) => {
             clean(task_dir, &cgroup, spec);
             finish(task_dir, &mut peers, record)
         }
@@ -170,7 +170,7 @@ fn fail(task_dir: &Path, peers: &mut Peers, error: &ExecutorError) -> i32 {
     let message = error::chain(error);
     let _unwritable = write_exit(task_dir, &never_ran(message.clone()));
     let state = FromExecutor::Failed { message };
-    peers.tell(&state);
+    peers.broadcast(&state);
     peers.accept(&state);
     EXIT_FAILED
 }
@@ -181,7 +181,7 @@ fn finish(task_dir: &Path, peers: &mut Peers, record: ExitRecord) -> i32 {
         return EXIT_FAILED;
     }
     let state = FromExecutor::Exited(record);
-    peers.tell(&state);
+    peers.broadcast(&state);
     peers.accept(&state);
     0
 }
@@ -190,5 +190,5 @@ fn write_exit(task_dir: &Path, record: &ExitRecord) -> Result<(), ExecutorError>
     let path = task_dir.join(EXIT_FILE);
     let bytes = codec::to_bytes(record)
         .map_err(|source| ExecutorError::Decode { path: path.clone(), source })?;
-    session::write_renamed(&path, &bytes)
+    session::write_atomically(&path, &bytes)
 }

@@ -17,7 +17,7 @@ pub const PEERS_MAX: usize = 16;
 /// Largest frame an executor accepts, in bytes; requests are tiny.
 const REQUEST_BYTES_MAX: usize = 4096;
 /// Maximum time one write to a peer may take.
-const WRITE_LIMIT: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Peer {
     stream: UnixStream,
@@ -63,7 +63,7 @@ impl Peers {
                 self.connected.remove(0);
             }
             let usable = stream.set_nonblocking(false).is_ok()
-                && stream.set_write_timeout(Some(WRITE_LIMIT)).is_ok();
+                && stream.set_write_timeout(Some(WRITE_TIMEOUT)).is_ok();
             let mut peer = Peer { stream, buffer: Vec::new() };
             if usable && peer.send(state) {
                 self.connected.push(peer);
@@ -79,7 +79,7 @@ impl Peers {
     }
 
     /// Sends the state to every peer.
-    pub fn tell(&mut self, state: &FromExecutor) {
+    pub fn broadcast(&mut self, state: &FromExecutor) {
         self.connected.retain_mut(|peer| peer.send(state));
     }
 }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_hear_the_state_and_may_ask_in_pieces() {
+    fn peers_receive_the_state_and_may_send_partial_frames() {
         let (mut peers, mut agent) = connected();
         let state = FromExecutor::Failed { message: "no".into() };
         peers.accept(&state);

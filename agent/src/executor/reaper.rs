@@ -13,7 +13,7 @@ const SIGNAL_CODE_BASE: i32 = 128;
 ///
 /// # Errors
 /// The container may not create another process.
-pub fn stay_behind(leave: fn(i32) -> !) -> nix::Result<()> {
+pub fn fork_reaper(leave: fn(i32) -> !) -> nix::Result<()> {
     let all = SigSet::all();
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None)?;
     // SAFETY: this process has one thread, and the child goes on to execve.
@@ -21,14 +21,14 @@ pub fn stay_behind(leave: fn(i32) -> !) -> nix::Result<()> {
     match unsafe { fork() }? {
         ForkResult::Child => sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None),
         ForkResult::Parent { child } => {
-            give_up_rights();
+            drop_capabilities();
             leave(reap(child, &all))
         }
     }
 }
 
 /// Drops all capabilities but one: the reaper only needs to signal processes of any user.
-fn give_up_rights() {
+fn drop_capabilities() {
     const VERSION_3: u32 = 0x2008_0522;
     const KILL: u32 = 1 << 5;
     let head: [u32; 2] = [VERSION_3, 0];

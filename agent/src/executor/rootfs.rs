@@ -137,7 +137,7 @@ pub fn directory_in_root(root: &Path, path: &Path) -> io::Result<OwnedFd> {
 }
 
 /// Gives directories of the image the owners and modes they have in its lower layers.
-pub fn give_directories(root: &Path, owners: &[(String, u32, u32, u32)]) {
+pub fn restore_directory_owners(root: &Path, owners: &[(String, u32, u32, u32)]) {
     for (path, mode, uid, gid) in owners {
         // If the directory is missing, or the file system has no owners, nothing changes.
         let Ok(directory) = directory_in_root(root, Path::new(path)) else { continue };

@@ -37,14 +37,14 @@ pub fn fill(root: &Path, inside: &Path, directory: &Path) -> io::Result<bool> {
                 // Programs create their own sockets and pipes; device nodes are never copied.
                 continue;
             }
-            like(&target, &seen)?;
+            copy_metadata(&target, &seen)?;
         }
     }
-    like(directory, &fs::metadata(&source)?)?;
+    copy_metadata(directory, &fs::metadata(&source)?)?;
     Ok(true)
 }
 
-fn like(target: &Path, seen: &Metadata) -> io::Result<()> {
+fn copy_metadata(target: &Path, seen: &Metadata) -> io::Result<()> {
     std::os::unix::fs::lchown(target, Some(seen.uid()), Some(seen.gid()))?;
     if seen.is_symlink() {
         return Ok(());

@@ -24,7 +24,7 @@ use std::time::Duration;
 const CHUNK_BYTES: usize = 8 * 1024;
 /// Maximum chunks read per pipe in one iteration, so that heavy output does not delay responses to
 /// the agent.
-const CHUNKS_PER_TURN: usize = 16;
+const CHUNKS_PER_ITERATION: usize = 16;
 /// Added to a signal's number to make an exit code, as shells do.
 const SIGNAL_CODE_BASE: i32 = 128;
 /// Reported for a container that was to start without a lease.
@@ -57,7 +57,7 @@ pub struct Service<'a> {
 }
 
 /// The result of the event loop after the container has exited.
-pub struct Ended {
+pub struct LoopExit {
     pub record: ExitRecord,
     pub peers: Peers,
 }
@@ -100,30 +100,30 @@ impl<'a> Service<'a> {
     ///
     /// # Errors
     /// poll(2) fails: the caller kills the container.
-    pub fn run(mut self) -> Result<Ended, ExecutorError> {
+    pub fn run(mut self) -> Result<LoopExit, ExecutorError> {
         // Init may have exited, or the agent connected, before the first poll.
         self.reap();
         while self.exit_code.is_none() {
             let ready = self.wait()?;
             if ready.signal {
-                self.take_signals();
+                self.handle_signals();
             }
             for (stream, readable) in self.streams.iter_mut().zip(ready.streams) {
                 if readable {
-                    stream.drain(CHUNKS_PER_TURN);
+                    stream.drain(CHUNKS_PER_ITERATION);
                 }
             }
             if ready.peers {
                 let state = self.state();
                 self.peers.accept(&state);
                 for request in self.peers.requests() {
-                    self.obey(request);
+                    self.handle_request(request);
                 }
             }
-            self.look_at_lease();
-            self.look_at_stop();
+            self.check_lease();
+            self.check_stop();
         }
-        Ok(self.end())
+        Ok(self.finish())
     }
 
     fn wait(&self) -> Result<Ready, ExecutorError> {
@@ -136,7 +136,7 @@ impl<'a> Service<'a> {
         let lease = self.lease.as_ref().filter(|_| self.running);
         watched.extend(lease.iter().map(|l| PollFd::new(l.descriptor(), PollFlags::POLLIN)));
         watched.extend(self.peers.descriptors().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
-        let timeout = match self.stop.as_ref().and_then(Stop::next_look) {
+        let timeout = match self.stop.as_ref().and_then(Stop::next_poll) {
             // Rounded up: poll would return at once until the last fraction of a millisecond is
             // over.
             Some(left) => {
@@ -164,7 +164,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    fn obey(&mut self, request: ToExecutor) {
+    fn handle_request(&mut self, request: ToExecutor) {
         match request {
             ToExecutor::Start => self.start(),
             ToExecutor::Stop { grace_ms } => self.begin_stop(Duration::from_millis(grace_ms)),
@@ -175,7 +175,7 @@ impl<'a> Service<'a> {
             ToExecutor::Query => {}
         }
         let state = self.state();
-        self.peers.tell(&state);
+        self.peers.broadcast(&state);
     }
 
     fn start(&mut self) {
@@ -213,37 +213,39 @@ impl<'a> Service<'a> {
     }
 
     /// A container that does not run yet is not checked: it cannot start without a lease.
-    fn look_at_lease(&mut self) {
+    fn check_lease(&mut self) {
         if !self.running {
             return;
         }
         let stopping = self.stop.is_some();
         let Some(lease) = &mut self.lease else { return };
-        let first = !lease.is_over();
+        let first = !lease.is_expired();
         if let Some(grace) = lease.due() {
             self.begin_stop(grace);
             if first {
                 self.lease_over = !stopping;
                 let state = self.state();
-                self.peers.tell(&state);
+                self.peers.broadcast(&state);
             }
         }
     }
 
-    fn look_at_stop(&mut self) {
+    fn check_stop(&mut self) {
         let target = target(self.spec, self.cgroup, &self.created);
         if let Some(stop) = &mut self.stop {
-            stop.look(&target);
+            stop.poll(&target);
         }
     }
 
-    fn take_signals(&mut self) {
+    fn handle_signals(&mut self) {
         while let Ok(Some(info)) = self.signals.read_signal() {
             let asked = info.ssi_signo == Signal::SIGTERM as u32;
             // A SIGTERM from another process (`pkill bramble`) must not stop apps. One from init
             // does: a shutdown would otherwise wait for the executor until its time limit.
             if asked && info.ssi_pid == SYSTEM_INIT {
-                self.obey(ToExecutor::Stop { grace_ms: SHUTDOWN_GRACE.as_millis() as u64 });
+                self.handle_request(ToExecutor::Stop {
+                    grace_ms: SHUTDOWN_GRACE.as_millis() as u64,
+                });
             }
         }
         self.reap();
@@ -263,7 +265,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    fn end(mut self) -> Ended {
+    fn finish(mut self) -> LoopExit {
         // Counted before the cgroup is removed. All other processes of the container ended with
         // init's pid namespace, so the pipes hold all output there will be.
         let oom = self.cgroup.oom_kills() > 0;
@@ -283,7 +285,7 @@ impl<'a> Service<'a> {
             failure,
             lease_over: self.lease_over,
         };
-        Ended { record, peers: self.peers }
+        LoopExit { record, peers: self.peers }
     }
 }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Checks for exited children before giving up: about one second.
 const REAP_TRIES_MAX: u32 = 500;
 /// Interval between checks.
-const REAP_PAUSE: Duration = Duration::from_millis(2);
+const REAP_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 fn step(step: &'static str) -> impl Fn(nix::Error) -> ExecutorError {
     move |source| ExecutorError::Process { step, source }
@@ -101,7 +101,7 @@ pub fn write_pid(task_dir: &Path) -> Result<(), ExecutorError> {
     if let Some(key) = process::key_of(std::process::id() as i32)
         && let Ok(bytes) = codec::to_bytes(&key)
     {
-        write_renamed(&path, &bytes)?;
+        write_atomically(&path, &bytes)?;
     }
     Ok(())
 }
@@ -110,7 +110,7 @@ pub fn write_pid(task_dir: &Path) -> Result<(), ExecutorError> {
 ///
 /// # Errors
 /// The file system refuses.
-pub fn write_renamed(path: &Path, bytes: &[u8]) -> Result<(), ExecutorError> {
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), ExecutorError> {
     let temporary = path.with_extension("new");
     let write = || -> std::io::Result<()> {
         let mut file = OpenOptions::new()
@@ -130,7 +130,7 @@ pub fn write_renamed(path: &Path, bytes: &[u8]) -> Result<(), ExecutorError> {
 ///
 /// # Errors
 /// `/dev/null` or the run directory cannot be opened.
-pub fn quiet(task_dir: &Path) -> Result<(), ExecutorError> {
+pub fn redirect_stdio(task_dir: &Path) -> Result<(), ExecutorError> {
     let null_path = Path::new("/dev/null");
     let null = OpenOptions::new().read(true).write(true).open(null_path);
     let null =
@@ -150,7 +150,7 @@ pub fn quiet(task_dir: &Path) -> Result<(), ExecutorError> {
 ///
 /// # Errors
 /// Fails if the process is not root.
-pub fn own_mounts() -> Result<(), ExecutorError> {
+pub fn unshare_mounts() -> Result<(), ExecutorError> {
     unshare(CloneFlags::CLONE_NEWNS).map_err(step("failed to create a mount namespace"))?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_SLAVE, None::<&str>)
         .map_err(step("failed to disable mount propagation to the host"))
@@ -161,7 +161,7 @@ pub fn own_mounts() -> Result<(), ExecutorError> {
 pub fn reap_children() {
     for _ in 0..REAP_TRIES_MAX {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::StillAlive) => sleep(REAP_PAUSE),
+            Ok(WaitStatus::StillAlive) => sleep(REAP_POLL_INTERVAL),
             Ok(_) | Err(nix::Error::EINTR) => {}
             Err(_none_left) => return,
         }

@@ -2,7 +2,7 @@
 //! the rest of the grace period once no process that handles the signal is left.
 
 use crate::runtime::cgroup::TaskCgroup;
-use crate::runtime::process::{self, Handling};
+use crate::runtime::process::{self, SignalHandling};
 use bramble_protocol::executor::ProcessKey;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -10,12 +10,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Interval of checking the processes that handle the signal.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a process that only blocks the signal is checked before it counts as handling it.
-const BLOCKED_LOOKS: u32 = 4;
+const BLOCKED_CHECKS: u32 = 4;
 /// Interval between of these checks.
-const BLOCKED_PAUSE: Duration = Duration::from_millis(3);
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(3);
 
 /// A stop in progress.
 pub struct Stop {
@@ -50,19 +50,19 @@ impl Stop {
             }
         }
         let mut stop = Self { deadline: after(grace), awaited, killed: false };
-        stop.look(target);
+        stop.poll(target);
         stop
     }
 
     /// Shortens the grace period; never lengthens it.
     pub fn shorten(&mut self, target: &Target<'_>, grace: Duration) {
         self.deadline = self.deadline.min(after(grace));
-        self.look(target);
+        self.poll(target);
     }
 
     /// Kills the container if the grace period has expired or no process that handles the signal is
     /// left.
-    pub fn look(&mut self, target: &Target<'_>) {
+    pub fn poll(&mut self, target: &Target<'_>) {
         if self.killed {
             return;
         }
@@ -75,10 +75,10 @@ impl Stop {
         }
     }
 
-    /// Time until [`Stop::look`] is due; `None` once everything was killed.
-    pub fn next_look(&self) -> Option<Duration> {
+    /// Time until [`Stop::poll`] is due; `None` once everything was killed.
+    pub fn next_poll(&self) -> Option<Duration> {
         let left = self.deadline.saturating_duration_since(Instant::now());
-        (!self.killed).then(|| left.min(LOOK_AGAIN))
+        (!self.killed).then(|| left.min(POLL_INTERVAL))
     }
 }
 
@@ -87,13 +87,13 @@ impl Stop {
 fn handlers(pids: &[i32], signal: i32) -> Vec<ProcessKey> {
     let handled = |pid: &i32| process::handling(*pid, signal);
     let mut found: Vec<i32> =
-        pids.iter().copied().filter(|p| handled(p) != Handling::Unhandled).collect();
-    for _ in 1..BLOCKED_LOOKS {
-        if found.iter().all(|pid| handled(pid) == Handling::Caught) {
+        pids.iter().copied().filter(|p| handled(p) != SignalHandling::Unhandled).collect();
+    for _ in 1..BLOCKED_CHECKS {
+        if found.iter().all(|pid| handled(pid) == SignalHandling::Caught) {
             break;
         }
-        sleep(BLOCKED_PAUSE);
-        found.retain(|pid| handled(pid) != Handling::Unhandled);
+        sleep(BLOCKED_CHECK_INTERVAL);
+        found.retain(|pid| handled(pid) != SignalHandling::Unhandled);
     }
     found.into_iter().filter_map(process::key_of).collect()
 }

@@ -58,14 +58,14 @@ impl Executor for Workload {
         reset_signals();
         let (args, path) = program(spec).ok_or_else(|| invalid("no command".to_string()))?;
         match find(&args[0], path) {
-            Found::Program(_) => Ok(()),
-            Found::NotExecutable(path) => {
+            ProgramLookup::Program(_) => Ok(()),
+            ProgramLookup::NotExecutable(path) => {
                 Err(invalid(format!("{} is not an executable file", path.display())))
             }
-            Found::Nothing if args[0].contains('/') => {
+            ProgramLookup::NotFound if args[0].contains('/') => {
                 Err(invalid(format!("{NO_SUCH_PROGRAM}: {:?}", args[0])))
             }
-            Found::Nothing => {
+            ProgramLookup::NotFound => {
                 Err(invalid(format!("{NO_SUCH_PROGRAM}: {:?} in PATH ({path})", args[0])))
             }
         }
@@ -81,17 +81,18 @@ impl Executor for Workload {
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         let (args, path) = program(spec).ok_or(ExecutorError::InvalidArg)?;
-        let Found::Program(file) = find(&args[0], path) else { fail(EXIT_NOT_FOUND) };
+        let ProgramLookup::Program(file) = find(&args[0], path) else { fail(EXIT_NOT_FOUND) };
         let file = CString::new(file.into_os_string().into_encoded_bytes())
             .map_err(|_| ExecutorError::InvalidArg)?;
         let argv: Result<Vec<CString>, _> =
             args.iter().map(|a| CString::new(a.as_bytes())).collect();
         let argv = argv.map_err(|_| ExecutorError::InvalidArg)?;
         if !self.filter.is_empty() {
-            confine(&self.filter).map_err(|e| ExecutorError::Other(e.to_string()))?;
+            install_seccomp_filter(&self.filter)
+                .map_err(|e| ExecutorError::Other(e.to_string()))?;
         }
         if self.init {
-            reaper::stay_behind(fail).map_err(|error| ExecutorError::Other(error.to_string()))?;
+            reaper::fork_reaper(fail).map_err(|error| ExecutorError::Other(error.to_string()))?;
         }
         // execvp runs a script without `#!` through /bin/sh, as shells and Docker do; the path is
         // absolute or relative with a slash, so it searches nothing again.
@@ -114,29 +115,29 @@ fn program(spec: &Spec) -> Option<(&[String], &str)> {
     Some((args, path))
 }
 
-enum Found {
+enum ProgramLookup {
     Program(PathBuf),
     NotExecutable(PathBuf),
-    Nothing,
+    NotFound,
 }
 
-fn find(name: &str, path: &str) -> Found {
+fn find(name: &str, path: &str) -> ProgramLookup {
     if name.contains('/') {
         let file = PathBuf::from(name);
         return match (is_program(&file), file.exists()) {
-            (true, _) => Found::Program(file),
-            (false, true) => Found::NotExecutable(file),
-            (false, false) => Found::Nothing,
+            (true, _) => ProgramLookup::Program(file),
+            (false, true) => ProgramLookup::NotExecutable(file),
+            (false, false) => ProgramLookup::NotFound,
         };
     }
-    let mut seen = Found::Nothing;
+    let mut seen = ProgramLookup::NotFound;
     for dir in path.split(':').filter(|d| !name.is_empty() && !d.is_empty()) {
         let file = Path::new(dir).join(name);
         if is_program(&file) {
-            return Found::Program(file);
+            return ProgramLookup::Program(file);
         }
         if file.is_file() {
-            seen = Found::NotExecutable(file);
+            seen = ProgramLookup::NotExecutable(file);
         }
     }
     seen
@@ -163,7 +164,7 @@ fn reset_signals() {
     let _never_fails = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
 }
 
-fn confine(filter: &[u8]) -> std::io::Result<()> {
+fn install_seccomp_filter(filter: &[u8]) -> std::io::Result<()> {
     // Copied, because raw bytes need not be aligned for sock_filter.
     let program: Vec<libc::sock_filter> = filter
         .chunks_exact(INSTRUCTION_BYTES)
@@ -206,11 +207,14 @@ mod tests {
         let tool = dir.path().join("tool");
         fs::write(&tool, "").expect("writes");
         let path = format!("/nonexistent:{}", dir.path().display());
-        assert!(matches!(find("tool", &path), Found::NotExecutable(_)));
+        assert!(matches!(find("tool", &path), ProgramLookup::NotExecutable(_)));
         fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).expect("chmod");
-        assert!(matches!(find("tool", &path), Found::Program(p) if p == tool));
-        assert!(matches!(find("", &path), Found::Nothing));
-        assert!(matches!(find("other", &path), Found::Nothing));
-        assert!(matches!(find(&dir.path().display().to_string(), ""), Found::NotExecutable(_)));
+        assert!(matches!(find("tool", &path), ProgramLookup::Program(p) if p == tool));
+        assert!(matches!(find("", &path), ProgramLookup::NotFound));
+        assert!(matches!(find("other", &path), ProgramLookup::NotFound));
+        assert!(matches!(
+            find(&dir.path().display().to_string(), ""),
+            ProgramLookup::NotExecutable(_)
+        ));
     }
 }

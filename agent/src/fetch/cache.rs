@@ -17,13 +17,13 @@ const CACHE_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 /// Files kept at most.
 const CACHE_FILES_MAX: usize = 1024;
 
-type Turn = Arc<tokio::sync::Mutex<()>>;
+type DownloadLock = Arc<tokio::sync::Mutex<()>>;
 
 pub(super) struct Cache {
     dir: PathBuf,
     bytes_max: u64,
     files_max: usize,
-    turns: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    download_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Cache {
@@ -33,20 +33,20 @@ impl Cache {
             dir: dir.into(),
             bytes_max: CACHE_BYTES_MAX,
             files_max: CACHE_FILES_MAX,
-            turns: Mutex::default(),
+            download_locks: Mutex::default(),
         };
         cache.evict();
         Ok(cache)
     }
 
     /// The lock for downloads of a URI: one at a time.
-    pub(super) fn turn(&self, uri: &str) -> Turn {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn download_lock(&self, uri: &str) -> DownloadLock {
+        let mut turns = self.download_locks.lock().unwrap_or_else(PoisonError::into_inner);
         turns.retain(|_, turn| turn.strong_count() > 0);
         if let Some(turn) = turns.get(uri).and_then(Weak::upgrade) {
             return turn;
         }
-        let turn = Turn::default();
+        let turn = DownloadLock::default();
         turns.insert(uri.to_string(), Arc::downgrade(&turn));
         turn
     }
@@ -107,7 +107,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_oldest_used_goes_first_and_readers_keep_theirs() {
+    fn evicts_least_recently_used_and_keeps_hard_links() {
         let dir = tempfile::tempdir().unwrap();
         let mut cache = Cache::open(&dir.path().join("cache")).unwrap();
         cache.bytes_max = 10;
@@ -136,14 +136,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_asks_at_a_time() {
+    async fn downloads_of_a_uri_are_serialized() {
         let dir = tempfile::tempdir().unwrap();
         let cache = Cache::open(dir.path()).unwrap();
-        let first = cache.turn("u");
+        let first = cache.download_lock("u");
         let held = first.lock().await;
-        assert!(cache.turn("u").try_lock().is_err());
-        assert!(cache.turn("v").try_lock().is_ok());
+        assert!(cache.download_lock("u").try_lock().is_err());
+        assert!(cache.download_lock("v").try_lock().is_ok());
         drop(held);
-        assert!(cache.turn("u").try_lock().is_ok());
+        assert!(cache.download_lock("u").try_lock().is_ok());
     }
 }

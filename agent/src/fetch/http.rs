@@ -1,7 +1,7 @@
 //! Downloads one file over HTTP into a staging file, with time and size limits.
 
 use super::Progress;
-use super::source::{Url, shown};
+use super::source::{Url, redacted};
 use crate::clock_sync::wait_for_clock;
 use bramble_net::{Trust, certificate_valid_from, http_client};
 use reqwest::redirect::Policy;
@@ -45,7 +45,7 @@ pub(super) async fn download(
     limit_bytes: u64,
     progress: Progress<'_>,
 ) -> Result<(), HttpError> {
-    let uri = shown(url.as_str());
+    let uri = redacted(url.as_str());
     let client = http_client(Trust::System)
         .redirect(Policy::limited(REDIRECTS_MAX))
         .connect_timeout(CONNECT_TIMEOUT)

@@ -10,7 +10,7 @@ mod source;
 mod staging;
 
 use bramble_core::model::Fetch;
-use bramble_oci::extract::{self, ExtractError, Packing, Source as Then};
+use bramble_oci::extract::{self, ArchiveFormat, ExtractError, Source as Then};
 use bramble_protocol::setting::turn_on;
 use cache::Cache;
 use http::HttpError;
@@ -24,7 +24,7 @@ use thiserror::Error;
 /// Largest file that is fetched, however much room the disk has, in bytes.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 /// Maximum time one file may take.
-const FILE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const MODE_FILE: u32 = 0o644;
 const MODE_EXECUTABLE: u32 = 0o755;
 const ANY_EXECUTE_BIT: u32 = 0o111;
@@ -38,12 +38,12 @@ pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 pub struct FetchError {
     pub uri: String,
     #[source]
-    pub source: Failure,
+    pub source: FetchFailure,
 }
 
 /// Why a file could not be fetched.
 #[derive(Debug, Error)]
-pub enum Failure {
+pub enum FetchFailure {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(
@@ -90,11 +90,11 @@ pub struct Fetcher {
 
 /// Checks that `stdout` and `stderr` in the sandbox are regular files, if they exist. A directory
 /// or symlink with either name would lose the task's output.
-fn keeps_output(sandbox: &Path) -> Result<(), Failure> {
+fn check_log_files(sandbox: &Path) -> Result<(), FetchFailure> {
     for name in ["stdout", "stderr"] {
         let found = std::fs::symlink_metadata(sandbox.join(name));
         if found.is_ok_and(|found| !found.is_file()) {
-            return Err(Failure::OutputTaken(name));
+            return Err(FetchFailure::OutputTaken(name));
         }
     }
     Ok(())
@@ -129,19 +129,19 @@ impl Fetcher {
         progress: Progress<'_>,
     ) -> Result<(), FetchError> {
         for file in wanted {
-            progress(format!("fetching {}", source::shown(&file.uri)));
-            let brought = self.bring(file, sandbox, progress).await;
-            brought.map_err(|source| FetchError { uri: source::shown(&file.uri), source })?;
+            progress(format!("fetching {}", source::redacted(&file.uri)));
+            let brought = self.fetch_one(file, sandbox, progress).await;
+            brought.map_err(|source| FetchError { uri: source::redacted(&file.uri), source })?;
         }
         Ok(())
     }
 
-    async fn bring(
+    async fn fetch_one(
         &self,
         wanted: &Fetch,
         sandbox: &Path,
         progress: Progress<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FetchFailure> {
         let source = Source::parse(&wanted.uri)?;
         let given = wanted.dest_path.clone().filter(|path| !path.is_empty());
         let name = match given {
@@ -156,12 +156,13 @@ impl Fetcher {
                 (Origin::Staged(staged), then, wanted.executable)
             }
             Source::File(path) => {
-                let executable = self.look_at(path)?;
+                let executable = self.check_host_file(path)?;
                 (Origin::Host(path.clone()), Then::Kept, wanted.executable || executable)
             }
         };
         let mode = if executable { MODE_EXECUTABLE } else { MODE_FILE };
-        let packing = (wanted.extract && !wanted.executable).then(|| Packing::of(&name)).flatten();
+        let packing =
+            (wanted.extract && !wanted.executable).then(|| ArchiveFormat::of(&name)).flatten();
         // As in Mesos: an archive that is not cached is kept beside its extracted files.
         let keep_archive = packing.is_none() || !wanted.cache;
         let sandbox = sandbox.to_path_buf();
@@ -172,25 +173,25 @@ impl Fetcher {
             if keep_archive {
                 extract::place(from.path(), then, &sandbox, &name, mode)?;
             }
-            keeps_output(&sandbox)
+            check_log_files(&sandbox)
         })
         .await
     }
 
     /// Returns whether a host file is executable. Fails if the node does not allow fetching host
     /// files.
-    fn look_at(&self, path: &Path) -> Result<bool, Failure> {
+    fn check_host_file(&self, path: &Path) -> Result<bool, FetchFailure> {
         if !self.allow_files {
-            return Err(Failure::FilesNotAllowed);
+            return Err(FetchFailure::FilesNotAllowed);
         }
         let found = std::fs::metadata(path)
-            .map_err(|source| Failure::Read { path: path.into(), source })?;
+            .map_err(|source| FetchFailure::Read { path: path.into(), source })?;
         if !found.is_file() {
-            return Err(Failure::NotRegular(path.into()));
+            return Err(FetchFailure::NotRegular(path.into()));
         }
         let limit_bytes = self.limit()?;
         if found.len() > limit_bytes {
-            return Err(Failure::TooLarge { limit_bytes });
+            return Err(FetchFailure::TooLarge { limit_bytes });
         }
         Ok(found.permissions().mode() & ANY_EXECUTE_BIT != 0)
     }
@@ -200,12 +201,12 @@ impl Fetcher {
         url: &source::Url,
         wanted: &Fetch,
         progress: Progress<'_>,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<Staged, FetchFailure> {
         if !wanted.cache {
             return self.transfer(url, progress).await;
         }
         // Tasks of one app on one node download a file once.
-        let turn = self.cache.turn(&wanted.uri);
+        let turn = self.cache.download_lock(&wanted.uri);
         let _turn = turn.lock().await;
         let staged = self.staging.name();
         if self.cache.get(&wanted.uri, staged.path()) {
@@ -216,20 +217,24 @@ impl Fetcher {
         Ok(staged)
     }
 
-    async fn transfer(&self, url: &source::Url, progress: Progress<'_>) -> Result<Staged, Failure> {
+    async fn transfer(
+        &self,
+        url: &source::Url,
+        progress: Progress<'_>,
+    ) -> Result<Staged, FetchFailure> {
         let staged = self.staging.name();
         let limit_bytes = self.limit()?;
         let transfer = http::download(url, staged.path(), limit_bytes, progress);
-        match tokio::time::timeout(FILE_TIME_MAX, transfer).await {
+        match tokio::time::timeout(DOWNLOAD_TIMEOUT, transfer).await {
             Ok(Ok(())) => Ok(staged),
-            Ok(Err(HttpError::TooLarge)) => Err(Failure::TooLarge { limit_bytes }),
+            Ok(Err(HttpError::TooLarge)) => Err(FetchFailure::TooLarge { limit_bytes }),
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(Failure::TooSlow(FILE_TIME_MAX)),
+            Err(_) => Err(FetchFailure::TooSlow(DOWNLOAD_TIMEOUT)),
         }
     }
 
-    fn limit(&self) -> Result<u64, Failure> {
-        Ok(extract::spare_bytes(self.staging.dir())?.min(FILE_BYTES_MAX))
+    fn limit(&self) -> Result<u64, FetchFailure> {
+        Ok(extract::available_bytes(self.staging.dir())?.min(FILE_BYTES_MAX))
     }
 }
 
@@ -250,11 +255,11 @@ impl Origin {
 
 /// Runs blocking disk work on a thread, and signals the work to stop if the caller is dropped.
 async fn blocking(
-    work: impl FnOnce(&staging::Stop) -> Result<(), Failure> + Send + 'static,
-) -> Result<(), Failure> {
+    work: impl FnOnce(&staging::Stop) -> Result<(), FetchFailure> + Send + 'static,
+) -> Result<(), FetchFailure> {
     let stop = StopOnDrop::default();
     let theirs = stop.flag();
-    tokio::task::spawn_blocking(move || work(&theirs)).await.unwrap_or(Err(Failure::Stopped))
+    tokio::task::spawn_blocking(move || work(&theirs)).await.unwrap_or(Err(FetchFailure::Stopped))
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl Source {
 }
 
 /// A URI for messages: without user name and password.
-pub(super) fn shown(uri: &str) -> String {
+pub(super) fn redacted(uri: &str) -> String {
     match Url::parse(uri) {
         Ok(mut url) if !url.username().is_empty() || url.password().is_some() => {
             // Fails for URLs that can have neither a user nor a password; then there is nothing to
@@ -105,8 +105,8 @@ mod tests {
 
     #[test]
     fn passwords_are_not_shown() {
-        assert_eq!(shown("http://me:secret@h/x"), "http://h/x");
-        assert_eq!(shown("http://h/x?y"), "http://h/x?y");
-        assert_eq!(shown("not a uri"), "not a uri");
+        assert_eq!(redacted("http://me:secret@h/x"), "http://h/x");
+        assert_eq!(redacted("http://h/x?y"), "http://h/x?y");
+        assert_eq!(redacted("not a uri"), "not a uri");
     }
 }

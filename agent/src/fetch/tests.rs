@@ -26,7 +26,7 @@ async fn serve() -> (SocketAddr, Arc<AtomicUsize>) {
             counter.fetch_add(1, Ordering::SeqCst);
             let path = String::from_utf8(request).unwrap();
             let path = path.split(' ').nth(1).unwrap_or_default().to_string();
-            let answer = answer(&path);
+            let answer = response_for(&path);
             // The client may close the connection before it has read the whole response.
             let _ = tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await;
         }
@@ -34,7 +34,7 @@ async fn serve() -> (SocketAddr, Arc<AtomicUsize>) {
     (address, asked)
 }
 
-fn answer(path: &str) -> Vec<u8> {
+fn response_for(path: &str) -> Vec<u8> {
     let ok = |body: &[u8]| {
         let head = format!(
             "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
@@ -67,17 +67,17 @@ fn archive() -> Vec<u8> {
     gzip.finish().unwrap()
 }
 
-struct Lab {
+struct Fixture {
     dir: TempDir,
     fetcher: Fetcher,
 }
 
-impl Lab {
-    fn new(allow_files: bool) -> Lab {
+impl Fixture {
+    fn new(allow_files: bool) -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("sandbox")).unwrap();
         let fetcher = Fetcher::open(&dir.path().join("fetch"), allow_files).unwrap();
-        Lab { dir, fetcher }
+        Fixture { dir, fetcher }
     }
 
     fn sandbox(&self) -> PathBuf {
@@ -102,20 +102,20 @@ impl Lab {
     }
 }
 
-fn wanted(uri: String) -> Fetch {
+fn artifact(uri: String) -> Fetch {
     Fetch { uri, extract: true, executable: false, cache: false, dest_path: None }
 }
 
 #[tokio::test]
-async fn a_file_comes_under_its_name() {
+async fn a_file_is_saved_under_its_name() {
     let (at, _) = serve().await;
-    let lab = Lab::new(false);
-    lab.fetch(wanted(format!("http://{at}/moved"))).await.unwrap();
+    let lab = Fixture::new(false);
+    lab.fetch(artifact(format!("http://{at}/moved"))).await.unwrap();
     assert_eq!((lab.read("moved").as_str(), lab.mode("moved")), ("content", 0o644));
     let named = Fetch {
         executable: true,
         dest_path: Some("bin/tool".into()),
-        ..wanted(format!("http://{at}/file"))
+        ..artifact(format!("http://{at}/file"))
     };
     lab.fetch(named).await.unwrap();
     assert_eq!((lab.read("bin/tool").as_str(), lab.mode("bin/tool")), ("content", 0o755));
@@ -123,24 +123,24 @@ async fn a_file_comes_under_its_name() {
 }
 
 #[tokio::test]
-async fn archives_are_extracted_when_asked() {
+async fn archives_are_extracted_on_request() {
     let (at, _) = serve().await;
-    let lab = Lab::new(false);
-    lab.fetch(wanted(format!("http://{at}/app.tgz"))).await.unwrap();
+    let lab = Fixture::new(false);
+    lab.fetch(artifact(format!("http://{at}/app.tgz"))).await.unwrap();
     assert_eq!((lab.read("bin/run").as_str(), lab.mode("bin/run")), ("hello", 0o755));
     assert!(lab.sandbox().join("app.tgz").exists());
-    let lab = Lab::new(false);
-    let kept = Fetch { extract: false, ..wanted(format!("http://{at}/app.tgz")) };
+    let lab = Fixture::new(false);
+    let kept = Fetch { extract: false, ..artifact(format!("http://{at}/app.tgz")) };
     lab.fetch(kept).await.unwrap();
     assert!(!lab.sandbox().join("bin").exists());
     assert_eq!(std::fs::read(lab.sandbox().join("app.tgz")).unwrap(), archive());
 }
 
 #[tokio::test]
-async fn what_is_cached_is_asked_for_once() {
+async fn a_cached_file_is_downloaded_once() {
     let (at, asked) = serve().await;
-    let lab = Lab::new(false);
-    let cached = |path: &str| Fetch { cache: true, ..wanted(format!("http://{at}{path}")) };
+    let lab = Fixture::new(false);
+    let cached = |path: &str| Fetch { cache: true, ..artifact(format!("http://{at}{path}")) };
     let second = Fetch { dest_path: Some("second".into()), ..cached("/file") };
     let (one, two) = tokio::join!(lab.fetch(cached("/file")), lab.fetch(second));
     assert_eq!((one, two), (Ok(()), Ok(())));
@@ -155,9 +155,9 @@ async fn what_is_cached_is_asked_for_once() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_had_says_why() {
+async fn a_failed_fetch_reports_the_reason() {
     let (at, _) = serve().await;
-    let lab = Lab::new(false);
+    let lab = Fixture::new(false);
     let elsewhere = "/etc/hostname";
     for (uri, part) in [
         (format!("http://{at}/absent"), "404"),
@@ -168,31 +168,31 @@ async fn what_cannot_be_had_says_why() {
         (elsewhere.into(), "--allow-host-volumes"),
         (format!("file://{elsewhere}"), "--allow-host-volumes"),
     ] {
-        let message = lab.fetch(wanted(uri.clone())).await.unwrap_err();
+        let message = lab.fetch(artifact(uri.clone())).await.unwrap_err();
         assert!(message.contains(part) && message.contains(&uri), "{uri}: {message}");
     }
-    let out = Fetch { dest_path: Some("../x".into()), ..wanted(format!("http://{at}/file")) };
+    let out = Fetch { dest_path: Some("../x".into()), ..artifact(format!("http://{at}/file")) };
     let message = lab.fetch(out).await.unwrap_err();
     assert!(message.contains("is not a path inside the sandbox"), "{message}");
     assert_eq!(lab.staged(), 0);
 }
 
 #[tokio::test]
-async fn files_of_the_node_come_where_it_allows() {
-    let lab = Lab::new(true);
+async fn host_files_are_fetched_if_allowed() {
+    let lab = Fixture::new(true);
     let file = lab.dir.path().join("tool.tgz");
     std::fs::write(&file, archive()).unwrap();
-    lab.fetch(wanted(file.display().to_string())).await.unwrap();
+    lab.fetch(artifact(file.display().to_string())).await.unwrap();
     assert_eq!(lab.read("bin/run"), "hello");
-    lab.fetch(wanted(format!("file://{}", file.display()))).await.unwrap();
+    lab.fetch(artifact(format!("file://{}", file.display()))).await.unwrap();
     assert!(file.exists());
-    let message = lab.fetch(wanted(lab.sandbox().display().to_string())).await.unwrap_err();
+    let message = lab.fetch(artifact(lab.sandbox().display().to_string())).await.unwrap_err();
     assert!(message.contains("is not a regular file"), "{message}");
 }
 
 #[tokio::test]
-async fn an_earlier_life_leaves_no_staged_files() {
-    let lab = Lab::new(false);
+async fn opening_removes_stale_staged_files() {
+    let lab = Fixture::new(false);
     let staging = lab.dir.path().join("fetch/staging");
     std::fs::write(staging.join("half"), "x").unwrap();
     Fetcher::open(&lab.dir.path().join("fetch"), false).unwrap();

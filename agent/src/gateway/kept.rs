@@ -18,14 +18,14 @@ const CERTIFICATES_FILE: &str = "certificates.sealed";
 const PURPOSE: &str = "certificates of the gateway";
 
 /// The on-disk cache of the service table and certificates.
-pub(super) struct Kept {
+pub(super) struct GatewayCache {
     directory: PathBuf,
     key: SealingKey,
 }
 
-impl Kept {
-    pub fn new(directory: &Path, node: &NodeKey) -> Kept {
-        Kept { directory: directory.into(), key: node.sealing_key(PURPOSE) }
+impl GatewayCache {
+    pub fn new(directory: &Path, node: &NodeKey) -> GatewayCache {
+        GatewayCache { directory: directory.into(), key: node.sealing_key(PURPOSE) }
     }
 
     /// The table of the last run; an empty one if it cannot be read.
@@ -70,11 +70,11 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_node_that_starts_alone_knows_the_last_table() {
+    fn a_disconnected_node_loads_the_cached_table() {
         let directory = tempfile::tempdir().expect("a directory");
         let key = NodeKey::generate().expect("a key");
-        let open = || Kept::new(directory.path(), &key);
-        let known = |kept: Kept| (kept.table(), kept.certificates());
+        let open = || GatewayCache::new(directory.path(), &key);
+        let known = |kept: GatewayCache| (kept.table(), kept.certificates());
         assert_eq!(known(open()), <_>::default());
         let node = NodeAddress {
             name: "pi".into(),

@@ -10,9 +10,9 @@ mod sysfs;
 mod vitals;
 
 pub use claims::{Claims, InUse};
-pub use scan::{Device, Node};
+pub use scan::{Device, DeviceNode};
 
-use bramble_core::model::{HostAlert, OfferedDevice, Trouble, Vitals, WIFI_ATTRIBUTE};
+use bramble_core::model::{HostAlert, Occurrence, OfferedDevice, Vitals, WIFI_ATTRIBUTE};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use tokio::sync::watch;
 
 /// Interval between readings. A USB device that was moved to another port becomes usable after this
 /// time.
-const LOOK_PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Newly plugged devices are read again after this pause, until two readings agree: the driver may
 /// still be loading, and the port that the task needs appears only with it.
-const SETTLE_PAUSE: Duration = Duration::from_millis(700);
+const SETTLE_DELAY: Duration = Duration::from_millis(700);
 /// A device that comes and goes all the time must not delay reports of the others.
-const SETTLE_LOOKS_MAX: u32 = 5;
+const SETTLE_POLLS_MAX: u32 = 5;
 /// A temperature is reported again when it has changed by this many degrees: each report goes to
 /// the leader.
 const TEMPERATURE_STEP_C: u32 = 3;
@@ -69,7 +69,7 @@ impl Hardware {
     /// Attributes that constraints can ask for: only what rarely changes, because they are stored.
     pub fn attributes(&self) -> BTreeMap<String, String> {
         let Vitals { undervoltage, throttled, wear_percent, page_bytes, .. } = &self.vitals;
-        let seen = |trouble: Trouble| if trouble == Trouble::Never { "no" } else { "yes" };
+        let seen = |trouble: Occurrence| if trouble == Occurrence::Never { "no" } else { "yes" };
         let mut attributes = BTreeMap::new();
         let mut set = |name: &str, value: Option<String>| {
             if let Some(value) = value {
@@ -86,13 +86,13 @@ impl Hardware {
 
     /// Merges in an earlier reading: retains conditions that were only visible then, and the old
     /// temperature if the change is small.
-    fn after(mut self, earlier: &Hardware) -> Self {
+    fn merged_with(mut self, earlier: &Hardware) -> Self {
         let (now, before) = (&mut self.vitals, &earlier.vitals);
         for (now, before) in
             [(&mut now.undervoltage, before.undervoltage), (&mut now.throttled, before.throttled)]
         {
-            if *now == Some(Trouble::Never) && before.is_some_and(|t| t != Trouble::Never) {
-                *now = Some(Trouble::Earlier);
+            if *now == Some(Occurrence::Never) && before.is_some_and(|t| t != Occurrence::Never) {
+                *now = Some(Occurrence::Earlier);
             }
         }
         if let (Some(new), Some(old)) = (now.temperature_c, before.temperature_c)
@@ -115,20 +115,26 @@ fn is_on_wifi(sysfs: &Sysfs) -> bool {
 }
 
 /// Polls the hardware.
-pub struct Watcher {
+pub struct HardwareWatcher {
     root: PathBuf,
     data: PathBuf,
     memory_limits: bool,
-    seen: watch::Sender<Arc<Hardware>>,
+    latest: watch::Sender<Arc<Hardware>>,
     alerts: watch::Sender<Vec<HostAlert>>,
 }
 
-impl Watcher {
+impl HardwareWatcher {
     /// Reads the hardware for the first time.
     pub fn new(root: &Path, data: &Path, memory_limits: bool) -> Self {
         let seen = watch::Sender::new(Arc::new(Hardware::read(root, data, memory_limits)));
         let alerts = watch::Sender::default();
-        Self { root: root.to_path_buf(), data: data.to_path_buf(), memory_limits, seen, alerts }
+        Self {
+            root: root.to_path_buf(),
+            data: data.to_path_buf(),
+            memory_limits,
+            latest: seen,
+            alerts,
+        }
     }
 
     /// The host alerts to include in the next readings.
@@ -137,14 +143,14 @@ impl Watcher {
     }
 
     pub fn watch(&self) -> watch::Receiver<Arc<Hardware>> {
-        self.seen.subscribe()
+        self.latest.subscribe()
     }
 
     /// Reads until dropped.
     pub async fn run(self) {
         loop {
-            tokio::time::sleep(LOOK_PAUSE).await;
-            self.look().await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.poll().await;
         }
     }
 
@@ -155,14 +161,14 @@ impl Watcher {
     }
 
     /// Reads once, and publishes changes.
-    async fn look(&self) {
+    async fn poll(&self) {
         let Some(mut look) = self.read().await else { return };
-        let known = self.seen.borrow().clone();
-        for _ in 0..SETTLE_LOOKS_MAX {
+        let known = self.latest.borrow().clone();
+        for _ in 0..SETTLE_POLLS_MAX {
             if look.devices.iter().all(|device| known.devices.contains(device)) {
                 break;
             }
-            tokio::time::sleep(SETTLE_PAUSE).await;
+            tokio::time::sleep(SETTLE_DELAY).await;
             let Some(again) = self.read().await else { return };
             let settled = again.devices == look.devices;
             look = again;
@@ -171,8 +177,8 @@ impl Watcher {
             }
         }
         look.vitals.alerts = self.alerts.borrow().clone();
-        let look = look.after(&self.seen.borrow().clone());
-        self.seen.send_if_modified(|seen| {
+        let look = look.merged_with(&self.latest.borrow().clone());
+        self.latest.send_if_modified(|seen| {
             let changed = **seen != look;
             if changed {
                 log_changes(seen, &look);
@@ -194,7 +200,7 @@ fn log_changes(before: &Hardware, now: &Hardware) {
     let troubles = |vitals: &Vitals| (vitals.undervoltage, vitals.throttled);
     if troubles(&before.vitals) != troubles(&now.vitals) {
         let (undervoltage, throttled) = troubles(&now.vitals);
-        let word = |trouble: Option<Trouble>| trouble.map_or("unknown", Trouble::as_str);
+        let word = |trouble: Option<Occurrence>| trouble.map_or("unknown", Occurrence::as_str);
         tracing::warn!(
             undervoltage = word(undervoltage),
             throttled = word(throttled),

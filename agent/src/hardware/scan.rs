@@ -24,12 +24,12 @@ const NO_UART: &str = "0";
 pub struct Device {
     pub offered: OfferedDevice,
     /// The device's nodes, the one that most programs need first.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<DeviceNode>,
 }
 
 /// A character device.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct DeviceNode {
     /// Below `/dev/`, as the kernel names it: `ttyUSB0`.
     pub name: String,
     pub major: u32,
@@ -53,19 +53,20 @@ pub(super) fn devices(sysfs: &Sysfs) -> Vec<Device> {
     let consoles = sysfs.text("class/tty/console/active").unwrap_or_default();
     let consoles: Vec<&str> = consoles.split_whitespace().collect();
     let ports = sysfs.list("class/tty").into_iter();
-    let ports = ports.filter(|path| !is_screen(&name(path)) && path.join("device").exists());
+    let ports =
+        ports.filter(|path| !is_virtual_console(&name(path)) && path.join("device").exists());
     for path in ports.filter(own) {
         let there = text(&path.join("type")).as_deref() != Some(NO_UART)
             && !consoles.contains(&name(&path).as_str());
-        found.extend(there.then(|| plain("serial", &name(&path), &path, false)).flatten());
+        found.extend(there.then(|| onboard_device("serial", &name(&path), &path, false)).flatten());
     }
     for path in sysfs.list("class/i2c-dev").into_iter().filter(own) {
         let number = name(&path).trim_start_matches("i2c-").to_string();
-        found.extend(plain("i2c", &number, &path, true));
+        found.extend(onboard_device("i2c", &number, &path, true));
     }
     for path in sysfs.list("bus/gpio/devices").into_iter().filter(own) {
         let number = name(&path).trim_start_matches("gpiochip").to_string();
-        found.extend(plain("gpio", &number, &path, true));
+        found.extend(onboard_device("gpio", &number, &path, true));
     }
     found.sort_by(|one, other| one.offered.key.cmp(&other.offered.key));
     if found.len() > OFFERED_DEVICES_MAX as usize {
@@ -83,7 +84,7 @@ fn usb(path: &Path) -> Option<Device> {
         return None;
     }
     let numbers = device_id(&format!("usb:{vendor}:{product}"));
-    let serial = text(&path.join("serial")).filter(|serial| is_plain(serial));
+    let serial = text(&path.join("serial")).filter(|serial| is_label_safe(serial));
     let mut nodes = Vec::new();
     if nodes_below(path, DEPTH_MAX, &mut nodes) {
         nodes.retain(|node| !RAW.iter().any(|raw| node.name.starts_with(raw)));
@@ -106,7 +107,7 @@ fn usb(path: &Path) -> Option<Device> {
 
 /// A port, bus or chip of the board: its number depends on the order in which drivers load, the
 /// name of its hardware (`3f201000.serial`) does not.
-fn plain(kind: &str, number: &str, path: &Path, shared: bool) -> Option<Device> {
+fn onboard_device(kind: &str, number: &str, path: &Path, shared: bool) -> Option<Device> {
     let node = node(path)?;
     let mut ids = vec![format!("{kind}:{number}")];
     ids.extend(hardware_name(path).map(|hardware| format!("{kind}:{hardware}")));
@@ -122,14 +123,14 @@ fn hardware_name(path: &Path) -> Option<String> {
     let named = |part: &&String| {
         let (address, kind) = part.split_once('.').unwrap_or_default();
         let hex = address.len() >= 4 && address.bytes().all(|b| b.is_ascii_hexdigit());
-        hex && !kind.is_empty() && is_plain(part)
+        hex && !kind.is_empty() && is_label_safe(part)
     };
     parts.iter().rev().find(named).cloned()
 }
 
 /// The character devices of a USB device and of its drivers, but not of another device that is
 /// plugged into it. Returns whether there is a disk or a network card among them.
-fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<Node>) -> bool {
+fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<DeviceNode>) -> bool {
     nodes.extend(node(directory).filter(|_| nodes.len() < NODES_MAX));
     if depth == 0 {
         return false;
@@ -151,20 +152,20 @@ fn nodes_below(directory: &Path, depth: usize, nodes: &mut Vec<Node>) -> bool {
 }
 
 /// The character device that a sysfs directory describes.
-fn node(directory: &Path) -> Option<Node> {
+fn node(directory: &Path) -> Option<DeviceNode> {
     let numbers = text(&directory.join("dev"))?;
     let (major, minor) = numbers.split_once(':')?;
     let uevent = text(&directory.join("uevent"))?;
     let name = uevent.lines().find_map(|line| line.strip_prefix("DEVNAME="))?;
     let good = |part: &str| !["", ".", ".."].contains(&part);
-    if !name.split('/').all(good) || !is_plain(name) {
+    if !name.split('/').all(good) || !is_label_safe(name) {
         return None;
     }
-    Some(Node { name: name.into(), major: major.parse().ok()?, minor: minor.parse().ok()? })
+    Some(DeviceNode { name: name.into(), major: major.parse().ok()?, minor: minor.parse().ok()? })
 }
 
 /// Returns whether this is one of the 64 virtual consoles, which are most of the list: `tty7`.
-fn is_screen(port: &str) -> bool {
+fn is_virtual_console(port: &str) -> bool {
     port.strip_prefix("tty").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
@@ -178,7 +179,7 @@ fn rank(name: &str) -> u8 {
 }
 
 /// Returns whether the text can be used in a label.
-fn is_plain(text: &str) -> bool {
+fn is_label_safe(text: &str) -> bool {
     let fits = !text.is_empty() && text.len() <= 64;
     fits && text.chars().all(|c| c.is_ascii_graphic() && !",=".contains(c))
 }

@@ -3,9 +3,9 @@ use std::fs;
 use tempfile::TempDir;
 
 /// A fake sysfs tree.
-struct Tree(TempDir);
+struct FakeSysfs(TempDir);
 
-impl Tree {
+impl FakeSysfs {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
@@ -30,7 +30,7 @@ impl Tree {
 }
 
 /// Adds a CP2102 USB serial adapter behind the hub of a Raspberry Pi.
-fn with_stick(tree: &Tree, port: &str, serial: &str) {
+fn add_usb_serial(tree: &FakeSysfs, port: &str, serial: &str) {
     let hub = "devices/platform/scb/fd500000.pcie/usb1/1-1";
     let at = |rest: &str| format!("{hub}/{port}{rest}");
     tree.put(&[
@@ -54,9 +54,9 @@ fn with_stick(tree: &Tree, port: &str, serial: &str) {
 }
 
 #[test]
-fn a_stick_is_found_with_all_it_brings() {
-    let tree = Tree::new();
-    with_stick(&tree, "1-1.4", "AB01");
+fn a_usb_device_is_detected_with_its_device_nodes() {
+    let tree = FakeSysfs::new();
+    add_usb_serial(&tree, "1-1.4", "AB01");
     let found = tree.read().devices;
     assert_eq!(found.len(), 1, "the hub and the serial port are not separate devices: {found:?}");
     let Device { offered, nodes } = &found[0];
@@ -69,9 +69,9 @@ fn a_stick_is_found_with_all_it_brings() {
 }
 
 #[test]
-fn a_disk_or_network_card_is_no_tasks_business() {
-    let tree = Tree::new();
-    with_stick(&tree, "1-1.4", "AB01");
+fn disks_and_network_adapters_are_not_offered() {
+    let tree = FakeSysfs::new();
+    add_usb_serial(&tree, "1-1.4", "AB01");
     let stick = "bus/usb/devices/1-1.4";
     tree.put(&[
         (&format!("{stick}/if1/block/sda/dev"), "8:0"),
@@ -79,7 +79,7 @@ fn a_disk_or_network_card_is_no_tasks_business() {
         (&format!("{stick}/if1/scsi_generic/sg0/dev"), "21:0"),
         (&format!("{stick}/if1/scsi_generic/sg0/uevent"), "MAJOR=21\nMINOR=0\nDEVNAME=sg0"),
     ]);
-    let names = |tree: &Tree| -> Vec<String> {
+    let names = |tree: &FakeSysfs| -> Vec<String> {
         tree.read().devices.into_iter().flat_map(|d| d.nodes).map(|node| node.name).collect()
     };
     assert_eq!(names(&tree), ["ttyUSB0"], "the raw device would expose the disk");
@@ -92,8 +92,8 @@ fn a_disk_or_network_card_is_no_tasks_business() {
 }
 
 #[test]
-fn what_is_soldered_in_is_found_by_number_and_by_hardware() {
-    let tree = Tree::new();
+fn onboard_devices_are_identified_by_number_and_by_address() {
+    let tree = FakeSysfs::new();
     let uart = "devices/platform/soc/3f201000.serial/tty/ttyAMA0";
     let bus = "devices/platform/soc/3f804000.i2c/i2c-1/i2c-dev/i2c-1";
     let chip = "devices/platform/soc/3f200000.gpio/gpiochip0";
@@ -139,8 +139,8 @@ fn what_is_soldered_in_is_found_by_number_and_by_hardware() {
 }
 
 #[test]
-fn names_that_lead_elsewhere_are_left_alone() {
-    let tree = Tree::new();
+fn unsafe_device_names_are_ignored() {
+    let tree = FakeSysfs::new();
     for (number, name) in [("1", "../sda"), ("2", "/dev/sda"), ("3", "a b"), ("4", "")] {
         let path = format!("class/i2c-dev/i2c-{number}");
         tree.put(&[
@@ -152,8 +152,8 @@ fn names_that_lead_elsewhere_are_left_alone() {
 }
 
 #[test]
-fn a_pi_tells_of_its_supply() {
-    use Trouble::{Earlier, Never, Now};
+fn a_pi_reports_undervoltage_and_throttling() {
+    use Occurrence::{Earlier, Never, Now};
     let rows = [
         ("0", Never, Never),
         ("50005", Now, Now),
@@ -164,39 +164,39 @@ fn a_pi_tells_of_its_supply() {
         ("1", Now, Never),
     ];
     for (bits, undervoltage, throttled) in rows {
-        let tree = Tree::new();
+        let tree = FakeSysfs::new();
         tree.put(&[("devices/platform/soc/soc:firmware/get_throttled", bits)]);
         let vitals = tree.read().vitals;
         assert_eq!(vitals.undervoltage, Some(undervoltage), "{bits}");
         assert_eq!(vitals.throttled, Some(throttled), "{bits}");
     }
-    let nothing = Tree::new().read();
+    let nothing = FakeSysfs::new().read();
     assert_eq!((nothing.vitals.undervoltage, nothing.vitals.throttled), (None, None));
     assert_eq!(nothing.vitals.temperature_c, None);
 }
 
 #[test]
-fn an_alarm_that_is_over_is_remembered() {
-    let tree = Tree::new();
+fn a_cleared_alarm_is_remembered() {
+    let tree = FakeSysfs::new();
     let alarm = |on: &str| {
         tree.put(&[("class/hwmon/hwmon1/name", "rpi_volt")]);
         tree.put(&[("class/hwmon/hwmon1/in0_lcrit_alarm", on)]);
         tree.read()
     };
     let calm = alarm("0");
-    assert_eq!(calm.vitals.undervoltage, Some(Trouble::Never));
-    let low = alarm("1").after(&calm);
-    assert_eq!(low.vitals.undervoltage, Some(Trouble::Now));
-    let after = alarm("0").after(&low);
-    assert_eq!(after.vitals.undervoltage, Some(Trouble::Earlier));
-    assert_eq!(alarm("0").after(&after), after);
+    assert_eq!(calm.vitals.undervoltage, Some(Occurrence::Never));
+    let low = alarm("1").merged_with(&calm);
+    assert_eq!(low.vitals.undervoltage, Some(Occurrence::Now));
+    let after = alarm("0").merged_with(&low);
+    assert_eq!(after.vitals.undervoltage, Some(Occurrence::Earlier));
+    assert_eq!(alarm("0").merged_with(&after), after);
     assert_eq!(after.attributes()["undervoltage"], "yes");
     assert_eq!(calm.attributes()["undervoltage"], "no");
 }
 
 #[test]
 fn heat_wear_and_writes_are_read() {
-    let tree = Tree::new();
+    let tree = FakeSysfs::new();
     let stat = |sectors: u64| format!("10 0 80 5 20 0 {sectors} 7 0 9 9");
     tree.put(&[
         ("class/thermal/thermal_zone0/temp", "48312"),
@@ -212,7 +212,7 @@ fn heat_wear_and_writes_are_read() {
     let vitals = tree.read().vitals;
     assert_eq!(vitals.temperature_c, Some(61));
     assert_eq!((vitals.wear_percent, vitals.written_gib), (Some(30), Some(3)));
-    assert_eq!(vitals.throttled, Some(Trouble::Earlier));
+    assert_eq!(vitals.throttled, Some(Occurrence::Earlier));
     assert!(vitals.page_bytes >= 4096 && vitals.memory_limits);
     for (estimate, percent) in [("0x00 0x00", None), ("0x0b 0x01", Some(100)), ("junk", None)] {
         tree.put(&[("block/mmcblk0/device/life_time", estimate)]);
@@ -221,8 +221,8 @@ fn heat_wear_and_writes_are_read() {
 }
 
 #[test]
-fn a_degree_more_or_less_is_no_news() {
-    let tree = Tree::new();
+fn small_temperature_changes_are_not_reported() {
+    let tree = FakeSysfs::new();
     let at = |milli: &str| {
         tree.put(&[("class/thermal/thermal_zone0/temp", milli)]);
         tree.read()
@@ -230,33 +230,33 @@ fn a_degree_more_or_less_is_no_news() {
     let mut seen = at("50000");
     let mut told = vec![50];
     for milli in ["51000", "52900", "53100", "51000", "49900"] {
-        seen = at(milli).after(&seen);
+        seen = at(milli).merged_with(&seen);
         told.extend(seen.vitals.temperature_c);
     }
     assert_eq!(told, [50, 50, 50, 53, 53, 49]);
 }
 
 #[tokio::test]
-async fn a_stick_that_comes_and_goes_is_told() {
-    let tree = Tree::new();
-    let watcher = Watcher::new(tree.0.path(), tree.0.path(), false);
+async fn usb_hotplug_is_reported() {
+    let tree = FakeSysfs::new();
+    let watcher = HardwareWatcher::new(tree.0.path(), tree.0.path(), false);
     let mut seen = watcher.watch();
     assert!(seen.borrow_and_update().devices.is_empty());
-    watcher.look().await;
+    watcher.poll().await;
     assert!(!seen.has_changed().expect("it watches"), "nothing is new");
-    with_stick(&tree, "1-1.2", "x");
-    watcher.look().await;
+    add_usb_serial(&tree, "1-1.2", "x");
+    watcher.poll().await;
     assert!(seen.has_changed().expect("it watches"));
     assert_eq!(seen.borrow_and_update().offered()[0].ids[0], "usb:10c4:ea60");
     fs::remove_file(tree.0.path().join("bus/usb/devices/1-1.2")).expect("pulled");
     fs::remove_file(tree.0.path().join("class/tty/ttyUSB0")).expect("pulled");
-    watcher.look().await;
+    watcher.poll().await;
     assert!(seen.borrow_and_update().devices.is_empty());
 }
 
 #[test]
 fn the_uplink_is_wifi_only_without_a_wired_link() {
-    let tree = Tree::new();
+    let tree = FakeSysfs::new();
     let uplink = || tree.read().attributes().remove("uplink");
     tree.put(&[("class/net/eth0/device/id", ""), ("class/net/eth0/operstate", "down")]);
     tree.put(&[("class/net/bramble0/operstate", "up")]);

@@ -1,7 +1,7 @@
 //! Readings of voltage, temperature, wear and free disk space.
 
 use super::sysfs::{Sysfs, name, number, text};
-use bramble_core::model::{BYTES_PER_MIB, Trouble, Vitals};
+use bramble_core::model::{BYTES_PER_MIB, Occurrence, Vitals};
 use std::path::Path;
 
 /// Raspberry Pi: the firmware reports here, as bits, what it had to do.
@@ -32,9 +32,9 @@ pub(super) fn read(sysfs: &Sysfs, data: &Path, memory_limits: bool) -> Vitals {
         .and_then(|bits| u32::from_str_radix(bits.trim_start_matches("0x"), 16).ok());
     let of_pi = |bits: u32| {
         pi.map(|all| match (all & bits != 0, all >> PI_EARLIER_SHIFT & bits != 0) {
-            (true, _) => Trouble::Now,
-            (false, true) => Trouble::Earlier,
-            (false, false) => Trouble::Never,
+            (true, _) => Occurrence::Now,
+            (false, true) => Occurrence::Earlier,
+            (false, false) => Occurrence::Never,
         })
     };
     Vitals {
@@ -72,21 +72,21 @@ fn temperature(sysfs: &Sysfs) -> Option<i32> {
     i32::try_from(milli.div_euclid(1000)).ok()
 }
 
-fn voltage_alarm(sysfs: &Sysfs) -> Option<Trouble> {
+fn voltage_alarm(sysfs: &Sysfs) -> Option<Occurrence> {
     let sensors = sysfs.list("class/hwmon");
     let sensor =
         sensors.iter().find(|dir| text(&dir.join("name")).as_deref() == Some(PI_VOLTAGE_DRIVER))?;
     let alarm: u8 = number(&sensor.join("in0_lcrit_alarm"))?;
-    Some(if alarm == 0 { Trouble::Never } else { Trouble::Now })
+    Some(if alarm == 0 { Occurrence::Never } else { Occurrence::Now })
 }
 
 /// x86 counts how often a core was slowed down because of heat.
-fn cpu_throttled(sysfs: &Sysfs) -> Option<Trouble> {
+fn cpu_throttled(sysfs: &Sysfs) -> Option<Occurrence> {
     let count = |core: &Path| number::<u64>(&core.join("thermal_throttle/core_throttle_count"));
     let counts: Vec<u64> =
         sysfs.list("devices/system/cpu").iter().filter_map(|core| count(core)).collect();
     let any = counts.iter().any(|count| *count > 0);
-    (!counts.is_empty()).then_some(if any { Trouble::Earlier } else { Trouble::Never })
+    (!counts.is_empty()).then_some(if any { Occurrence::Earlier } else { Occurrence::Never })
 }
 
 /// Returns the wear of the most worn MMC device. Devices estimate wear in 10% steps, and the upper

@@ -11,13 +11,13 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
 /// Bytes passed on at once.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// Pieces that may wait for the disk.
-const PIECES_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 /// Lines that may wait to be shown; with more of them the work waits.
-const NOTES_MAX: usize = 64;
+const PROGRESS_LINES_MAX: usize = 64;
 
-enum Piece {
+enum Chunk {
     Bytes(Bytes),
     /// The stream is complete; without this piece the connection was lost.
     End,
@@ -26,15 +26,15 @@ enum Piece {
 
 /// The end of the stream that blocking code reads.
 pub(super) struct Feed {
-    pieces: mpsc::Receiver<Piece>,
+    pieces: mpsc::Receiver<Chunk>,
     current: Bytes,
     ended: bool,
 }
 
 /// Sends lines of progress from a blocking thread.
-pub(super) struct Notes(mpsc::Sender<String>);
+pub(super) struct ProgressSender(mpsc::Sender<String>);
 
-impl Notes {
+impl ProgressSender {
     pub(super) fn send(&self, line: String) {
         // The work continues even if nobody reads its progress anymore.
         let _ = self.0.blocking_send(line);
@@ -45,9 +45,9 @@ impl Read for Feed {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() && !self.ended {
             match self.pieces.blocking_recv() {
-                Some(Piece::Bytes(bytes)) => self.current = bytes,
-                Some(Piece::End) => self.ended = true,
-                Some(Piece::Failed(error)) => return Err(error),
+                Some(Chunk::Bytes(bytes)) => self.current = bytes,
+                Some(Chunk::End) => self.ended = true,
+                Some(Chunk::Failed(error)) => return Err(error),
                 None => {
                     let text = "the sender disconnected before the end of the stream";
                     return Err(io::Error::new(io::ErrorKind::ConnectionAborted, text));
@@ -61,15 +61,15 @@ impl Read for Feed {
 }
 
 /// Runs `work` on a blocking thread, gives it the bytes of `reader` and passes on its progress.
-pub(super) async fn through<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     reader: impl AsyncRead,
     progress: Progress<'_>,
-    work: impl FnOnce(Feed, Notes) -> Result<T, ImageError> + Send + 'static,
+    work: impl FnOnce(Feed, ProgressSender) -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {
-    let (pieces, received) = mpsc::channel(PIECES_MAX);
-    let (notes, mut lines) = mpsc::channel(NOTES_MAX);
+    let (pieces, received) = mpsc::channel(CHUNKS_MAX);
+    let (notes, mut lines) = mpsc::channel(PROGRESS_LINES_MAX);
     let feed = Feed { pieces: received, current: Bytes::new(), ended: false };
-    let mut job = tokio::task::spawn_blocking(move || work(feed, Notes(notes)));
+    let mut job = tokio::task::spawn_blocking(move || work(feed, ProgressSender(notes)));
     let feeding = pump(reader, pieces);
     tokio::pin!(feeding);
     let mut fed = false;
@@ -88,16 +88,16 @@ pub(super) async fn through<T: Send + 'static>(
 }
 
 /// Ends early when the work has ended: the work may not need the whole stream.
-async fn pump(reader: impl AsyncRead, pieces: mpsc::Sender<Piece>) {
+async fn pump(reader: impl AsyncRead, pieces: mpsc::Sender<Chunk>) {
     tokio::pin!(reader);
     loop {
-        let mut buffer = BytesMut::with_capacity(PIECE_BYTES);
+        let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
         let piece = match reader.read_buf(&mut buffer).await {
-            Ok(0) => Piece::End,
-            Ok(_) => Piece::Bytes(buffer.freeze()),
-            Err(error) => Piece::Failed(error),
+            Ok(0) => Chunk::End,
+            Ok(_) => Chunk::Bytes(buffer.freeze()),
+            Err(error) => Chunk::Failed(error),
         };
-        let last = !matches!(piece, Piece::Bytes(_));
+        let last = !matches!(piece, Chunk::Bytes(_));
         if pieces.send(piece).await.is_err() || last {
             return;
         }

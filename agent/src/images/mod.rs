@@ -11,7 +11,7 @@ mod pulls;
 mod source;
 
 pub use bramble_oci::{Login, Naming, RunConfig};
-pub use exchange::{Attending, Exchange, Inquiry};
+pub use exchange::{Exchange, HolderQuery, QuerySession};
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
@@ -22,7 +22,7 @@ use bramble_oci::{
 };
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage, ImageSummary};
 use bramble_protocol::peer::PeerImage;
-use neighbours::{Neighbours, Tried};
+use neighbours::{FetchAttempts, PeerFetcher};
 use pulls::Pulls;
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -35,10 +35,10 @@ use tokio::io::AsyncRead;
 const INDEX_FILE: &str = "images.json";
 
 /// Time between two progress messages of a running pull; the text gives it in minutes.
-const WORD_EVERY: Duration = Duration::from_secs(60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Layers given to a caller count as used for this time, even if no container uses them yet.
-const LENT_FOR: Duration = Duration::from_secs(10 * 60);
+const PIN_DURATION: Duration = Duration::from_secs(10 * 60);
 
 /// Registry settings.
 #[derive(Clone, Debug, Default)]
@@ -118,9 +118,9 @@ pub struct Images {
     pulls: Pulls,
     exchange: Arc<Exchange>,
     /// Layers given out recently: their containers may not exist yet.
-    lent: Mutex<Vec<(Instant, Vec<PathBuf>)>>,
+    pinned: Mutex<Vec<(Instant, Vec<PathBuf>)>>,
     /// Unset on a machine that has no links to other nodes.
-    neighbours: OnceLock<Neighbours>,
+    peers: OnceLock<PeerFetcher>,
 }
 
 /// Takes one line per step.
@@ -143,7 +143,7 @@ impl Images {
             http_client: |insecure| http_client(if insecure { Trust::Any } else { Trust::System }),
         });
         let exchange = Arc::new(Exchange::default());
-        exchange.hold(held(&store));
+        exchange.set_held(held(&store));
         let (pulls, neighbours) = (Pulls::default(), OnceLock::new());
         Ok(Images {
             store,
@@ -151,15 +151,15 @@ impl Images {
             registry,
             pulls,
             exchange,
-            lent: Mutex::default(),
-            neighbours,
+            pinned: Mutex::default(),
+            peers: neighbours,
         })
     }
 
     /// From now on, ask other nodes for images that are missing here.
-    pub fn meet(&self, links: Arc<Links>, own: NodeId) {
+    pub fn enable_peer_fetch(&self, links: Arc<Links>, own: NodeId) {
         // A second call changes nothing: there is one endpoint per node.
-        let _ = self.neighbours.set(Neighbours::new(links, own, Arc::clone(&self.exchange)));
+        let _ = self.peers.set(PeerFetcher::new(links, own, Arc::clone(&self.exchange)));
     }
 
     /// Returns the image information that is exchanged with the leader.
@@ -206,7 +206,8 @@ impl Images {
     ) -> Result<ImageOnDisk, ImageError> {
         let reference: ImageReference = reference.parse()?;
         if !force_pull && let Some(image) = self.local(&reference).await? {
-            if is_meant(&image, digests) || self.renew(&reference, digests, progress).await? {
+            if matches_digests(&image, digests) || self.renew(&reference, digests, progress).await?
+            {
                 return self.local(&reference).await.map(|now| now.unwrap_or(image));
             }
             progress(format!(
@@ -216,17 +217,17 @@ impl Images {
             return Ok(image);
         }
         let pull = || async {
-            let brought = self.bring(&reference, force_pull, login, progress).await;
-            self.tell_held().await;
+            let brought = self.fetch(&reference, force_pull, login, progress).await;
+            self.publish_held().await;
             brought
         };
         // A pull with other credentials must not share the result of this one.
         let shared = login.map(|login| format!("{reference} as {}", login.name));
         let shared = shared.unwrap_or_else(|| reference.to_string());
         let pulled = tokio::select! {
-            pulled = aloud(self.pulls.once(&shared, progress, pull), &reference, progress) => pulled,
+            pulled = with_heartbeat(self.pulls.once(&shared, progress, pull), &reference, progress) => pulled,
             // Once the image appears here otherwise, do not wait for the registry any longer.
-            () = self.appears(&reference), if !force_pull => Ok(()),
+            () = self.wait_until_local(&reference), if !force_pull => Ok(()),
         };
         match (pulled, self.local(&reference).await?) {
             (Ok(()), Some(image)) => Ok(image),
@@ -246,7 +247,7 @@ impl Images {
     }
 
     /// Resolves once an image is here, for example after a load.
-    async fn appears(&self, reference: &ImageReference) {
+    async fn wait_until_local(&self, reference: &ImageReference) {
         let mut held = self.exchange.held();
         while !matches!(self.local(reference).await, Ok(Some(_))) {
             if held.changed().await.is_err() {
@@ -263,11 +264,11 @@ impl Images {
         digests: &[String],
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        let Some(neighbours) = self.neighbours.get() else { return Ok(false) };
-        let mut tried = Tried::default();
+        let Some(neighbours) = self.peers.get() else { return Ok(false) };
+        let mut tried = FetchAttempts::default();
         let renewed =
             neighbours.fetch(&self.store, reference, digests, &mut tried, progress).await?;
-        self.tell_held().await;
+        self.publish_held().await;
         Ok(renewed)
     }
 
@@ -300,13 +301,13 @@ impl Images {
             Ok(removed)
         };
         let removed = tokio::task::spawn_blocking(work).await.map_err(|_| ImageError::Stopped)?;
-        self.tell_held().await;
+        self.publish_held().await;
         removed
     }
 
     /// Removes content that no image names and no container of `in_use` needs. Blocks.
     pub fn sweep(&self, mut in_use: BTreeSet<PathBuf>) {
-        in_use.extend(self.lent().iter().flat_map(|(_, layers)| layers.iter().cloned()));
+        in_use.extend(self.pinned().iter().flat_map(|(_, layers)| layers.iter().cloned()));
         match self.store.sweep(&in_use) {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "garbage-collected unreferenced image content"),
@@ -317,9 +318,9 @@ impl Images {
         }
     }
 
-    fn lent(&self) -> MutexGuard<'_, Vec<(Instant, Vec<PathBuf>)>> {
-        let mut lent = self.lent.lock().unwrap_or_else(PoisonError::into_inner);
-        lent.retain(|(since, _)| since.elapsed() < LENT_FOR);
+    fn pinned(&self) -> MutexGuard<'_, Vec<(Instant, Vec<PathBuf>)>> {
+        let mut lent = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        lent.retain(|(since, _)| since.elapsed() < PIN_DURATION);
         lent
     }
 
@@ -337,12 +338,12 @@ impl Images {
         progress: Progress<'_>,
     ) -> Result<Vec<ImageSummary>, ImageError> {
         let (store, naming) = (Arc::clone(&self.store), naming.clone());
-        let work = move |bytes, notes: feed::Notes| {
+        let work = move |bytes, notes: feed::ProgressSender| {
             load_archive(&store, bytes, &naming, &mut |line| notes.send(line))
                 .map_err(ImageError::from)
         };
-        let images = feed::through(reader, progress, work).await?;
-        self.tell_held().await;
+        let images = feed::run_blocking(reader, progress, work).await?;
+        self.publish_held().await;
         Ok(images.iter().map(summary).collect())
     }
 
@@ -354,7 +355,7 @@ impl Images {
         let (store, reference) = (Arc::clone(&self.store), reference.parse::<ImageReference>()?);
         let look = move || store.parts(&reference);
         let parts = tokio::task::spawn_blocking(look).await.map_err(|_| ImageError::Stopped)?;
-        Ok(parts.map(|parts| source::told(parts, own)))
+        Ok(parts.map(|parts| source::to_peer_image(parts, own)))
     }
 
     /// Opens a blob of this node; returns its size too.
@@ -369,7 +370,7 @@ impl Images {
     }
 
     /// Fetches an image, from other nodes first unless `force_pull` is set, then from the registry.
-    async fn bring(
+    async fn fetch(
         &self,
         reference: &ImageReference,
         force_pull: bool,
@@ -381,9 +382,9 @@ impl Images {
         if here && !force_pull {
             return Ok(());
         }
-        let mut tried = Tried::default();
+        let mut tried = FetchAttempts::default();
         if !force_pull
-            && let Some(neighbours) = self.neighbours.get()
+            && let Some(neighbours) = self.peers.get()
             && neighbours.fetch(&self.store, reference, &[], &mut tried, progress).await?
         {
             return Ok(());
@@ -394,10 +395,12 @@ impl Images {
         if here {
             return Err(error);
         }
-        let Some(neighbours) = self.neighbours.get() else { return Err(error) };
+        let Some(neighbours) = self.peers.get() else { return Err(error) };
         let fetched = match force_pull {
             true => neighbours.fetch(&self.store, reference, &[], &mut tried, progress).await?,
-            false => neighbours.fetch_unheard(&self.store, reference, &mut tried, progress).await?,
+            false => {
+                neighbours.fetch_from_untried(&self.store, reference, &mut tried, progress).await?
+            }
         };
         if fetched {
             if force_pull {
@@ -406,21 +409,21 @@ impl Images {
             }
             return Ok(());
         }
-        match tried.line() {
+        match tried.summary() {
             Some(others) => Err(ImageError::Nowhere { registry: Box::new(error), others }),
             None => Err(error),
         }
     }
 
     /// Updates the spare copy of the index, and the list that the session reports to the leader.
-    async fn tell_held(&self) {
+    async fn publish_held(&self) {
         let (store, index_copy) = (Arc::clone(&self.store), Arc::clone(&self.index_copy));
         let list = move || {
             index_copy.lock().unwrap_or_else(PoisonError::into_inner).save();
             held(&store)
         };
         if let Ok(images) = tokio::task::spawn_blocking(list).await {
-            self.exchange.hold(images);
+            self.exchange.set_held(images);
         }
     }
 
@@ -441,20 +444,20 @@ impl Images {
         };
         let found = tokio::task::spawn_blocking(find).await.map_err(|_| ImageError::Stopped)?;
         if let Some(image) = &found {
-            self.lent().push((Instant::now(), image.layers.clone()));
+            self.pinned().push((Instant::now(), image.layers.clone()));
         }
         Ok(found)
     }
 }
 
 /// Returns whether an image has one of the digests that the cluster expects, if it expects any.
-fn is_meant(image: &ImageOnDisk, digests: &[String]) -> bool {
+fn matches_digests(image: &ImageOnDisk, digests: &[String]) -> bool {
     digests.is_empty() || digests.iter().any(|digest| image.digests.contains(digest))
 }
 
 /// Reports at intervals that a pull continues: the master gives up on tasks that report nothing for
 /// a while, and one large layer takes long.
-async fn aloud<T>(
+async fn with_heartbeat<T>(
     pull: impl Future<Output = T>,
     reference: &ImageReference,
     progress: Progress<'_>,
@@ -462,7 +465,7 @@ async fn aloud<T>(
     tokio::pin!(pull);
     let mut minutes = 0u32;
     loop {
-        match tokio::time::timeout(WORD_EVERY, &mut pull).await {
+        match tokio::time::timeout(PROGRESS_INTERVAL, &mut pull).await {
             Ok(done) => return done,
             Err(_) => {
                 minutes += 1;
@@ -483,7 +486,7 @@ fn held(store: &Store) -> Vec<HeldImage> {
         reference: image.reference,
         created_unix_s: image.created_unix_s,
     };
-    let mut images: Vec<HeldImage> = store.whole_images().into_iter().map(of).collect();
+    let mut images: Vec<HeldImage> = store.complete_images().into_iter().map(of).collect();
     images.sort_by_key(|image| std::cmp::Reverse(image.created_unix_s));
     images.truncate(HELD_IMAGES_MAX);
     images

@@ -5,7 +5,7 @@
 //! from one node at a time. If that node fails, the next node sends only what is still missing.
 
 use super::exchange::Exchange;
-use super::source::{Offered, PeerSource, ask};
+use super::source::{PeerOffer, PeerSource, query_image};
 use super::{ImageError, Progress};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::Links;
@@ -20,42 +20,42 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Maximum number of nodes that are asked when no leader says which of them hold an image.
-const ASKED_MAX: usize = 64;
+const QUERIED_NODES_MAX: usize = 64;
 /// Nodes asked at the same time.
-const ASKED_AT_ONCE: usize = 16;
+const QUERY_CONCURRENCY: usize = 16;
 /// Maximum attempts while all holders are busy.
-const TURNS_MAX: u32 = 30;
-const TURN_PAUSE: Duration = Duration::from_secs(2);
+const BUSY_ATTEMPTS_MAX: u32 = 30;
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Time for which a node is not asked again for an image that it sent with wrong content.
-const SHUN_FOR: Duration = Duration::from_secs(10 * 60);
+const BAN_DURATION: Duration = Duration::from_secs(10 * 60);
 /// Remembered pairs of node and wrong image; the oldest are forgotten.
-const SHUNNED_MAX: usize = 256;
+const BANS_MAX: usize = 256;
 /// Maximum number of nodes named in an error.
 const NAMED_MAX: usize = 4;
 
 /// The other nodes as sources of images.
-pub(super) struct Neighbours {
+pub(super) struct PeerFetcher {
     links: Arc<Links>,
     own: NodeId,
     exchange: Arc<Exchange>,
-    shunned: Mutex<BTreeMap<(NodeId, String), Instant>>,
+    bans: Mutex<BTreeMap<(NodeId, String), Instant>>,
 }
 
 /// Which other nodes were asked without success, for the error text.
 #[derive(Debug, Default)]
-pub(super) struct Tried {
+pub(super) struct FetchAttempts {
     /// Whether anything could be asked, if only the leader.
     pub asked: bool,
     nodes: BTreeSet<NodeId>,
     /// Number of nodes that did not respond.
-    mute: usize,
+    unresponsive: usize,
     failures: Vec<String>,
 }
 
-impl Tried {
+impl FetchAttempts {
     /// The result in one line; `None` when there is no other node.
-    pub(super) fn line(&self) -> Option<String> {
-        let mute = match self.mute {
+    pub(super) fn summary(&self) -> Option<String> {
+        let mute = match self.unresponsive {
             0 => String::new(),
             mute => format!(" ({mute} did not respond)"),
         };
@@ -70,7 +70,7 @@ impl Tried {
         Some(format!("other nodes{mute}: {named}{more}"))
     }
 
-    fn note(&mut self, node: &str, error: &ImportError) {
+    fn record_failure(&mut self, node: &str, error: &ImportError) {
         let mut text = error.to_string();
         let mut source = error.source();
         while let Some(cause) = source {
@@ -84,9 +84,9 @@ impl Tried {
     }
 }
 
-impl Neighbours {
+impl PeerFetcher {
     pub(super) fn new(links: Arc<Links>, own: NodeId, exchange: Arc<Exchange>) -> Self {
-        Self { links, own, exchange, shunned: Mutex::default() }
+        Self { links, own, exchange, bans: Mutex::default() }
     }
 
     /// Fetches an image from a node that holds it, found through the leader or, without one, by
@@ -100,59 +100,60 @@ impl Neighbours {
         store: &Arc<Store>,
         reference: &ImageReference,
         digests: &[String],
-        tried: &mut Tried,
+        tried: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        self.from(Whom::Told, store, (reference, digests), tried, progress).await
+        self.fetch_from(Candidates::FromLeader, store, (reference, digests), tried, progress).await
     }
 
     /// Fetches an image from any known node that was not tried yet: the leader's list may be a
     /// moment old.
     ///
     /// # Errors
-    /// As [`Neighbours::fetch`].
-    pub(super) async fn fetch_unheard(
+    /// As [`PeerFetcher::fetch`].
+    pub(super) async fn fetch_from_untried(
         &self,
         store: &Arc<Store>,
         reference: &ImageReference,
-        tried: &mut Tried,
+        tried: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
-        let untried = self.seen().into_iter().filter(|node| !tried.nodes.contains(node));
-        let untried = Whom::These(untried.collect());
-        self.from(untried, store, (reference, &[]), tried, progress).await
+        let untried = self.known_nodes().into_iter().filter(|node| !tried.nodes.contains(node));
+        let untried = Candidates::Fixed(untried.collect());
+        self.fetch_from(untried, store, (reference, &[]), tried, progress).await
     }
 
-    async fn from(
+    async fn fetch_from(
         &self,
-        whom: Whom,
+        whom: Candidates,
         store: &Arc<Store>,
-        wanted: Wanted<'_>,
-        tried: &mut Tried,
+        wanted: ImageSelector<'_>,
+        tried: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         let mut import = None;
-        let result = self.in_turns(&whom, &mut import, store, wanted, tried, progress).await;
+        let result =
+            self.fetch_with_retries(&whom, &mut import, store, wanted, tried, progress).await;
         if let Some(import) = import {
             import.end().await?;
         }
         result
     }
 
-    async fn in_turns(
+    async fn fetch_with_retries(
         &self,
-        whom: &Whom,
+        whom: &Candidates,
         import: &mut Option<Import>,
         store: &Arc<Store>,
-        (reference, digests): Wanted<'_>,
-        tried: &mut Tried,
+        (reference, digests): ImageSelector<'_>,
+        tried: &mut FetchAttempts,
         progress: Progress<'_>,
     ) -> Result<bool, ImageError> {
         for turn in 1.. {
             // Ask again each time: another node may have fetched the image meanwhile.
             let candidates = match whom {
-                Whom::Told => self.told(reference, tried).await,
-                Whom::These(nodes) => nodes.clone(),
+                Candidates::FromLeader => self.holders_from_leader(reference, tried).await,
+                Candidates::Fixed(nodes) => nodes.clone(),
             };
             let mut busy = None;
             let mut offers = self.offers(candidates, reference, tried).await;
@@ -163,36 +164,36 @@ impl Neighbours {
                     None => import.insert(Import::begin(store, reference).await?),
                 };
                 let name = offered.name.clone();
-                match self.bring(begun, &offered, progress).await {
+                match self.import_from(begun, &offered, progress).await {
                     Ok(()) => return Ok(true),
                     Err(error) if error.is_local() => return Err(error.into()),
                     Err(error) if is_busy(&error) => busy = Some(name),
                     Err(error) => {
-                        if error.is_wrong() {
-                            self.shun(&offered.node, reference);
+                        if error.is_corrupt() {
+                            self.ban(&offered.node, reference);
                         }
-                        tried.note(&name, &error);
+                        tried.record_failure(&name, &error);
                     }
                 }
             }
             let Some(name) = busy else { break };
-            if turn == TURNS_MAX {
+            if turn == BUSY_ATTEMPTS_MAX {
                 tried.failures.push(format!("{name}: busy serving other nodes"));
                 break;
             }
             progress(format!("{reference}: waiting for {name}, which is busy"));
-            tokio::time::sleep(TURN_PAUSE).await;
+            tokio::time::sleep(BUSY_RETRY_DELAY).await;
         }
         Ok(false)
     }
 
-    async fn bring(
+    async fn import_from(
         &self,
         import: &Import,
-        offered: &Offered,
+        offered: &PeerOffer,
         progress: Progress<'_>,
     ) -> Result<(), ImportError> {
-        let Offered { node, name, parts } = offered;
+        let PeerOffer { node, name, parts } = offered;
         let source = PeerSource { links: &self.links, node, name };
         let brought = import.from(parts, &source, progress).await;
         match &brought {
@@ -209,20 +210,24 @@ impl Neighbours {
     }
 
     /// Returns the holders that the leader lists, or all known nodes if no leader responds.
-    async fn told(&self, reference: &ImageReference, tried: &mut Tried) -> Vec<NodeId> {
+    async fn holders_from_leader(
+        &self,
+        reference: &ImageReference,
+        tried: &mut FetchAttempts,
+    ) -> Vec<NodeId> {
         let digest = reference.digest().map(ToString::to_string);
-        let Some(holders) = self.exchange.who_holds(reference.to_string(), digest).await else {
-            return self.seen();
+        let Some(holders) = self.exchange.find_holders(reference.to_string(), digest).await else {
+            return self.known_nodes();
         };
         tried.asked = true;
-        holders.iter().for_each(|holder| self.links.directory().hear(holder));
+        holders.iter().for_each(|holder| self.links.directory().record_gossip(holder));
         holders.into_iter().map(|holder| holder.node_id).collect()
     }
 
-    fn seen(&self) -> Vec<NodeId> {
-        let mut seen = self.links.directory().sightings();
+    fn known_nodes(&self) -> Vec<NodeId> {
+        let mut seen = self.links.directory().observations();
         seen.retain(|seen| seen.node_id != self.own && seen.role != NodeRole::Master);
-        seen.into_iter().map(|seen| seen.node_id).take(ASKED_MAX).collect()
+        seen.into_iter().map(|seen| seen.node_id).take(QUERIED_NODES_MAX).collect()
     }
 
     /// Asks nodes for the parts of their image; the node with the newest image comes first, nodes
@@ -231,27 +236,27 @@ impl Neighbours {
         &self,
         candidates: Vec<NodeId>,
         reference: &ImageReference,
-        tried: &mut Tried,
-    ) -> Vec<Offered> {
+        tried: &mut FetchAttempts,
+    ) -> Vec<PeerOffer> {
         let candidates: Vec<NodeId> = candidates
             .into_iter()
-            .filter(|node| *node != self.own && !self.is_shunned(node, reference))
+            .filter(|node| *node != self.own && !self.is_banned(node, reference))
             .collect();
         tried.asked |= !candidates.is_empty();
         tried.nodes.extend(candidates.iter().cloned());
         let reference = &reference.to_string();
         // Created before the stream: the compiler does not accept a closure inside it as `Send`.
         let asking: Vec<_> =
-            candidates.iter().map(|node| ask(&self.links, node, reference)).collect();
-        let answers: Vec<_> = stream::iter(asking).buffered(ASKED_AT_ONCE).collect().await;
-        let mut offers: Vec<Offered> = Vec::new();
+            candidates.iter().map(|node| query_image(&self.links, node, reference)).collect();
+        let answers: Vec<_> = stream::iter(asking).buffered(QUERY_CONCURRENCY).collect().await;
+        let mut offers: Vec<PeerOffer> = Vec::new();
         for (node, answer) in candidates.iter().zip(answers) {
             match answer {
                 Ok(offered) => offers.extend(offered),
                 Err(error) => {
                     let error: &dyn Error = &error;
                     tracing::debug!(%node, error, "failed to query peer for image");
-                    tried.mute += 1;
+                    tried.unresponsive += 1;
                 }
             }
         }
@@ -259,11 +264,11 @@ impl Neighbours {
         offers
     }
 
-    fn shun(&self, node: &NodeId, reference: &ImageReference) {
-        let mut shunned = self.shunned.lock().unwrap_or_else(PoisonError::into_inner);
-        shunned.retain(|_, since| since.elapsed() < SHUN_FOR);
+    fn ban(&self, node: &NodeId, reference: &ImageReference) {
+        let mut shunned = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
+        shunned.retain(|_, since| since.elapsed() < BAN_DURATION);
         let oldest = shunned.iter().min_by_key(|(_, since)| **since).map(|(key, _)| key.clone());
-        if shunned.len() >= SHUNNED_MAX
+        if shunned.len() >= BANS_MAX
             && let Some(oldest) = oldest
         {
             shunned.remove(&oldest);
@@ -271,15 +276,15 @@ impl Neighbours {
         shunned.insert((node.clone(), reference.to_string()), Instant::now());
     }
 
-    fn is_shunned(&self, node: &NodeId, reference: &ImageReference) -> bool {
-        let shunned = self.shunned.lock().unwrap_or_else(PoisonError::into_inner);
+    fn is_banned(&self, node: &NodeId, reference: &ImageReference) -> bool {
+        let shunned = self.bans.lock().unwrap_or_else(PoisonError::into_inner);
         let since = shunned.get(&(node.clone(), reference.to_string()));
-        since.is_some_and(|since| since.elapsed() < SHUN_FOR)
+        since.is_some_and(|since| since.elapsed() < BAN_DURATION)
     }
 }
 
 /// An image's name, and the digests that it may have; none = any.
-type Wanted<'a> = (&'a ImageReference, &'a [String]);
+type ImageSelector<'a> = (&'a ImageReference, &'a [String]);
 
 fn is_one_of(parts: &Parts, digests: &[String]) -> bool {
     let index = parts.index.as_ref().map(|index| &index.digest);
@@ -288,10 +293,10 @@ fn is_one_of(parts: &Parts, digests: &[String]) -> bool {
 }
 
 /// The nodes that are asked for an image.
-enum Whom {
+enum Candidates {
     /// Those that the leader names, asked again at each try.
-    Told,
-    These(Vec<NodeId>),
+    FromLeader,
+    Fixed(Vec<NodeId>),
 }
 
 fn is_busy(error: &ImportError) -> bool {

@@ -13,26 +13,26 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 /// Maximum wait for a response. A busy node reports that it is busy after a quarter of this time.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time to reach a node and get its list of parts.
-const ASK_MAX: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
-pub(super) enum AskError {
+pub(super) enum PeerQueryError {
     #[error(transparent)]
     Link(#[from] LinkError),
     #[error("failed to exchange a frame")]
     Frame(#[from] FrameError),
     #[error("timed out waiting for a response")]
-    Late,
+    Timeout,
     #[error("the peer responded: {0}")]
-    Answer(String),
+    Response(String),
     #[error("the peer sent an invalid digest")]
     Digest(#[from] DigestError),
 }
 
 /// An image as another node holds it.
-pub(super) struct Offered {
+pub(super) struct PeerOffer {
     pub node: NodeId,
     /// The node's name, for messages.
     pub name: String,
@@ -40,36 +40,36 @@ pub(super) struct Offered {
 }
 
 /// Asks a node for the parts of an image; `None` when the node does not hold it.
-pub(super) async fn ask(
+pub(super) async fn query_image(
     links: &Links,
     node: &NodeId,
     reference: &str,
-) -> Result<Option<Offered>, AskError> {
+) -> Result<Option<PeerOffer>, PeerQueryError> {
     let request = PeerRequest::Image { reference: reference.to_owned() };
-    let asking = async { Ok::<_, AskError>(request_of(links, node, &request).await?.0) };
-    match timeout(ASK_MAX, asking).await.map_err(|_| AskError::Late)?? {
+    let asking = async { Ok::<_, PeerQueryError>(send_request(links, node, &request).await?.0) };
+    match timeout(QUERY_TIMEOUT, asking).await.map_err(|_| PeerQueryError::Timeout)?? {
         PeerReply::Image(image) => {
             let name = image.node_name.clone();
-            Ok(Some(Offered { node: node.clone(), name, parts: parts(image)? }))
+            Ok(Some(PeerOffer { node: node.clone(), name, parts: parts(image)? }))
         }
         PeerReply::NotHeld | PeerReply::NotUnderstood => Ok(None),
-        PeerReply::Busy => Err(AskError::Answer("busy".into())),
-        PeerReply::Failed(reason) => Err(AskError::Answer(reason)),
-        PeerReply::Blob { .. } => Err(AskError::Answer("unexpected response type".into())),
+        PeerReply::Busy => Err(PeerQueryError::Response("busy".into())),
+        PeerReply::Failed(reason) => Err(PeerQueryError::Response(reason)),
+        PeerReply::Blob { .. } => Err(PeerQueryError::Response("unexpected response type".into())),
     }
 }
 
-async fn request_of(
+async fn send_request(
     links: &Links,
     node: &NodeId,
     request: &PeerRequest,
-) -> Result<(PeerReply, RecvStream), AskError> {
+) -> Result<(PeerReply, RecvStream), PeerQueryError> {
     let (mut send, mut receive) = links.open(node, Alpn::Peer).await?;
     write_frame(&mut send, request).await?;
     // If this fails, the missing response produces a more useful error below.
     let _ = send.finish();
     let reply = read_frame_within(&mut receive, PEER_REPLY_BYTES_MAX).await?;
-    let reply = reply.ok_or_else(|| LinkError::NoAnswer(node.clone()))?;
+    let reply = reply.ok_or_else(|| LinkError::NoResponse(node.clone()))?;
     Ok((reply, receive))
 }
 
@@ -89,7 +89,7 @@ impl BlobSource for PeerSource<'_> {
 
     async fn open(&self, blob: &Digest, offset: u64) -> io::Result<RecvStream> {
         let request = PeerRequest::Blob { digest: blob.to_string(), offset };
-        let opening = timeout(ANSWER_MAX, request_of(self.links, self.node, &request));
+        let opening = timeout(RESPONSE_TIMEOUT, send_request(self.links, self.node, &request));
         let opened = opening.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
         let (reply, receive) = opened.map_err(io::Error::other)?;
         match reply {
@@ -120,7 +120,7 @@ fn parts(image: PeerImage) -> Result<Parts, DigestError> {
 }
 
 /// The parts of an image in the form that is sent to other nodes.
-pub(super) fn told(parts: Parts, node_name: &str) -> PeerImage {
+pub(super) fn to_peer_image(parts: Parts, node_name: &str) -> PeerImage {
     let blob = |blob: Blob| PeerBlob { digest: blob.digest.to_string(), size: blob.size };
     let layer =
         |layer: LayerPart| PeerLayer { diff_id: layer.diff_id.to_string(), blob: blob(layer.blob) };

@@ -117,7 +117,7 @@ async fn who_waits_for_a_silent_registry_takes_what_is_loaded() {
 }
 
 #[tokio::test]
-async fn bad_input_is_named() {
+async fn bad_input_is_reported() {
     let (_dir, images) = open();
     let error = images.ensure("Not A Reference", &[], false, None, &|_| {}).await.unwrap_err();
     assert!(matches!(error, ImageError::Reference(_)), "{error}");
@@ -131,14 +131,14 @@ async fn bad_input_is_named() {
 }
 
 /// A reader that returns its bytes and then fails or hangs.
-struct Broken {
+struct BrokenReader {
     bytes: Vec<u8>,
     fails: bool,
     /// Notified when all bytes were read.
     read: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
-impl AsyncRead for Broken {
+impl AsyncRead for BrokenReader {
     fn poll_read(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -169,13 +169,13 @@ async fn a_lost_or_dropped_stream_leaves_nothing() {
     };
     let mut bytes = archive("x", &"y".repeat(200_000));
     bytes.truncate(150_000);
-    let broken = Broken { bytes: bytes.clone(), fails: true, read: None };
+    let broken = BrokenReader { bytes: bytes.clone(), fails: true, read: None };
     let error = images.load(broken, &Naming::default(), &|_| {}).await.unwrap_err();
     assert!(error.reason().contains("reset"), "{}", error.reason());
     assert_eq!(left(), 0);
 
     let (read, all_read) = tokio::sync::oneshot::channel();
-    let stalled = Broken { bytes, fails: false, read: Some(read) };
+    let stalled = BrokenReader { bytes, fails: false, read: Some(read) };
     let naming = Naming::default();
     tokio::select! {
         result = images.load(stalled, &naming, &|_| {}) => panic!("{result:?}"),
@@ -189,7 +189,7 @@ async fn a_lost_or_dropped_stream_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_pull_shares_its_outcome() {
+async fn concurrent_callers_share_one_pull() {
     let pulls = Pulls::default();
     let started = AtomicUsize::new(0);
     let (release, released) = tokio::sync::watch::channel(false);

@@ -27,7 +27,7 @@ const SEQUENCE_BYTES: usize = 4;
 
 /// Per-task state that must survive an agent restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskFacts {
+pub struct TaskRecord {
     /// Sequence of the task's last report; numbers are never used twice.
     pub sequence: u32,
     pub state: TaskState,
@@ -65,7 +65,7 @@ pub enum Change {
     Generation(u64),
     PutAssignment(Arc<Assignment>),
     RemoveAssignment(TaskId),
-    PutFacts(TaskId, TaskFacts),
+    PutFacts(TaskId, TaskRecord),
     RemoveFacts(TaskId),
     PutStatus(TaskStatus),
     RemoveStatus(StatusKey),
@@ -77,36 +77,36 @@ pub struct Contents {
     /// Generation of the assignment set that is stored; 0 = none yet.
     pub generation: u64,
     pub assignments: BTreeMap<TaskId, Arc<Assignment>>,
-    pub facts: BTreeMap<TaskId, TaskFacts>,
+    pub facts: BTreeMap<TaskId, TaskRecord>,
     /// Statuses that are not acknowledged yet.
     pub statuses: BTreeMap<StatusKey, TaskStatus>,
 }
 
 /// Keys and values of one change: a whole record, or the prefix of the record to remove.
-pub(super) enum Written {
+pub(super) enum EncodedChange {
     Put { prefix: Vec<u8>, parts: Vec<Vec<u8>> },
     Remove { prefix: Vec<u8> },
     Plain { key: &'static [u8], value: Vec<u8> },
 }
 
-pub(super) fn encode(change: &Change) -> Result<Written, LedgerError> {
+pub(super) fn encode(change: &Change) -> Result<EncodedChange, LedgerError> {
     Ok(match change {
         Change::Generation(generation) => {
-            Written::Plain { key: KEY_GENERATION, value: generation.to_be_bytes().to_vec() }
+            EncodedChange::Plain { key: KEY_GENERATION, value: generation.to_be_bytes().to_vec() }
         }
         Change::PutAssignment(assignment) => {
             put(prefix(KIND_ASSIGNMENT, &assignment.task_id, None), assignment.as_ref())?
         }
         Change::RemoveAssignment(id) => {
-            Written::Remove { prefix: prefix(KIND_ASSIGNMENT, id, None) }
+            EncodedChange::Remove { prefix: prefix(KIND_ASSIGNMENT, id, None) }
         }
         Change::PutFacts(id, facts) => put(prefix(KIND_FACTS, id, None), facts)?,
-        Change::RemoveFacts(id) => Written::Remove { prefix: prefix(KIND_FACTS, id, None) },
+        Change::RemoveFacts(id) => EncodedChange::Remove { prefix: prefix(KIND_FACTS, id, None) },
         Change::PutStatus(status) => {
             put(prefix(KIND_STATUS, &status.task_id, Some(status.sequence)), status)?
         }
         Change::RemoveStatus(key) => {
-            Written::Remove { prefix: prefix(KIND_STATUS, &key.task_id, Some(key.sequence)) }
+            EncodedChange::Remove { prefix: prefix(KIND_STATUS, &key.task_id, Some(key.sequence)) }
         }
     })
 }
@@ -119,9 +119,12 @@ pub(super) fn part_key(prefix: &[u8], part: u16) -> Vec<u8> {
     key
 }
 
-fn put<T: Serialize>(prefix: Vec<u8>, record: &T) -> Result<Written, LedgerError> {
+fn put<T: Serialize>(prefix: Vec<u8>, record: &T) -> Result<EncodedChange, LedgerError> {
     let bytes = codec::to_bytes(record).map_err(LedgerError::Encode)?;
-    Ok(Written::Put { prefix, parts: bytes.chunks(VALUE_BYTES_MAX).map(<[u8]>::to_vec).collect() })
+    Ok(EncodedChange::Put {
+        prefix,
+        parts: bytes.chunks(VALUE_BYTES_MAX).map(<[u8]>::to_vec).collect(),
+    })
 }
 
 fn prefix(kind: u8, id: &TaskId, sequence: Option<u32>) -> Vec<u8> {
@@ -197,4 +200,4 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LedgerError> {
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(ledger_task: TaskFacts);
+bramble_golden::encodings!(ledger_task: TaskRecord);

@@ -1,7 +1,7 @@
 //! A ledger in memory for the simulation: the same records, a task instead of the thread, and a
 //! crash that loses what was not durable yet.
 
-use super::record::{Change, Reader, Written, encode, part_key};
+use super::record::{Change, EncodedChange, Reader, encode, part_key};
 use super::writer::Request;
 use super::{Contents, Ledger, LedgerError, Requests};
 use rand::Rng;
@@ -15,9 +15,9 @@ const SYNC_MS_MAX: u64 = 12;
 
 /// The durable content; it outlives the agents that write to it.
 #[derive(Clone, Default)]
-pub struct Paper(Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>);
+pub struct MemoryStorage(Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>);
 
-impl Paper {
+impl MemoryStorage {
     /// Opens the ledger, as [`Ledger::open`] does in a directory. Needs a runtime.
     ///
     /// # Errors
@@ -32,7 +32,7 @@ impl Paper {
     /// Reads the whole content.
     ///
     /// # Errors
-    /// As [`Paper::open`].
+    /// As [`MemoryStorage::open`].
     pub fn read(&self) -> Result<Contents, LedgerError> {
         let mut reader = Reader::default();
         for (key, value) in self.lock().iter() {
@@ -78,9 +78,9 @@ impl Paper {
         let written = encode(change)?;
         let mut map = self.lock();
         match written {
-            Written::Plain { key, value } => drop(map.insert(key.to_vec(), value)),
-            Written::Remove { prefix } => map.retain(|key, _| !key.starts_with(&prefix)),
-            Written::Put { prefix, parts } => {
+            EncodedChange::Plain { key, value } => drop(map.insert(key.to_vec(), value)),
+            EncodedChange::Remove { prefix } => map.retain(|key, _| !key.starts_with(&prefix)),
+            EncodedChange::Put { prefix, parts } => {
                 map.retain(|key, _| !key.starts_with(&prefix));
                 for (part, value) in (0u16..).zip(parts) {
                     map.insert(part_key(&prefix, part), value);

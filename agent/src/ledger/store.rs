@@ -4,7 +4,7 @@
 //! write. An intact database has one of the two.
 
 use super::mirror::Mirror;
-use super::record::{Change, Contents, KEY_GENERATION, Reader, Written, encode, part_key};
+use super::record::{Change, Contents, EncodedChange, KEY_GENERATION, Reader, encode, part_key};
 use super::{DAMAGED_DIR, LedgerError};
 use bramble_net::{
     Reserve, WatermarkFile, is_read_failure, prepare_store, record_checksum, remove_derived_files,
@@ -24,7 +24,7 @@ const CACHE_BYTES: u64 = 256 * 1024;
 /// The keys and values of a ledger.
 pub(super) type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 /// The last value of each key in a batch; `None` removes the key.
-type Gathered = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+type WriteBatch = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Watermark {
@@ -146,13 +146,15 @@ impl Store {
     fn gather<'a>(
         &self,
         changes: impl Iterator<Item = &'a Change>,
-    ) -> Result<Gathered, LedgerError> {
-        let mut gathered = Gathered::new();
+    ) -> Result<WriteBatch, LedgerError> {
+        let mut gathered = WriteBatch::new();
         for change in changes {
             match encode(change)? {
-                Written::Plain { key, value } => drop(gathered.insert(key.to_vec(), Some(value))),
-                Written::Remove { prefix } => self.remove(&mut gathered, &prefix)?,
-                Written::Put { prefix, parts } => {
+                EncodedChange::Plain { key, value } => {
+                    drop(gathered.insert(key.to_vec(), Some(value)))
+                }
+                EncodedChange::Remove { prefix } => self.remove(&mut gathered, &prefix)?,
+                EncodedChange::Put { prefix, parts } => {
                     // Remaining parts of a longer old record must not be read as the end of the new
                     // one.
                     self.remove(&mut gathered, &prefix)?;
@@ -166,7 +168,7 @@ impl Store {
     }
 
     /// Removes every part of a record, on disk and among the writes collected so far.
-    fn remove(&self, gathered: &mut Gathered, prefix: &[u8]) -> Result<(), LedgerError> {
+    fn remove(&self, gathered: &mut WriteBatch, prefix: &[u8]) -> Result<(), LedgerError> {
         let here = gathered.range_mut(prefix.to_vec()..);
         for (_, value) in here.take_while(|(key, _)| key.starts_with(prefix)) {
             *value = None;

@@ -25,8 +25,8 @@ fn status(task: &str, sequence: u32, state: TaskState) -> TaskStatus {
     }
 }
 
-fn facts(sequence: u32) -> TaskFacts {
-    TaskFacts {
+fn facts(sequence: u32) -> TaskRecord {
+    TaskRecord {
         sequence,
         state: TaskState::Running,
         healthy: Some(true),
@@ -59,7 +59,7 @@ async fn everything_written_is_read_back_after_reopening() {
         .unwrap();
     let (told, heard) = channel();
     let kept = vec![Change::PutStatus(status("a", 3, TaskState::Running))];
-    ledger.keep(kept, move || told.send(()).unwrap()).unwrap();
+    ledger.write_with_retry(kept, move || told.send(()).unwrap()).unwrap();
     heard.recv().unwrap();
     drop(ledger);
 
@@ -85,7 +85,7 @@ async fn everything_written_is_read_back_after_reopening() {
 
 /// sled writes a snapshot on every start. This simulates a kill during that write.
 #[tokio::test]
-async fn a_half_written_snapshot_costs_nothing() {
+async fn a_half_written_snapshot_loses_no_data() {
     let directory = tempfile::tempdir().unwrap();
     let (ledger, _) = open(directory.path()).unwrap();
     ledger.write(vec![Change::Generation(7)]).await.unwrap();
@@ -124,7 +124,7 @@ async fn long_records_are_split_and_leave_no_blob() {
 }
 
 #[tokio::test]
-async fn ids_that_start_alike_stay_apart() {
+async fn ids_with_a_common_prefix_are_independent() {
     let directory = tempfile::tempdir().unwrap();
     let (ledger, _) = open(directory.path()).unwrap();
     let put = |id: &str| Change::PutAssignment(Arc::new(assignment(id, true)));

@@ -11,36 +11,36 @@ use tokio::sync::oneshot;
 /// Maximum number of requests that share one fsync.
 const GROUP_MAX: usize = 256;
 /// Pause before writes that must not be lost are tried again after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) enum Request {
     Try { changes: Vec<Change>, done: oneshot::Sender<Result<(), Arc<LedgerError>>> },
     Must { changes: Vec<Change>, durable: Box<dyn FnOnce() + Send> },
 }
 
-type Kept = (Vec<Change>, Box<dyn FnOnce() + Send>);
+type PendingWrite = (Vec<Change>, Box<dyn FnOnce() + Send>);
 
 pub(super) struct Writer {
     location: Location,
     /// `None` after a failed write: sled then refuses all writes until it is opened again.
     store: Option<Store>,
     /// Writes that must not be lost and are not durable yet, in their order.
-    kept: Vec<Kept>,
+    pending: Vec<PendingWrite>,
 }
 
 impl Writer {
     pub(super) fn open(location: Location) -> Result<(Self, Contents), LedgerError> {
         let (store, contents) = Store::open(&location)?;
-        Ok((Self { location, store: Some(store), kept: Vec::new() }, contents))
+        Ok((Self { location, store: Some(store), pending: Vec::new() }, contents))
     }
 
     /// Serves requests until every handle is dropped.
     pub(super) fn serve(mut self, requests: &Receiver<Request>) {
         loop {
-            let first = if self.kept.is_empty() {
+            let first = if self.pending.is_empty() {
                 requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
-                requests.recv_timeout(RETRY)
+                requests.recv_timeout(RETRY_DELAY)
             };
             let mut group = match first {
                 Ok(request) => vec![request],
@@ -53,7 +53,7 @@ impl Writer {
             }
             self.commit(group);
         }
-        if !self.kept.is_empty() {
+        if !self.pending.is_empty() {
             // Last chance to write before the process ends.
             self.commit(Vec::new());
         }
@@ -65,7 +65,7 @@ impl Writer {
             Some(store) => store,
             None => Store::open(&self.location)?.0,
         };
-        store.write(self.kept.iter().flat_map(|(changes, _)| changes).chain(tried))?;
+        store.write(self.pending.iter().flat_map(|(changes, _)| changes).chain(tried))?;
         self.store = Some(store);
         Ok(())
     }
@@ -75,7 +75,7 @@ impl Writer {
         let mut tried = Vec::new();
         for request in group {
             match request {
-                Request::Must { changes, durable } => self.kept.push((changes, durable)),
+                Request::Must { changes, durable } => self.pending.push((changes, durable)),
                 Request::Try { changes, done } => {
                     tried.extend(changes);
                     waiting.push(done);
@@ -85,7 +85,7 @@ impl Writer {
         // Reopening the store releases its ballast if the disk is full.
         match self.write(&tried).or_else(|_| self.write(&tried)) {
             Ok(()) => {
-                for (_, durable) in self.kept.drain(..) {
+                for (_, durable) in self.pending.drain(..) {
                     durable();
                 }
                 for done in waiting {

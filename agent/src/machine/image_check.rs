@@ -13,7 +13,7 @@ const NANOS_PER_MS: u64 = 1_000_000;
 const INTERVAL_MS: u64 = 30_000;
 
 /// The image's check, if the task is to have one.
-pub(super) fn of(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<HealthCheck> {
+pub(super) fn from_image(image: &HealthcheckConfig, spec: &TaskSpec) -> Option<HealthCheck> {
     let refused = |image: &TaskImage| {
         image.parameters.iter().any(|(key, _)| key.trim_start_matches('-') == "no-healthcheck")
     };
@@ -51,19 +51,19 @@ fn quoted(word: &str) -> String {
 }
 
 /// Writes a check into the task's run directory.
-pub(super) fn keep(task_dir: &Path, check: &HealthCheck) {
+pub(super) fn save(task_dir: &Path, check: &HealthCheck) {
     let written = serde_json::to_vec(check).map_err(std::io::Error::other);
-    if let Err(error) = written.and_then(|text| std::fs::write(place(task_dir), text)) {
+    if let Err(error) = written.and_then(|text| std::fs::write(file_path(task_dir), text)) {
         tracing::warn!(%error, "failed to save the image's health check; it will be lost if the agent restarts");
     }
 }
 
 /// Reads the check from the task's run directory, if there is one.
-pub(super) fn kept(task_dir: &Path) -> Option<HealthCheck> {
-    serde_json::from_slice(&std::fs::read(place(task_dir)).ok()?).ok()
+pub(super) fn load(task_dir: &Path) -> Option<HealthCheck> {
+    serde_json::from_slice(&std::fs::read(file_path(task_dir)).ok()?).ok()
 }
 
-fn place(task_dir: &Path) -> PathBuf {
+fn file_path(task_dir: &Path) -> PathBuf {
     task_dir.join(FILE)
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use crate::samples::{assignment, check, image};
 
     #[test]
-    fn images_say_it_in_two_ways() {
+    fn parses_cmd_and_cmd_shell() {
         let spec = assignment("a", true).spec;
         let config = |test: &[&str]| HealthcheckConfig {
             test: test.iter().map(|word| word.to_string()).collect(),
@@ -88,7 +88,7 @@ mod tests {
             (&[], None),
         ];
         for (test, want) in rows {
-            let found = of(&config(test), &spec);
+            let found = from_image(&config(test), &spec);
             assert_eq!(found.as_ref().and_then(|found| found.command.as_deref()), want);
             assert!(
                 found.is_none_or(|f| f.interval_ms == 5_000 && f.max_consecutive_failures == 0)
@@ -97,19 +97,19 @@ mod tests {
         let shell = config(&["CMD-SHELL", "true"]);
         let mut own = spec.clone();
         own.health_checks = vec![check(HealthCheckKind::Tcp)];
-        assert_eq!(of(&shell, &own), None, "the app's own check");
+        assert_eq!(from_image(&shell, &own), None, "the app's own check");
         let mut without = spec;
         let mut refused = image("a");
         refused.parameters = vec![("no-healthcheck".into(), "true".into())];
         without.image = Some(refused);
-        assert_eq!(of(&shell, &without), None);
+        assert_eq!(from_image(&shell, &without), None);
     }
 
     #[test]
-    fn it_is_known_after_a_restart() {
+    fn check_survives_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(kept(dir.path()), None);
-        keep(dir.path(), &check(HealthCheckKind::Command));
-        assert_eq!(kept(dir.path()), Some(check(HealthCheckKind::Command)));
+        assert_eq!(load(dir.path()), None);
+        save(dir.path(), &check(HealthCheckKind::Command));
+        assert_eq!(load(dir.path()), Some(check(HealthCheckKind::Command)));
     }
 }

@@ -1,10 +1,10 @@
 //! Creates a pod: its shared directories, then one container after the other, each in the network
 //! of the first, which is connected once.
 
-use super::{Machine, Made, bridge_ports, chain};
+use super::{ContainerDriver, ManagedContainer, bridge_ports, chain};
 use crate::images::ImageOnDisk;
-use crate::reconciler::{Part, Performer, Pod, Progress, TaskEnd, member};
-use crate::runtime::{PodPlace, SharedDirectory};
+use crate::reconciler::{Driver, Pod, PodPart, Progress, TerminalStatus, member};
+use crate::runtime::{PodContext, SharedDirectory};
 use crate::sandboxes::SandboxError;
 use bramble_core::model::{Assignment, PodTask, TaskNetwork};
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use std::path::PathBuf;
 
 /// Fetches the files and images of each container, in the order of their definition.
 pub(super) async fn fetch(
-    machine: &Machine,
+    machine: &ContainerDriver,
     pod: &Assignment,
     progress: Progress<'_>,
-) -> Result<Vec<Option<ImageOnDisk>>, TaskEnd> {
+) -> Result<Vec<Option<ImageOnDisk>>, TerminalStatus> {
     let mut images = Vec::with_capacity(pod.spec.pod.len());
     for task in &pod.spec.pod {
         let fetched = machine.fetch_one(&member(pod, task), progress).await;
@@ -26,13 +26,13 @@ pub(super) async fn fetch(
 
 /// Creates every container of a pod; none runs yet. If one fails, all are removed.
 pub(super) async fn create(
-    machine: &Machine,
+    machine: &ContainerDriver,
     pod: &Assignment,
     images: Vec<Option<ImageOnDisk>>,
-) -> Result<Pod<Made>, TaskEnd> {
+) -> Result<Pod<ManagedContainer>, TerminalStatus> {
     let mut made = Vec::with_capacity(images.len());
     match create_all(machine, pod, images, &mut made).await {
-        Ok(()) => Ok(Pod::new(pod, made.into_iter().map(Part::Live).collect())),
+        Ok(()) => Ok(Pod::new(pod, made.into_iter().map(PodPart::Live).collect())),
         Err(refusal) => {
             for container in &made {
                 machine.clean(&container.task_id).await;
@@ -43,20 +43,20 @@ pub(super) async fn create(
 }
 
 async fn create_all(
-    machine: &Machine,
+    machine: &ContainerDriver,
     pod: &Assignment,
     images: Vec<Option<ImageOnDisk>>,
-    made: &mut Vec<Made>,
-) -> Result<(), TaskEnd> {
-    let directories = share(machine, pod).map_err(|error| match error {
-        SandboxError::Volume(_) => TaskEnd::error(chain(&error)),
-        error => TaskEnd::failed(chain(&error)),
+    made: &mut Vec<ManagedContainer>,
+) -> Result<(), TerminalStatus> {
+    let directories = create_shared_dirs(machine, pod).map_err(|error| match error {
+        SandboxError::Volume(_) => TerminalStatus::error(chain(&error)),
+        error => TerminalStatus::failed(chain(&error)),
     })?;
     let own_network = matches!(pod.spec.network, TaskNetwork::Bridge(_));
     for (task, image) in pod.spec.pod.iter().zip(images) {
         let first = made.first().filter(|_| own_network);
         let network_of = first.map(|first| first.handle.init());
-        let place = PodPlace { network_of, shared: seen_by(task, &directories) };
+        let place = PodContext { network_of, shared: shared_mounts(task, &directories) };
         let container = machine.create_one(&member(pod, task), image, place).await;
         made.push(container.map_err(|refusal| refusal.of_container(&task.name))?);
     }
@@ -64,17 +64,17 @@ async fn create_all(
         let ip = machine.connect(pod, &first.handle, ports).await?;
         let gateway = machine.network.gateway().await;
         for task in &pod.spec.pod {
-            machine.give_name_server(&member(pod, task)).await;
+            machine.configure_dns(&member(pod, task)).await;
         }
-        let connected = made.drain(..).map(|one| machine.at_address(one, Some(ip), gateway));
+        let connected = made.drain(..).map(|one| machine.with_address(one, Some(ip), gateway));
         *made = connected.collect();
     }
     Ok(())
 }
 
 /// Creates the directories that containers of the pod share.
-fn share<'a>(
-    machine: &Machine,
+fn create_shared_dirs<'a>(
+    machine: &ContainerDriver,
     pod: &'a Assignment,
 ) -> Result<BTreeMap<&'a str, PathBuf>, SandboxError> {
     let mut directories = BTreeMap::new();
@@ -87,7 +87,7 @@ fn share<'a>(
     Ok(directories)
 }
 
-fn seen_by(task: &PodTask, directories: &BTreeMap<&str, PathBuf>) -> Vec<SharedDirectory> {
+fn shared_mounts(task: &PodTask, directories: &BTreeMap<&str, PathBuf>) -> Vec<SharedDirectory> {
     let seen = task.shared.iter().filter_map(|mount| {
         Some(SharedDirectory {
             host_path: directories.get(mount.volume.as_str())?.clone(),

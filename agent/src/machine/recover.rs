@@ -1,8 +1,8 @@
 //! Recovers the containers left by a previous agent process, then groups them into pods.
 
-use super::{Machine, Made, bridge_ports, chain, clean_runtime};
+use super::{ContainerDriver, ManagedContainer, bridge_ports, chain, clean_runtime};
 use crate::network::NetworkError;
-use crate::reconciler::{Ending, Found, Whole, assemble, owners};
+use crate::reconciler::{ContainerExit, RecoveredTask, TaskContainers, assemble, owners};
 use crate::runtime::{Adopted, Phase, TaskHandle};
 use bramble_core::model::{Assignment, TaskId};
 use bramble_protocol::executor::ExitRecord;
@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// The state in which one task was found.
-enum Left {
+enum RecoveredState {
     Live(TaskHandle),
     Ended(ExitRecord),
     Dead,
@@ -23,16 +23,16 @@ type Addresses = BTreeMap<TaskId, Option<Ipv4Addr>>;
 
 /// Reads every run directory; takes over networks, and removes those that belong to no task.
 pub(super) async fn recover(
-    machine: &Machine,
+    machine: &ContainerDriver,
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
-) -> BTreeMap<TaskId, Found<Whole<Made>>> {
+) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<ManagedContainer>>> {
     let ids = machine.runtime.list().unwrap_or_else(|error| {
         let error: &dyn std::error::Error = &error;
         tracing::error!(error, "failed to read the run directory, cannot adopt running tasks");
         Vec::new()
     });
     let looks = ids.into_iter().map(|id| async {
-        let left = look(machine, &id).await;
+        let left = inspect(machine, &id).await;
         (TaskId::new(id), left)
     });
     let left = join_all(looks).await;
@@ -43,43 +43,43 @@ pub(super) async fn recover(
     let mut found = BTreeMap::new();
     for (task_id, left) in left {
         let what = match left {
-            Left::Live(handle) => {
-                live(machine, owner(&task_id), &task_id, handle, &mut addresses).await
+            RecoveredState::Live(handle) => {
+                adopt_live(machine, owner(&task_id), &task_id, handle, &mut addresses).await
             }
-            Left::Ended(record) => Found::Ended(Ending::Exited(record)),
-            Left::Dead => Found::Dead,
+            RecoveredState::Ended(record) => RecoveredTask::Ended(ContainerExit::Exited(record)),
+            RecoveredState::Dead => RecoveredTask::Dead,
         };
         found.insert(task_id, what);
     }
     assemble(assignments, found)
 }
 
-async fn look(machine: &Machine, id: &str) -> Left {
+async fn inspect(machine: &ContainerDriver, id: &str) -> RecoveredState {
     match machine.runtime.adopt(id).await {
-        Ok(Adopted::Live(handle)) => Left::Live(handle),
-        Ok(Adopted::Ended(record)) => Left::Ended(record),
+        Ok(Adopted::Live(handle)) => RecoveredState::Live(handle),
+        Ok(Adopted::Ended(record)) => RecoveredState::Ended(record),
         Ok(Adopted::Dead) => {
             // Processes of the container may still run although its executor has exited.
             clean_runtime(&machine.runtime, &TaskId::new(id)).await;
-            Left::Dead
+            RecoveredState::Dead
         }
         Err(error) => {
             let error: &dyn std::error::Error = &error;
             tracing::warn!(task_id = id, error, "failed to adopt task from its run directory");
-            Left::Dead
+            RecoveredState::Dead
         }
     }
 }
 
 /// Addresses of the running tasks that are still connected; all others are disconnected.
 async fn adopt_networks<'a>(
-    machine: &Machine,
+    machine: &ContainerDriver,
     owner: impl Fn(&TaskId) -> Option<&'a Assignment>,
-    left: &[(TaskId, Left)],
+    left: &[(TaskId, RecoveredState)],
 ) -> Addresses {
     let mut addresses = Addresses::new();
     for (task_id, left) in left {
-        let Left::Live(handle) = left else { continue };
+        let RecoveredState::Live(handle) = left else { continue };
         let Some(owner) = owner(task_id) else { continue };
         let Some(ports) = bridge_ports(owner) else { continue };
         if addresses.contains_key(&owner.task_id) {
@@ -87,7 +87,7 @@ async fn adopt_networks<'a>(
         }
         match machine.network.adopt(&owner.task_id, handle.init().pid, ports).await {
             Ok(attached) => drop(addresses.insert(owner.task_id.clone(), Some(attached.ip))),
-            Err(error) => tell(task_id, &error, "failed to adopt the task's network"),
+            Err(error) => log_network_error(task_id, &error, "failed to adopt the task's network"),
         }
     }
     let connected: Vec<TaskId> = addresses.keys().cloned().collect();
@@ -98,13 +98,13 @@ async fn adopt_networks<'a>(
     addresses
 }
 
-async fn live(
-    machine: &Machine,
+async fn adopt_live(
+    machine: &ContainerDriver,
     owner: Option<&Assignment>,
     task_id: &TaskId,
     handle: TaskHandle,
     addresses: &mut Addresses,
-) -> Found<Made> {
+) -> RecoveredTask<ManagedContainer> {
     let created = handle.phase() == Some(Phase::Created);
     // This cannot collide with other claims: no task has claimed devices since the agent started.
     let held = owner.map_or(&[][..], |owner| &owner.spec.devices);
@@ -112,7 +112,7 @@ async fn live(
         tracing::error!(%task_id, %error, "device is claimed by two tasks");
     }
     let host_ports = owner.map(|owner| owner.spec.host_ports.clone()).unwrap_or_default();
-    let mut made = machine.made(task_id, handle, host_ports);
+    let mut made = machine.wrap_container(task_id, handle, host_ports);
     if let Some((owner, ports)) = owner.and_then(|owner| Some((owner, bridge_ports(owner)?))) {
         // The agent ended between creating the container and connecting it, or its network was
         // removed.
@@ -130,13 +130,13 @@ async fn live(
         addresses.insert(owner.task_id.clone(), ip);
         if ip.is_none() {
             clean_runtime(&machine.runtime, task_id).await;
-            return Found::Dead;
+            return RecoveredTask::Dead;
         }
-        made = machine.at_address(made, ip, machine.network.gateway().await);
+        made = machine.with_address(made, ip, machine.network.gateway().await);
     }
-    if created { Found::Created(made) } else { Found::Running(made) }
+    if created { RecoveredTask::Created(made) } else { RecoveredTask::Running(made) }
 }
 
-fn tell(task_id: &TaskId, error: &NetworkError, what: &'static str) {
+fn log_network_error(task_id: &TaskId, error: &NetworkError, what: &'static str) {
     tracing::warn!(%task_id, error = chain(error), "{what}");
 }

@@ -143,7 +143,7 @@ pub fn shares(share: SubnetShare) -> impl Iterator<Item = Subnet> {
 
 /// Address ranges of containers on other agents, each as first and last address; without ranges
 /// that overlap with `taken`, because those belong to other networks.
-pub fn elsewhere(share: SubnetShare, taken: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
+pub fn remote_ranges(share: SubnetShare, taken: &[Subnet]) -> Vec<(Ipv4Addr, Ipv4Addr)> {
     let given = u32::from(share.given).max(GIVEN_MIN).next_power_of_two();
     let prefix = SHARE_PREFIX - u8::try_from(given.ilog2()).unwrap_or(SHARE_PREFIX);
     let ranges = SHARED
@@ -172,18 +172,18 @@ pub fn choose(
 /// Assigns addresses in order, starting again at the end of the subnet, so that a released address
 /// is not soon given to another task (peers and the kernel still remember its connections).
 #[derive(Debug)]
-pub struct Addresses {
+pub struct AddressPool {
     subnet: Subnet,
     used: BTreeSet<Ipv4Addr>,
     next: u32,
 }
 
-impl Addresses {
+impl AddressPool {
     /// All addresses of `subnet` except those in `used`.
-    pub fn new(subnet: Subnet, used: BTreeSet<Ipv4Addr>) -> Addresses {
+    pub fn new(subnet: Subnet, used: BTreeSet<Ipv4Addr>) -> AddressPool {
         let last = used.iter().next_back().map(|last| u32::from(*last)).unwrap_or(0);
         let next = last.saturating_sub(subnet.base + 1) % subnet.hosts();
-        Addresses { subnet, used, next }
+        AddressPool { subnet, used, next }
     }
 
     /// Takes a free address.
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_candidate_is_passed_over() {
+    fn skips_candidates_in_use() {
         assert_eq!(choose(None, &[]).expect("free"), CANDIDATES[0]);
         let taken = [subnet("172.16.0.0/12")];
         assert_eq!(choose(None, &taken).expect("free"), CANDIDATES[2]);
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(choose(shares(share(3, 4)), &home).expect("free").to_string(), "10.156.12.0/22");
 
         let ranges = |given, taken: &[Subnet]| -> Vec<String> {
-            let ranges = elsewhere(share(0, given), taken);
+            let ranges = remote_ranges(share(0, given), taken);
             ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect()
         };
         assert_eq!(ranges(3, &[]).len(), SHARED.len());
@@ -288,9 +288,9 @@ mod tests {
     }
 
     #[test]
-    fn addresses_go_round_and_run_out() {
+    fn addresses_wrap_around_and_run_out() {
         let small = subnet("10.9.0.0/29");
-        let mut addresses = Addresses::new(small, BTreeSet::new());
+        let mut addresses = AddressPool::new(small, BTreeSet::new());
         let all: Vec<_> = (0..5).map(|_| addresses.take().expect("free").octets()[3]).collect();
         assert_eq!(all, [2, 3, 4, 5, 6]);
         assert!(matches!(addresses.take(), Err(AddressError::Exhausted(5))));
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(addresses.take().expect("the one given back").octets()[3], 4);
 
         let used = BTreeSet::from([Ipv4Addr::new(10, 9, 0, 2), Ipv4Addr::new(10, 9, 0, 5)]);
-        let mut adopted = Addresses::new(small, used);
+        let mut adopted = AddressPool::new(small, used);
         assert_eq!(adopted.take().expect("free").octets()[3], 6);
         assert_eq!(adopted.take().expect("free").octets()[3], 3);
     }

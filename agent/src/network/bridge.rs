@@ -2,13 +2,13 @@
 //!
 //! An existing bridge is used as it is: containers of an earlier process are connected to it.
 
-use super::address::{AddressError, Addresses, Subnet, choose, elsewhere, shares};
+use super::address::{AddressError, AddressPool, Subnet, choose, remote_ranges, shares};
 use super::link::{LinkError, Links, Veth, disable_ipv6, veth_name};
 use super::namespace::Namespace;
-use super::publish::{NftPublisher, PortMaps, PublishError, Publishing};
+use super::publish::{NftPublisher, PortMaps, PortPublisher, PublishError};
 use super::{NetworkConfig, Publication};
 use bramble_core::model::{SubnetShare, TaskId};
-use bramble_net::turn_on_forwarding;
+use bramble_net::enable_forwarding;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -47,9 +47,9 @@ pub struct Bridge {
     name: String,
     index: u32,
     pub subnet: Subnet,
-    pub publishing: Publishing,
+    pub publishing: PortPublisher,
     links: Links,
-    addresses: Mutex<Addresses>,
+    addresses: Mutex<AddressPool>,
 }
 
 impl Bridge {
@@ -72,15 +72,15 @@ impl Bridge {
         watched: &watch::Sender<PortMaps>,
     ) -> Result<Bridge, BridgeError> {
         let links = Links::open().map_err(BridgeError::Link)?;
-        let (index, subnet) = find_or_make(&links, config, share).await?;
+        let (index, subnet) = find_or_create(&links, config, share).await?;
         let others = match share {
             Some(share) => {
                 let taken = links.networks(Some(index)).await.map_err(BridgeError::Link)?;
-                elsewhere(share, &taken)
+                remote_ranges(share, &taken)
             }
             None => Vec::new(),
         };
-        turn_on_forwarding(&config.run_dir).map_err(BridgeError::Forwarding)?;
+        enable_forwarding(&config.run_dir).map_err(BridgeError::Forwarding)?;
         let veths = links.veths(index).await.map_err(BridgeError::Link)?;
         let used = veths.iter().filter_map(|veth| veth.address).collect();
         let nft = NftPublisher::new(&config.bridge, subnet, others);
@@ -88,13 +88,13 @@ impl Bridge {
             name: config.bridge.clone(),
             index,
             subnet,
-            publishing: Publishing::new(nft, publication, watched.clone()),
+            publishing: PortPublisher::new(nft, publication, watched.clone()),
             links,
-            addresses: Mutex::new(Addresses::new(subnet, used)),
+            addresses: Mutex::new(AddressPool::new(subnet, used)),
         })
     }
 
-    fn addresses(&self) -> std::sync::MutexGuard<'_, Addresses> {
+    fn addresses(&self) -> std::sync::MutexGuard<'_, AddressPool> {
         self.addresses.lock().expect("no holder of this lock panics")
     }
 
@@ -175,7 +175,11 @@ impl Bridge {
 
 /// Returns whether a bridge may keep its subnet: any subnet, if neither the user nor the cluster
 /// sets one.
-pub(super) fn suits(subnet: Subnet, config: &NetworkConfig, share: Option<SubnetShare>) -> bool {
+pub(super) fn subnet_is_acceptable(
+    subnet: Subnet,
+    config: &NetworkConfig,
+    share: Option<SubnetShare>,
+) -> bool {
     match (config.subnet, share) {
         (Some(wish), _) => wish == subnet,
         (None, Some(share)) => {
@@ -186,7 +190,7 @@ pub(super) fn suits(subnet: Subnet, config: &NetworkConfig, share: Option<Subnet
     }
 }
 
-async fn find_or_make(
+async fn find_or_create(
     links: &Links,
     config: &NetworkConfig,
     share: Option<SubnetShare>,
@@ -197,13 +201,13 @@ async fn find_or_make(
         let address = links.address_of(index).await.map_err(BridgeError::Link)?;
         if let Some((address, prefix)) = address {
             let subnet = Subnet::containing(address, prefix);
-            let suits = suits(subnet, config, share);
+            let suits = subnet_is_acceptable(subnet, config, share);
             let busy = !links.veths(index).await.map_err(BridgeError::Link)?.is_empty();
             if suits || busy {
                 if !suits {
                     tracing::warn!(%subnet, "cannot change the bridge's subnet while tasks are attached");
                 }
-                links.take_up(index).await.map_err(BridgeError::Link)?;
+                links.set_up(index).await.map_err(BridgeError::Link)?;
                 return Ok((index, subnet));
             }
             tracing::info!(from = %subnet, "changing the bridge's subnet");
@@ -243,16 +247,16 @@ async fn choose_subnet(
     let path = config.state_dir.join(SUBNET_FILE);
     // A missing or damaged file does no harm: it only stores the previous choice.
     let before = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
-    let again = before.filter(|before| suits(*before, config, share));
+    let again = before.filter(|before| subnet_is_acceptable(*before, config, share));
     let wishes = again.into_iter().chain(share.into_iter().flat_map(shares));
     let subnet = choose(wishes, &taken).map_err(BridgeError::Choose)?;
     if before != Some(subnet) {
-        remember(&path, subnet).map_err(|source| BridgeError::Remember { path, source })?;
+        save_subnet(&path, subnet).map_err(|source| BridgeError::Remember { path, source })?;
     }
     Ok(subnet)
 }
 
-fn remember(path: &Path, subnet: Subnet) -> io::Result<()> {
+fn save_subnet(path: &Path, subnet: Subnet) -> io::Result<()> {
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }

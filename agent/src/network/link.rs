@@ -148,14 +148,14 @@ impl Links {
     ) -> Result<(), LinkError> {
         let add = self.handle.address().add(index, IpAddr::V4(address), prefix);
         add.replace().execute().await.map_err(netlink("set the address", address))?;
-        self.take_up(index).await
+        self.set_up(index).await
     }
 
     /// Sets an interface up.
     ///
     /// # Errors
     /// The kernel rejects the request.
-    pub async fn take_up(&self, index: u32) -> Result<(), LinkError> {
+    pub async fn set_up(&self, index: u32) -> Result<(), LinkError> {
         let up = LinkUnspec::new_with_index(index).up().build();
         self.handle.link().change(up).execute().await.map_err(netlink("bring up interface", index))
     }
@@ -164,7 +164,7 @@ impl Links {
     ///
     /// # Errors
     /// The kernel rejects the request.
-    pub async fn route_by(&self, gateway: Ipv4Addr) -> Result<(), LinkError> {
+    pub async fn set_default_route(&self, gateway: Ipv4Addr) -> Result<(), LinkError> {
         let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build();
         let add = self.handle.route().add(route).replace().execute().await;
         add.map_err(netlink("add a default route via", gateway))

@@ -23,11 +23,11 @@ pub use link::LinkError;
 pub use namespace::NamespaceError;
 pub use publish::{PortMaps, PublishError, Transport};
 pub use self_test::self_test;
-pub use served::last_requests;
+pub use served::drain_connections;
 
 use bramble_core::model::{HostAlert, PublishedPort, SubnetShare, TaskId};
-use bridge::{Bridge, suits};
-use free::when_free;
+use bridge::{Bridge, subnet_is_acceptable};
+use free::retry_while_in_use;
 use namespace::Namespace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -98,14 +98,14 @@ pub struct Network {
     publication: Publication,
     /// `None` until the first task needs it.
     bridge: tokio::sync::Mutex<Option<Arc<Bridge>>>,
-    tasks: Mutex<BTreeMap<TaskId, Place>>,
+    tasks: Mutex<BTreeMap<TaskId, Attachment>>,
     published: watch::Sender<PortMaps>,
     namespaces: Semaphore,
 }
 
 /// The address and ports of a task.
 #[derive(Clone, Debug)]
-struct Place {
+struct Attachment {
     /// `None` until one is chosen.
     address: Option<Ipv4Addr>,
     ports: Vec<(Transport, u16)>,
@@ -159,13 +159,13 @@ impl Network {
     ) -> Result<Attached, NetworkError> {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let bridge = self.open_bridge(share).await?;
-        self.leave(&bridge, task_id).await?;
+        self.remove_attachment(&bridge, task_id).await?;
         let taken = |error: &NetworkError| matches!(error, NetworkError::PortTaken { .. });
-        when_free(taken, || async { self.reserve(task_id, ports, true) }).await?;
+        retry_while_in_use(taken, || async { self.reserve(task_id, ports, true) }).await?;
         match self.connect(&bridge, task_id, &namespace, ports).await {
             Ok(attached) => Ok(attached),
             Err(error) => {
-                if let Err(second) = self.leave(&bridge, task_id).await {
+                if let Err(second) = self.remove_attachment(&bridge, task_id).await {
                     let second: &dyn std::error::Error = &second;
                     tracing::warn!(%task_id, error = second, "failed to clean up a partial network attachment");
                 }
@@ -182,10 +182,10 @@ impl Network {
     pub async fn detach(&self, task_id: &TaskId) -> Result<(), NetworkError> {
         let Some(bridge) = self.existing_bridge().await? else { return Ok(()) };
         let address = self.tasks().get(task_id).and_then(|place| place.address);
-        self.leave(&bridge, task_id).await?;
+        self.remove_attachment(&bridge, task_id).await?;
         bridge.publishing.apply().await.map_err(NetworkError::Publish)?;
         if let Some(address) = address {
-            end_flows(address).await;
+            flush_conntrack(address).await;
         }
         Ok(())
     }
@@ -217,14 +217,14 @@ impl Network {
     ) -> Result<Attached, NetworkError> {
         let namespace = Namespace::of_process(init_pid).map_err(NetworkError::Namespace)?;
         let ip = {
-            let _turn = self.turn().await;
+            let _turn = self.namespace_permit().await;
             namespace.address().await.map_err(NetworkError::Namespace)?
         };
         let bridge = self.open_bridge(None).await?;
         self.forget(&bridge, task_id);
         self.reserve(task_id, ports, false)?;
         bridge.mark_address(ip);
-        self.settle(&bridge, task_id, ip, ports);
+        self.record_attachment(&bridge, task_id, ip, ports);
         Ok(Attached { ip })
     }
 
@@ -302,7 +302,7 @@ impl Network {
         if let Some(bridge) = slot.as_ref() {
             // The bridge is idle if no other call uses it and no task is connected.
             let idle = Arc::strong_count(bridge) == 1 && self.tasks().is_empty();
-            let moves = idle && !suits(bridge.subnet, &self.config, share);
+            let moves = idle && !subnet_is_acceptable(bridge.subnet, &self.config, share);
             if !moves || !bridge.remove_if_empty().await.map_err(NetworkError::Bridge)? {
                 return Ok(bridge.clone());
             }
@@ -324,11 +324,11 @@ impl Network {
         self.open_bridge(None).await.map(Some)
     }
 
-    async fn turn(&self) -> tokio::sync::SemaphorePermit<'_> {
+    async fn namespace_permit(&self) -> tokio::sync::SemaphorePermit<'_> {
         self.namespaces.acquire().await.expect("this semaphore is never closed")
     }
 
-    fn tasks(&self) -> std::sync::MutexGuard<'_, BTreeMap<TaskId, Place>> {
+    fn tasks(&self) -> std::sync::MutexGuard<'_, BTreeMap<TaskId, Attachment>> {
         self.tasks.lock().expect("no holder of this lock panics")
     }
 
@@ -348,9 +348,9 @@ impl Network {
             }
         }
         if look_at_host {
-            refuse_taken(&keys)?;
+            check_ports_free(&keys)?;
         }
-        tasks.insert(task_id.clone(), Place { address: None, ports: keys });
+        tasks.insert(task_id.clone(), Attachment { address: None, ports: keys });
         Ok(())
     }
 
@@ -366,13 +366,13 @@ impl Network {
             place.address = Some(ip);
         }
         {
-            let _turn = self.turn().await;
+            let _turn = self.namespace_permit().await;
             bridge.connect(task_id, namespace, ip).await.map_err(NetworkError::Link)?;
             let (prefix, gateway) = (bridge.subnet.prefix(), bridge.subnet.gateway());
             let configured = namespace.configure(ip, prefix, gateway).await;
             configured.map_err(NetworkError::Namespace)?;
         }
-        self.settle(bridge, task_id, ip, ports);
+        self.record_attachment(bridge, task_id, ip, ports);
         if !ports.is_empty() {
             bridge.publishing.apply().await.map_err(NetworkError::Publish)?;
         } else {
@@ -381,7 +381,13 @@ impl Network {
         Ok(Attached { ip })
     }
 
-    fn settle(&self, bridge: &Bridge, task_id: &TaskId, ip: Ipv4Addr, ports: &[PublishedPort]) {
+    fn record_attachment(
+        &self,
+        bridge: &Bridge,
+        task_id: &TaskId,
+        ip: Ipv4Addr,
+        ports: &[PublishedPort],
+    ) {
         if let Some(place) = self.tasks().get_mut(task_id) {
             place.address = Some(ip);
         }
@@ -389,7 +395,11 @@ impl Network {
     }
 
     /// Removes everything that a task has on the bridge; the next `apply` closes its ports.
-    async fn leave(&self, bridge: &Bridge, task_id: &TaskId) -> Result<(), NetworkError> {
+    async fn remove_attachment(
+        &self,
+        bridge: &Bridge,
+        task_id: &TaskId,
+    ) -> Result<(), NetworkError> {
         bridge.disconnect(task_id).await.map_err(NetworkError::Link)?;
         self.forget(bridge, task_id);
         Ok(())
@@ -407,8 +417,8 @@ impl Network {
 }
 
 /// Flushes conntrack entries, so that clients notice immediately that a container is gone.
-async fn end_flows(address: Ipv4Addr) {
-    match tokio::task::spawn_blocking(move || bramble_net::forget_flows(address)).await {
+async fn flush_conntrack(address: Ipv4Addr) {
+    match tokio::task::spawn_blocking(move || bramble_net::delete_flows(address)).await {
         Ok(Ok(count)) => {
             tracing::debug!(%address, count, "flushed conntrack entries for container")
         }
@@ -435,7 +445,7 @@ fn targets(ports: &[PublishedPort], ip: Ipv4Addr) -> PortMaps {
 }
 
 /// nftables would take connections to such a port away from the program that listens on it.
-fn refuse_taken(keys: &[(Transport, u16)]) -> Result<(), NetworkError> {
+fn check_ports_free(keys: &[(Transport, u16)]) -> Result<(), NetworkError> {
     for transport in [Transport::Tcp, Transport::Udp] {
         let mut wanted = keys.iter().filter(|(kind, _)| *kind == transport).peekable();
         if wanted.peek().is_none() {

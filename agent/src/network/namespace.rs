@@ -21,7 +21,7 @@ const STACK_BYTES: usize = 512 * 1024;
 /// Settings of the container's `/proc/sys/net`. When a container connects to a neighbour's
 /// published port at the host's address, the host sends a redirect to that neighbour, which does
 /// not have the host's address. And the bridge carries no IPv6.
-const SWITCHES: [(&str, &str); 3] = [
+const SYSCTLS: [(&str, &str); 3] = [
     ("ipv4/conf/all/accept_redirects", "0"),
     ("ipv4/conf/eth0/accept_redirects", "0"),
     ("ipv6/conf/eth0/disable_ipv6", "1"),
@@ -36,7 +36,7 @@ pub enum NamespaceError {
         source: io::Error,
     },
     #[error("process {pid} is in the host's network namespace")]
-    HostsOwn { pid: i32 },
+    HostNamespace { pid: i32 },
     #[error("failed to start a thread for the network namespace")]
     Thread(#[source] io::Error),
     #[error("failed to enter the network namespace")]
@@ -69,7 +69,7 @@ impl Namespace {
         let theirs = file.metadata().map_err(open)?;
         let ours = fs::metadata("/proc/thread-self/ns/net").map_err(open)?;
         if (theirs.dev(), theirs.ino()) == (ours.dev(), ours.ino()) {
-            return Err(NamespaceError::HostsOwn { pid });
+            return Err(NamespaceError::HostNamespace { pid });
         }
         Ok(Namespace { file })
     }
@@ -87,12 +87,12 @@ impl Namespace {
         self.enter(move |links| async move {
             let lo = interface(&links, "lo").await?;
             let eth0 = interface(&links, CONTAINER_INTERFACE).await?;
-            for (switch, value) in SWITCHES {
-                set_switch(switch, value);
+            for (switch, value) in SYSCTLS {
+                set_sysctl(switch, value);
             }
-            links.take_up(lo).await.map_err(NamespaceError::Link)?;
+            links.set_up(lo).await.map_err(NamespaceError::Link)?;
             links.configure(eth0, address, prefix).await.map_err(NamespaceError::Link)?;
-            links.route_by(gateway).await.map_err(NamespaceError::Link)
+            links.set_default_route(gateway).await.map_err(NamespaceError::Link)
         })
         .await
     }
@@ -141,7 +141,7 @@ impl AsFd for Namespace {
 }
 
 /// Sets a value in this thread's namespace: `/proc/sys/net` shows that of the thread that opens it.
-fn set_switch(switch: &str, value: &str) {
+fn set_sysctl(switch: &str, value: &str) {
     match fs::write(Path::new("/proc/sys/net").join(switch), value) {
         Ok(()) => {}
         // A kernel without IPv6 has nothing to turn off.

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Minimum drain time. Requests may be in flight, and UDP traffic has no connections to observe.
-const LAST_PACKETS: Duration = Duration::from_millis(200);
+const DRAIN_MIN: Duration = Duration::from_millis(200);
 /// Maximum time that open connections can delay a stop.
-const LAST_REQUESTS_MAX: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// States of a connection as the kernel writes them (include/net/tcp_states.h).
 const ESTABLISHED: &str = "01";
 const LISTEN: &str = "0A";
@@ -18,16 +18,16 @@ const LISTEN: &str = "0A";
 /// Waits until a task has no client connections or the timeout expires. `pid` is the task's init
 /// process. `ports` are its listening ports; `None` means every port in the task's own network
 /// namespace.
-pub async fn last_requests(pid: i32, ports: Option<&[u16]>) {
-    let until = Instant::now() + LAST_REQUESTS_MAX;
-    sleep(LAST_PACKETS).await;
+pub async fn drain_connections(pid: i32, ports: Option<&[u16]>) {
+    let until = Instant::now() + DRAIN_TIMEOUT;
+    sleep(DRAIN_MIN).await;
     // An exited task has no network namespace to inspect.
-    while open(pid, ports).is_ok_and(|open| open) && Instant::now() < until {
-        sleep(LOOK_EVERY).await;
+    while has_connections(pid, ports).is_ok_and(|open| open) && Instant::now() < until {
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn open(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
+fn has_connections(pid: i32, ports: Option<&[u16]>) -> io::Result<bool> {
     let mut sockets = Vec::new();
     for family in ["tcp", "tcp6"] {
         match fs::read_to_string(format!("/proc/{pid}/net/{family}")) {
@@ -63,12 +63,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
         let address = listener.local_addr().expect("bound");
         let (pid, ports) = (std::process::id() as i32, [address.port()]);
-        assert!(!open(pid, Some(&ports)).expect("reads"));
+        assert!(!has_connections(pid, Some(&ports)).expect("reads"));
         let client = TcpStream::connect(address).expect("connects");
         let server = listener.accept().expect("accepts");
-        assert!(open(pid, Some(&ports)).expect("reads") && open(pid, None).expect("reads"));
-        assert!(!open(pid, Some(&[])).expect("reads"));
-        let waiting = tokio::spawn(async move { last_requests(pid, Some(&ports)).await });
+        assert!(
+            has_connections(pid, Some(&ports)).expect("reads")
+                && has_connections(pid, None).expect("reads")
+        );
+        assert!(!has_connections(pid, Some(&[])).expect("reads"));
+        let waiting = tokio::spawn(async move { drain_connections(pid, Some(&ports)).await });
         drop((client, server));
         waiting.await.expect("it ends");
     }

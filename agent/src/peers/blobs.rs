@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 /// Bytes read from the disk and sent at once.
-const PIECE_BYTES: usize = 128 * 1024;
+const CHUNK_BYTES: usize = 128 * 1024;
 /// Maximum time for the peer to accept one chunk. After that, its slot goes to another peer.
-const PIECE_MAX: Duration = Duration::from_secs(20);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The parts of an image, if all of them are here.
 pub(super) async fn describe(images: &Images, name: &str, reference: &str) -> PeerReply {
@@ -43,13 +43,13 @@ pub(super) async fn send(
     write_frame(send, &PeerReply::Blob { size }).await?;
     let mut file = File::from_std(file);
     file.seek(SeekFrom::Start(offset)).await.map_err(PeerError::Read)?;
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; CHUNK_BYTES];
     loop {
         let count = file.read(&mut piece).await.map_err(PeerError::Read)?;
         if count == 0 {
             return Ok(());
         }
-        let written = timeout(PIECE_MAX, send.write_all(&piece[..count])).await;
+        let written = timeout(CHUNK_TIMEOUT, send.write_all(&piece[..count])).await;
         written.map_err(|_| PeerError::Stalled)?.map_err(PeerError::Send)?;
     }
 }

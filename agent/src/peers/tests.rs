@@ -3,7 +3,7 @@ use crate::images::tests::{NOBODY, archive, is_root};
 use crate::images::{ImageError, ImageOnDisk, ImagesConfig, Naming};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, ClusterCa, Directory, Endpoint, Identity, Links, NodeKey, read_frame};
-use bramble_protocol::message::Sighting;
+use bramble_protocol::message::NodeObservation;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -12,26 +12,26 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt;
 
 /// Longest wait before a test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes of the one large file in the test's image.
 const CONTENT_BYTES: usize = 1_500_000;
 
 async fn within<T>(work: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, work).await.expect("it takes too long")
+    timeout(TEST_TIMEOUT, work).await.expect("it takes too long")
 }
 
 /// How a test node serves blobs.
 #[derive(Clone)]
-enum Manner {
+enum ServeMode {
     /// Uses the agent's real implementation.
     Agent,
-    Well,
+    Correct,
     /// The stream ends after this many bytes of the blob.
-    Cut(u64),
+    Truncated(u64),
     /// The node closes its connection when the receiver's file has this many bytes.
-    Vanishing(u64, PathBuf),
+    Disconnecting(u64, PathBuf),
     /// One byte is wrong.
-    Wrongly,
+    Corrupt,
     /// Responds "busy" to the first request.
     BusyOnce,
 }
@@ -39,16 +39,16 @@ enum Manner {
 struct Node {
     id: NodeId,
     images: Arc<Images>,
-    peers: Arc<Peers>,
+    peers: Arc<PeerServer>,
     endpoint: Arc<Endpoint>,
     links: Arc<Links>,
     /// Offsets from which large blobs were requested.
-    asked: Mutex<Vec<u64>>,
+    requested_offsets: Mutex<Vec<u64>>,
     busy: AtomicUsize,
     dir: tempfile::TempDir,
 }
 
-fn node(ca: &ClusterCa, name: &str, manner: Manner) -> Arc<Node> {
+fn node(ca: &ClusterCa, name: &str, manner: ServeMode) -> Arc<Node> {
     let key = NodeKey::generate().unwrap();
     let id = key.node_id();
     let certificate = ca.issue(key.public_key(), &id, NodeRole::Agent).unwrap();
@@ -58,10 +58,11 @@ fn node(ca: &ClusterCa, name: &str, manner: Manner) -> Arc<Node> {
     let dir = tempfile::tempdir().unwrap();
     let images = Arc::new(Images::open(dir.path(), ImagesConfig::default()).unwrap());
     let links = Arc::new(Links::new(Arc::clone(&endpoint), Arc::new(Directory::default())));
-    images.meet(Arc::clone(&links), id.clone());
-    let peers = Arc::new(Peers::new(Arc::clone(&images), name.to_owned()));
+    images.enable_peer_fetch(Arc::clone(&links), id.clone());
+    let peers = Arc::new(PeerServer::new(Arc::clone(&images), name.to_owned()));
     let (asked, busy) = (Mutex::default(), AtomicUsize::new(0));
-    let node = Arc::new(Node { id, images, peers, endpoint, links, asked, busy, dir });
+    let node =
+        Arc::new(Node { id, images, peers, endpoint, links, requested_offsets: asked, busy, dir });
     let serving = Arc::clone(&node);
     tokio::spawn(async move {
         while let Some(link) = serving.endpoint.accept().await {
@@ -78,12 +79,12 @@ impl Node {
     }
 
     /// Adds another node's address to the directory.
-    fn sees(&self, other: &Node) {
-        self.links.directory().note(&other.id, NodeRole::Agent, other.address());
+    fn discover(&self, other: &Node) {
+        self.links.directory().record(&other.id, NodeRole::Agent, other.address());
     }
 
-    fn asked(&self) -> Vec<u64> {
-        std::mem::take(&mut *self.asked.lock().unwrap())
+    fn take_requested_offsets(&self) -> Vec<u64> {
+        std::mem::take(&mut *self.requested_offsets.lock().unwrap())
     }
 
     async fn load(&self, name: &str, content: &str) {
@@ -99,24 +100,26 @@ impl Node {
         entries.map(|entry| entry.unwrap().path()).next()
     }
 
-    async fn serve(self: &Arc<Self>, link: Link, manner: Manner) {
-        if matches!(manner, Manner::Agent) {
+    async fn serve(self: &Arc<Self>, link: Link, manner: ServeMode) {
+        if matches!(manner, ServeMode::Agent) {
             return self.peers.serve(link).await;
         }
         while let Ok((send, receive)) = link.connection.accept_bi().await {
             let (node, manner) = (Arc::clone(self), manner.clone());
             let connection = link.connection.clone();
-            tokio::spawn(async move { node.misserve(connection, send, receive, manner).await });
+            tokio::spawn(
+                async move { node.serve_with_fault(connection, send, receive, manner).await },
+            );
         }
     }
 
     /// Responds like an agent, except for the injected fault.
-    async fn misserve(
+    async fn serve_with_fault(
         &self,
         connection: quinn::Connection,
         mut send: SendStream,
         mut receive: RecvStream,
-        manner: Manner,
+        manner: ServeMode,
     ) {
         let request = read_frame::<PeerRequest>(&mut receive).await.unwrap().unwrap();
         let PeerRequest::Blob { digest, offset } = request else {
@@ -132,23 +135,23 @@ impl Node {
             blobs::send(&self.images, &digest, offset, &mut send).await.unwrap();
             return send.finish().unwrap();
         }
-        if matches!(manner, Manner::BusyOnce) && self.busy.fetch_add(1, Ordering::SeqCst) == 0 {
+        if matches!(manner, ServeMode::BusyOnce) && self.busy.fetch_add(1, Ordering::SeqCst) == 0 {
             write_frame(&mut send, &PeerReply::Busy).await.unwrap();
             return send.finish().unwrap();
         }
-        self.asked.lock().unwrap().push(offset);
+        self.requested_offsets.lock().unwrap().push(offset);
         write_frame(&mut send, &PeerReply::Blob { size }).await.unwrap();
         let start = offset as usize;
         match manner {
-            Manner::Agent | Manner::Well | Manner::BusyOnce => {
+            ServeMode::Agent | ServeMode::Correct | ServeMode::BusyOnce => {
                 send.write_all(&bytes[start..]).await.unwrap()
             }
-            Manner::Cut(end) => send.write_all(&bytes[start..end as usize]).await.unwrap(),
-            Manner::Wrongly => {
+            ServeMode::Truncated(end) => send.write_all(&bytes[start..end as usize]).await.unwrap(),
+            ServeMode::Corrupt => {
                 *bytes.last_mut().unwrap() ^= 1;
                 send.write_all(&bytes[start..]).await.unwrap();
             }
-            Manner::Vanishing(end, partials) => {
+            ServeMode::Disconnecting(end, partials) => {
                 send.write_all(&bytes[start..end as usize]).await.unwrap();
                 within(async {
                     while length_in(&partials) < end {
@@ -183,11 +186,12 @@ async fn an_image_is_fetched_from_a_node_that_was_seen_and_can_be_passed_on() {
     if !is_root("an_image_is_fetched_from_a_node_that_was_seen_and_can_be_passed_on") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let [first, second, third] = ["first", "second", "third"].map(|n| node(&ca, n, Manner::Agent));
+    let ca = ClusterCa::generate("c").unwrap();
+    let [first, second, third] =
+        ["first", "second", "third"].map(|n| node(&ca, n, ServeMode::Agent));
     let name = format!("{NOBODY}/app:1");
     first.load(&name, &large()).await;
-    second.sees(&first);
+    second.discover(&first);
     let lines = Mutex::new(Vec::new());
     let progress = |line: String| lines.lock().unwrap().push(line);
     let image = within(second.images.ensure(&name, &[], false, None, &progress)).await.unwrap();
@@ -199,8 +203,8 @@ async fn an_image_is_fetched_from_a_node_that_was_seen_and_can_be_passed_on() {
     assert_eq!(second.images.list()[0].digest, first.images.list()[0].digest);
 
     first.endpoint.close().await;
-    third.sees(&first);
-    third.sees(&second);
+    third.discover(&first);
+    third.discover(&second);
     assert_eq!(third.ensure(&name).await.unwrap().digests, image.digests);
 }
 
@@ -209,21 +213,21 @@ async fn the_leader_says_who_holds_it_and_where_that_is() {
     if !is_root("the_leader_says_who_holds_it_and_where_that_is") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let [holder, other] = ["holder", "other"].map(|n| node(&ca, n, Manner::Well));
+    let ca = ClusterCa::generate("c").unwrap();
+    let [holder, other] = ["holder", "other"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
     holder.load(&name, "x").await;
     let exchange = Arc::clone(other.images.exchange());
     let (node_id, address) = (holder.id.clone(), holder.address());
     let reference = name.clone();
     tokio::spawn(async move {
-        let (mut session, mut news) = (exchange.attend(), exchange.inquiries());
+        let (mut session, mut news) = (exchange.register_session(), exchange.query_changes());
         loop {
-            for inquiry in session.unasked() {
+            for inquiry in session.take_unsent() {
                 assert_eq!(inquiry.reference, reference);
                 let (node_id, role) = (node_id.clone(), NodeRole::Agent);
-                let holder = Sighting { node_id, role, addresses: vec![address] };
-                exchange.answer(inquiry.number, vec![holder]);
+                let holder = NodeObservation { node_id, role, addresses: vec![address] };
+                exchange.respond(inquiry.number, vec![holder]);
             }
             news.changed().await.unwrap();
         }
@@ -237,18 +241,18 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
     if !is_root("a_fetch_that_was_cut_goes_on_also_after_a_restart") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let cut = node(&ca, "cut", Manner::Cut(700_000));
-    let well = node(&ca, "well", Manner::Well);
-    let asking = node(&ca, "asking", Manner::Well);
+    let ca = ClusterCa::generate("c").unwrap();
+    let cut = node(&ca, "cut", ServeMode::Truncated(700_000));
+    let well = node(&ca, "well", ServeMode::Correct);
+    let asking = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     cut.load(&name, &large()).await;
     well.load(&name, &large()).await;
-    asking.sees(&cut);
+    asking.discover(&cut);
     let error = asking.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "the registry: {error}");
     assert!(error.contains("scripted: transfer of layer"), "the node: {error}");
-    assert_eq!(cut.asked(), [0]);
+    assert_eq!(cut.take_requested_offsets(), [0]);
     assert_eq!(asking.partial().unwrap().metadata().unwrap().len(), 700_000);
 
     // Simulates a restarted agent that has the same partial files and uses another peer.
@@ -258,11 +262,11 @@ async fn a_fetch_that_was_cut_goes_on_also_after_a_restart() {
     let partial = asking.partial().unwrap();
     std::fs::copy(&partial, copied.join(partial.file_name().unwrap())).unwrap();
     let images = Images::open(dir.path(), ImagesConfig::default()).unwrap();
-    asking.sees(&well);
-    images.meet(Arc::clone(&asking.links), asking.id.clone());
+    asking.discover(&well);
+    images.enable_peer_fetch(Arc::clone(&asking.links), asking.id.clone());
     let image = within(images.ensure(&name, &[], false, None, &|_| {})).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
-    assert_eq!((cut.asked(), well.asked()).1, [700_000]);
+    assert_eq!((cut.take_requested_offsets(), well.take_requested_offsets()).1, [700_000]);
 }
 
 #[tokio::test]
@@ -270,11 +274,11 @@ async fn when_the_giving_node_vanishes_the_next_one_goes_on() {
     if !is_root("when_the_giving_node_vanishes_the_next_one_goes_on") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let asking = node(&ca, "asking", Manner::Well);
+    let ca = ClusterCa::generate("c").unwrap();
+    let asking = node(&ca, "asking", ServeMode::Correct);
     let partials = asking.dir.path().join("partial");
-    let vanishing = node(&ca, "vanishing", Manner::Vanishing(500_000, partials));
-    let well = node(&ca, "well", Manner::Well);
+    let vanishing = node(&ca, "vanishing", ServeMode::Disconnecting(500_000, partials));
+    let well = node(&ca, "well", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     // The node with the newest image is tried first.
     well.load(&name, &large()).await;
@@ -286,11 +290,14 @@ async fn when_the_giving_node_vanishes_the_next_one_goes_on() {
         }
     })
     .await;
-    asking.sees(&vanishing);
-    asking.sees(&well);
+    asking.discover(&vanishing);
+    asking.discover(&well);
     let image = asking.ensure(&name).await.unwrap();
     assert_eq!(file_of(&image), large().as_bytes());
-    assert_eq!((vanishing.asked(), well.asked()), (vec![0], vec![500_000]));
+    assert_eq!(
+        (vanishing.take_requested_offsets(), well.take_requested_offsets()),
+        (vec![0], vec![500_000])
+    );
 }
 
 #[tokio::test]
@@ -298,21 +305,21 @@ async fn a_corrupt_node_is_asked_once_and_not_again_for_a_while() {
     if !is_root("a_corrupt_node_is_asked_once_and_not_again_for_a_while") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let corrupt = node(&ca, "corrupt", Manner::Wrongly);
-    let asking = node(&ca, "asking", Manner::Well);
+    let ca = ClusterCa::generate("c").unwrap();
+    let corrupt = node(&ca, "corrupt", ServeMode::Corrupt);
+    let asking = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     corrupt.load(&name, &large()).await;
-    asking.sees(&corrupt);
+    asking.discover(&corrupt);
     let error = asking.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("the peer sent corrupt data"), "{error}");
-    assert_eq!(corrupt.asked(), [0]);
+    assert_eq!(corrupt.take_requested_offsets(), [0]);
     assert_eq!(length_in(&asking.dir.path().join("partial")), 0, "thrown away");
     asking.ensure(&name).await.unwrap_err();
-    assert!(corrupt.asked().is_empty(), "not asked again");
-    let well = node(&ca, "well", Manner::Well);
+    assert!(corrupt.take_requested_offsets().is_empty(), "not asked again");
+    let well = node(&ca, "well", ServeMode::Correct);
     well.load(&name, &large()).await;
-    asking.sees(&well);
+    asking.discover(&well);
     asking.ensure(&name).await.unwrap();
     assert!(asking.images.exchange().held().borrow().len() == 1);
 }
@@ -322,28 +329,28 @@ async fn many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy
     if !is_root("many_who_want_one_image_share_a_fetch_and_wait_while_its_holder_is_busy") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let holder = node(&ca, "holder", Manner::BusyOnce);
-    let asking = node(&ca, "asking", Manner::Well);
+    let ca = ClusterCa::generate("c").unwrap();
+    let holder = node(&ca, "holder", ServeMode::BusyOnce);
+    let asking = node(&ca, "asking", ServeMode::Correct);
     let name = format!("{NOBODY}/app:1");
     holder.load(&name, &large()).await;
-    asking.sees(&holder);
+    asking.discover(&holder);
     let many = (0..20).map(|_| asking.ensure(&name));
     for image in futures_util::future::join_all(many).await {
         assert_eq!(image.unwrap().layers.len(), 1);
     }
-    assert_eq!(holder.asked(), [0], "one fetch for all");
+    assert_eq!(holder.take_requested_offsets(), [0], "one fetch for all");
     assert_eq!(holder.busy.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test]
-async fn what_nobody_holds_is_told_with_all_that_was_tried() {
-    let ca = ClusterCa::mint("c").unwrap();
-    let [one, other] = ["one", "other"].map(|n| node(&ca, n, Manner::Well));
+async fn a_missing_image_reports_every_source_that_was_tried() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let [one, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
     let alone = one.ensure(&name).await.unwrap_err().reason();
     assert!(alone.contains("cannot be reached") && !alone.contains("node"), "{alone}");
-    one.sees(&other);
+    one.discover(&other);
     let error = one.ensure(&name).await.unwrap_err().reason();
     assert!(error.contains("cannot be reached"), "{error}");
     assert!(error.contains("; no other node can provide the image"), "{error}");
@@ -357,11 +364,11 @@ async fn a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver() {
     if !is_root("a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver") {
         return;
     }
-    let ca = ClusterCa::mint("c").unwrap();
-    let [holder, asking] = ["holder", "asking"].map(|n| node(&ca, n, Manner::Well));
+    let ca = ClusterCa::generate("c").unwrap();
+    let [holder, asking] = ["holder", "asking"].map(|n| node(&ca, n, ServeMode::Correct));
     let name = format!("{NOBODY}/app:1");
     holder.load(&name, "x").await;
-    asking.sees(&holder);
+    asking.discover(&holder);
     let lines = Mutex::new(Vec::new());
     let progress = |line: String| lines.lock().unwrap().push(line);
     within(asking.images.ensure(&name, &[], true, None, &progress)).await.unwrap();
@@ -373,10 +380,10 @@ async fn a_forced_pull_asks_nodes_only_when_the_registry_does_not_deliver() {
 }
 
 #[tokio::test]
-async fn what_is_asked_is_bounded_and_what_is_not_understood_is_said_to_be() {
-    let ca = ClusterCa::mint("c").unwrap();
-    let [one, other] = ["one", "other"].map(|n| node(&ca, n, Manner::Agent));
-    one.sees(&other);
+async fn requests_are_bounded_and_unknown_requests_are_rejected() {
+    let ca = ClusterCa::generate("c").unwrap();
+    let [one, other] = ["one", "other"].map(|n| node(&ca, n, ServeMode::Agent));
+    one.discover(&other);
     let ask = |request: PeerRequest| {
         let (links, to) = (Arc::clone(&one.links), other.id.clone());
         async move { links.call::<_, PeerReply>(&to, Alpn::Peer, &request).await.unwrap() }

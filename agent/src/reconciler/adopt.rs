@@ -1,8 +1,8 @@
 //! Decides after a restart what to do with each task that an earlier agent process had.
 
-use super::ending::{TaskEnd, executor_died, judge, machine_restarted};
-use super::performer::Found;
-use crate::ledger::{StopReason, TaskFacts};
+use super::ending::{TerminalStatus, executor_died, host_rebooted, terminal_status};
+use super::performer::RecoveredTask;
+use crate::ledger::{StopReason, TaskRecord};
 use bramble_core::model::{Assignment, TaskState};
 
 /// The action to take for one task after an agent restart.
@@ -12,11 +12,11 @@ pub(super) enum Recovery<C> {
     AdoptCreated(C),
     AdoptRunning(C),
     /// The task exited, and the exit has not been reported.
-    Report(TaskEnd),
+    Report(TerminalStatus),
     /// The exit was already reported; only cleanup remains.
     Ended,
     /// The task has never run: start it from the beginning.
-    Anew,
+    StartFresh,
     /// The container belongs to no assignment: stop it without a report.
     Discard(C),
     /// Only files are left, of a task that is not assigned.
@@ -26,14 +26,14 @@ pub(super) enum Recovery<C> {
 /// Decides by the assignment, the ledger's facts, and what is on the host.
 pub(super) fn recovery<C>(
     assignment: Option<&Assignment>,
-    facts: Option<&TaskFacts>,
-    found: Option<Found<C>>,
+    facts: Option<&TaskRecord>,
+    found: Option<RecoveredTask<C>>,
     boot_id: &str,
 ) -> Recovery<C> {
     if facts.is_some_and(|facts| facts.state.is_terminal()) {
         return match found {
             // The end was reported, so a container that still exists must be stopped.
-            Some(Found::Created(container) | Found::Running(container)) => {
+            Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 Recovery::Discard(container)
             }
             _ => Recovery::Ended,
@@ -41,40 +41,40 @@ pub(super) fn recovery<C>(
     }
     let Some(assignment) = assignment else {
         return match found {
-            Some(Found::Created(container) | Found::Running(container)) => {
+            Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
                 Recovery::Discard(container)
             }
             _ => Recovery::Clean,
         };
     };
     match found {
-        Some(Found::Created(container)) => Recovery::AdoptCreated(container),
-        Some(Found::Running(container)) => Recovery::AdoptRunning(container),
-        Some(Found::Ended(ending)) => {
+        Some(RecoveredTask::Created(container)) => Recovery::AdoptCreated(container),
+        Some(RecoveredTask::Running(container)) => Recovery::AdoptRunning(container),
+        Some(RecoveredTask::Ended(ending)) => {
             let reason = facts.and_then(|facts| facts.stop_reason.as_ref()).map(StopReason::text);
-            Recovery::Report(judge(&ending, &assignment.spec, reason))
+            Recovery::Report(terminal_status(&ending, &assignment.spec, reason))
         }
         // A dead executor leaves its run directory behind, so the whole of /run was cleared.
         None if facts.is_some_and(|facts| {
             facts.state == TaskState::Running && facts.stop_reason.is_none()
         }) =>
         {
-            Recovery::Report(machine_restarted())
+            Recovery::Report(host_rebooted())
         }
-        Some(Found::Dead) | None => gone(facts, boot_id),
+        Some(RecoveredTask::Dead) | None => recover_missing(facts, boot_id),
     }
 }
 
 /// An assigned task of which no container exists.
-fn gone<C>(facts: Option<&TaskFacts>, boot_id: &str) -> Recovery<C> {
+fn recover_missing<C>(facts: Option<&TaskRecord>, boot_id: &str) -> Recovery<C> {
     let Some(facts) = facts else {
-        return Recovery::Anew;
+        return Recovery::StartFresh;
     };
     match facts.state {
-        TaskState::Staging => Recovery::Anew,
+        TaskState::Staging => Recovery::StartFresh,
         // The task may have run just before a power cut; within one boot its container would exist.
-        TaskState::Starting if facts.boot_id == boot_id => Recovery::Anew,
-        _ if facts.boot_id != boot_id => Recovery::Report(machine_restarted()),
+        TaskState::Starting if facts.boot_id == boot_id => Recovery::StartFresh,
+        _ if facts.boot_id != boot_id => Recovery::Report(host_rebooted()),
         _ => Recovery::Report(executor_died(facts.stop_reason.as_ref().map(StopReason::text))),
     }
 }
@@ -82,14 +82,14 @@ fn gone<C>(facts: Option<&TaskFacts>, boot_id: &str) -> Recovery<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reconciler::performer::Ending;
+    use crate::reconciler::performer::ContainerExit;
     use crate::samples::assignment;
     use bramble_protocol::executor::ExitRecord;
 
     const CONTAINER: &str = "container";
 
-    fn facts(state: TaskState, boot_id: &str, stop_reason: Option<&str>) -> TaskFacts {
-        TaskFacts {
+    fn facts(state: TaskState, boot_id: &str, stop_reason: Option<&str>) -> TaskRecord {
+        TaskRecord {
             sequence: 1,
             state,
             healthy: None,
@@ -106,8 +106,8 @@ mod tests {
         }
     }
 
-    fn exit(code: i32, stopped: bool) -> Found<&'static str> {
-        Found::Ended(Ending::Exited(ExitRecord {
+    fn exit(code: i32, stopped: bool) -> RecoveredTask<&'static str> {
+        RecoveredTask::Ended(ContainerExit::Exited(ExitRecord {
             code,
             oom: false,
             stopped,
@@ -117,15 +117,15 @@ mod tests {
     }
 
     fn failed(message: &str, exit_code: Option<i32>) -> Recovery<&'static str> {
-        Recovery::Report(TaskEnd {
+        Recovery::Report(TerminalStatus {
             state: TaskState::Failed,
             exit_code,
-            ..TaskEnd::killed(message)
+            ..TerminalStatus::killed(message)
         })
     }
 
     fn killed(message: &str) -> Recovery<&'static str> {
-        Recovery::Report(TaskEnd::killed(message))
+        Recovery::Report(TerminalStatus::killed(message))
     }
 
     #[test]
@@ -135,30 +135,38 @@ mod tests {
         let down = || Some(facts(Running, "now", Some("node went down")));
         let before = || Some(facts(Running, "before", None));
         let cases = [
-            ("never begun", None, None, Recovery::Anew),
-            ("was pulling", Some(facts(Staging, "now", None)), None, Recovery::Anew),
-            ("was starting", Some(facts(Starting, "now", None)), None, Recovery::Anew),
-            ("half made", Some(facts(Starting, "now", None)), Some(Found::Dead), Recovery::Anew),
+            ("never begun", None, None, Recovery::StartFresh),
+            ("was pulling", Some(facts(Staging, "now", None)), None, Recovery::StartFresh),
+            ("was starting", Some(facts(Starting, "now", None)), None, Recovery::StartFresh),
+            (
+                "half made",
+                Some(facts(Starting, "now", None)),
+                Some(RecoveredTask::Dead),
+                Recovery::StartFresh,
+            ),
             ("starting when the power went", Some(facts(Starting, "before", None)), None, {
                 killed("the node rebooted")
             }),
-            ("created", Some(facts(Starting, "now", None)), Some(Found::Created(CONTAINER)), {
-                Recovery::AdoptCreated(CONTAINER)
-            }),
-            ("running", running(), Some(Found::Running(CONTAINER)), {
+            (
+                "created",
+                Some(facts(Starting, "now", None)),
+                Some(RecoveredTask::Created(CONTAINER)),
+                { Recovery::AdoptCreated(CONTAINER) },
+            ),
+            ("running", running(), Some(RecoveredTask::Running(CONTAINER)), {
                 Recovery::AdoptRunning(CONTAINER)
             }),
-            ("ran on, its report was lost", None, Some(Found::Running(CONTAINER)), {
+            ("ran on, its report was lost", None, Some(RecoveredTask::Running(CONTAINER)), {
                 Recovery::AdoptRunning(CONTAINER)
             }),
             ("ended by itself", running(), Some(exit(3, false)), {
                 failed("Command exited with status 3", Some(3))
             }),
-            ("executor died", running(), Some(Found::Dead), failed("executor died", None)),
+            ("executor died", running(), Some(RecoveredTask::Dead), failed("executor died", None)),
             ("run directory cleared", running(), None, killed("the node rebooted")),
             ("went down and was not told", down(), None, killed("node went down")),
             ("rebooted", before(), None, killed("the node rebooted")),
-            ("rebooted, run dir on disk", before(), Some(Found::Dead), {
+            ("rebooted, run dir on disk", before(), Some(RecoveredTask::Dead), {
                 killed("the node rebooted")
             }),
             ("told already", Some(facts(Finished, "now", None)), None, Recovery::Ended),
@@ -177,13 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn tasks_nobody_assigned_after_a_restart() {
+    fn unassigned_tasks_after_a_restart() {
         let running = facts(TaskState::Running, "now", None);
         let cases = [
-            ("lives", Some(Found::Running(CONTAINER)), Recovery::Discard(CONTAINER)),
-            ("waits", Some(Found::Created(CONTAINER)), Recovery::Discard(CONTAINER)),
+            ("lives", Some(RecoveredTask::Running(CONTAINER)), Recovery::Discard(CONTAINER)),
+            ("waits", Some(RecoveredTask::Created(CONTAINER)), Recovery::Discard(CONTAINER)),
             ("ended", Some(exit(0, true)), Recovery::Clean),
-            ("dead", Some(Found::Dead), Recovery::Clean),
+            ("dead", Some(RecoveredTask::Dead), Recovery::Clean),
             ("only known by the ledger", None, Recovery::Clean),
         ];
         for (name, found, expected) in cases {

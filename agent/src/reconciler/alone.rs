@@ -6,11 +6,11 @@
 //! report says that the task is starting. If a master did receive the terminal status, it unassigns
 //! the task, which stops it.
 
-use super::task_runner::{Order, Origin};
-use super::{Performer, Reconciler};
+use super::task_runner::{Origin, StopRequest};
+use super::{Driver, Reconciler};
 use crate::ledger::StopReason;
-use bramble_core::alone::{self, Ended};
-use bramble_core::converge::Seen;
+use bramble_core::alone::{self, ExitedTask};
+use bramble_core::converge::ObservedState;
 use bramble_core::model::{Assignment, LaunchDelay, TaskId, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,23 +19,27 @@ use tokio::sync::watch;
 
 /// Maximum interval between checks, so that a host that was suspended catches up on overdue
 /// actions.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The agent's connection to the masters, and what depends on it.
-pub(super) struct Standing {
+pub(super) struct Connectivity {
     /// When the last session with a leader ended; `None` while there is one.
-    without_ms: Option<u64>,
+    disconnected_at_ms: Option<u64>,
     /// Backoff before each failing task is restarted locally.
     delays: BTreeMap<TaskId, LaunchDelay>,
     /// Time until which tasks that need a lease may run; 0 = none yet.
     pub(super) lease: watch::Sender<u64>,
 }
 
-impl Standing {
+impl Connectivity {
     /// A new agent has no session yet.
     pub(super) fn new() -> Self {
         let without_ms = Some(crate::clock::uptime_ms());
-        Self { without_ms, delays: BTreeMap::new(), lease: watch::Sender::new(0) }
+        Self {
+            disconnected_at_ms: without_ms,
+            delays: BTreeMap::new(),
+            lease: watch::Sender::new(0),
+        }
     }
 
     pub(super) fn forget(&mut self, id: &TaskId) {
@@ -43,10 +47,10 @@ impl Standing {
     }
 }
 
-impl<P: Performer> Reconciler<P> {
+impl<P: Driver> Reconciler<P> {
     /// A session with a leader began or ended.
-    pub(super) fn led(&mut self, led: bool) {
-        let without_ms = &mut self.standing.without_ms;
+    pub(super) fn set_connected(&mut self, led: bool) {
+        let without_ms = &mut self.connectivity.disconnected_at_ms;
         match led {
             true => *without_ms = None,
             false => drop(without_ms.get_or_insert_with(crate::clock::uptime_ms)),
@@ -55,7 +59,7 @@ impl<P: Performer> Reconciler<P> {
 
     /// Tasks that need a lease may run until this time.
     pub(super) fn renew(&self, until_ms: u64) {
-        self.standing.lease.send_if_modified(|held| {
+        self.connectivity.lease.send_if_modified(|held| {
             let later = *held < until_ms;
             *held = until_ms.max(*held);
             later
@@ -63,83 +67,86 @@ impl<P: Performer> Reconciler<P> {
     }
 
     /// Sets how long a task that has just ended waits before it is started again here.
-    pub(super) fn note_end(&mut self, id: &TaskId) {
-        let (Some(task), Some(facts)) = (self.book.assignments.get(id), self.book.facts.get(id))
+    pub(super) fn update_backoff(&mut self, id: &TaskId) {
+        let (Some(task), Some(facts)) =
+            (self.task_table.assignments.get(id), self.task_table.facts.get(id))
         else {
             return;
         };
-        let delay = self.standing.delays.entry(id.clone()).or_default();
+        let delay = self.connectivity.delays.entry(id.clone()).or_default();
         let (strategy, now) = (&task.spec.alone.backoff, crate::clock::uptime_ms());
         *delay = alone::delay_after(*delay, facts.state, strategy, now);
     }
 
-    /// Time until [`Reconciler::act_alone`] has to be called again.
-    pub(super) fn pause(&self) -> Option<Duration> {
-        let without_ms = self.standing.without_ms.filter(|_| !self.down)?;
+    /// Time until [`Reconciler::reconcile_disconnected`] has to be called again.
+    pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
+        let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.down)?;
         let tasks = self.roster.snapshot();
         let due = tasks.iter().filter_map(|(id, seen)| self.due(id, *seen, without_ms)).min()?;
         let left = due.saturating_sub(crate::clock::uptime_ms());
-        Some(Duration::from_millis(left).min(LOOK_PAUSE))
+        Some(Duration::from_millis(left).min(POLL_INTERVAL))
     }
 
     /// Starts and stops the tasks that are due.
-    pub(super) fn act_alone(&mut self) {
-        let Some(without_ms) = self.standing.without_ms.filter(|_| !self.down) else { return };
+    pub(super) fn reconcile_disconnected(&mut self) {
+        let Some(without_ms) = self.connectivity.disconnected_at_ms.filter(|_| !self.down) else {
+            return;
+        };
         let now = crate::clock::uptime_ms();
         for (id, seen) in self.roster.snapshot() {
             if self.due(&id, seen, without_ms).is_none_or(|at| at > now) {
                 continue;
             }
             match seen {
-                Seen::Ended => self.restart(&id),
+                ObservedState::Ended => self.restart(&id),
                 _ => {
                     let grace_ms =
-                        self.book.assignments.get(&id).map_or(0, |a| a.spec.kill_grace_ms);
-                    self.stop(&id, Order { grace_ms, reason: Some(StopReason::CutOff) });
+                        self.task_table.assignments.get(&id).map_or(0, |a| a.spec.kill_grace_ms);
+                    self.stop(&id, StopRequest { grace_ms, reason: Some(StopReason::CutOff) });
                 }
             }
         }
     }
 
     /// The time at which a task is to be started or stopped.
-    fn due(&self, id: &TaskId, seen: Seen, without_ms: u64) -> Option<u64> {
-        let task = self.book.assignments.get(id)?;
+    fn due(&self, id: &TaskId, seen: ObservedState, without_ms: u64) -> Option<u64> {
+        let task = self.task_table.assignments.get(id)?;
         let policy = &task.spec.alone;
         match seen {
-            Seen::Starting | Seen::Running => alone::stop_at(policy, without_ms),
-            Seen::Stopping => None,
+            ObservedState::Starting | ObservedState::Running => alone::stop_at(policy, without_ms),
+            ObservedState::Stopping => None,
             // Its container is still being removed, and a new one has the same name.
-            Seen::Ended if self.leaving.contains(id) || self.volume_is_busy(task) => None,
-            Seen::Ended => alone::restart_at(policy, &self.ended(id, task), without_ms),
+            ObservedState::Ended if self.leaving.contains(id) || self.volume_is_busy(task) => None,
+            ObservedState::Ended => alone::restart_at(policy, &self.ended(id, task), without_ms),
         }
     }
 
-    fn ended(&self, id: &TaskId, task: &Assignment) -> Ended {
-        let facts = self.book.facts.get(id);
+    fn ended(&self, id: &TaskId, task: &Assignment) -> ExitedTask {
+        let facts = self.task_table.facts.get(id);
         let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
-        Ended {
+        ExitedTask {
             wanted: task.run,
-            acknowledged: !self.book.has_unheard_end(id),
+            acknowledged: !self.task_table.has_unacknowledged_exit(id),
             went_down: reason == Some(&StopReason::WentDown),
             cut_off: reason == Some(&StopReason::CutOff),
             state: facts.map_or(TaskState::Failed, |facts| facts.state),
             restarts: facts.map_or(0, |facts| facts.restarts),
-            not_before_ms: self.standing.delays.get(id).map_or(0, |delay| delay.until.0),
+            not_before_ms: self.connectivity.delays.get(id).map_or(0, |delay| delay.until.0),
         }
     }
 
     fn restart(&mut self, id: &TaskId) {
-        let Some(task) = self.book.assignments.get(id).cloned() else { return };
-        let Some(report) = self.book.take_back(id) else { return };
+        let Some(task) = self.task_table.assignments.get(id).cloned() else { return };
+        let Some(report) = self.task_table.withdraw_exit(id) else { return };
         tracing::info!(task_id = %id, why = report.status.message, "restarting task while disconnected");
         self.write(report, || {});
-        self.begin(task, Origin::Fresh, Seen::Starting);
+        self.spawn_runner(task, Origin::Fresh, ObservedState::Starting);
     }
 }
 
 /// The assignment for another start of a task that has run before: its files are in the sandbox and
 /// its image is on this node, so nothing is fetched over a network that may be down.
-pub(super) fn at_hand(task: Arc<Assignment>) -> Arc<Assignment> {
+pub(super) fn without_downloads(task: Arc<Assignment>) -> Arc<Assignment> {
     let mut again = (*task).clone();
     let containers = again.spec.pod.iter_mut().map(|container| &mut container.spec);
     for spec in containers {

@@ -1,22 +1,22 @@
 //! Agent behavior while disconnected from the masters. To show that a task is not restarted, a test
 //! waits until another task has been restarted.
 
-use super::super::fake::{Agent, Machine, exited, within};
-use super::super::{Ending, UNHEALTHY};
+use super::super::fake::{Agent, FakeHost, exited, within};
+use super::super::{ContainerExit, UNHEALTHY};
 use super::*;
 use crate::clock::uptime_ms;
-use crate::reconciler::ending::LEASE_OVER;
+use crate::reconciler::ending::LEASE_EXPIRED;
 use crate::reconciler::key_of;
 use crate::samples::{assignment, check, image};
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskImage, TaskState, TaskStatus};
 use bramble_protocol::executor::ExitRecord;
 
-fn count(machine: &Machine, line: &str) -> usize {
+fn count(machine: &FakeHost, line: &str) -> usize {
     machine.log().iter().filter(|l| *l == line).count()
 }
 
-fn crash(machine: &Machine, id: &str) {
-    machine.exit(id, Ending::Exited(exited(3, false)));
+fn crash(machine: &FakeHost, id: &str) {
+    machine.exit(id, ContainerExit::Exited(exited(3, false)));
 }
 
 /// Waits until the task is running with the given restart count.
@@ -32,40 +32,40 @@ async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
 }
 
 /// Crashes a task and waits for its restart. Any other restart that was due has happened by then.
-async fn pass_the_grace(agent: &Agent, machine: &Machine, id: &str) {
+async fn wait_out_restart_delay(agent: &Agent, machine: &FakeHost, id: &str) {
     crash(machine, id);
     restarted(agent, id, 1).await;
 }
 
 #[tokio::test]
-async fn a_task_that_ends_with_no_master_goes_on_under_its_id() {
+async fn a_task_that_exits_while_disconnected_restarts_under_its_id() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     let before = agent.until_state("a", TaskState::Running).await;
     agent.handle.acknowledge(vec![key_of(&before)]).await;
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     crash(&machine, "a");
     let again = restarted(&agent, "a", 1).await;
     assert!(again.sequence > before.sequence);
     assert!(again.message.contains("Command exited with status 3"), "{}", again.message);
     // A task is restarted regardless of its exit status, even 0.
-    machine.exit("a", Ending::Exited(exited(0, false)));
+    machine.exit("a", ContainerExit::Exited(exited(0, false)));
     restarted(&agent, "a", 2).await;
     assert_eq!(count(&machine, "create a"), 3);
     assert_eq!(count(&machine, "clean a"), 2);
     // A master returns and assigns the same task: the container keeps running.
-    agent.handle.led(true).await;
+    agent.handle.set_connected(true).await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.settle().await;
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("a")), Some(Seen::Running));
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Running));
     assert_eq!(count(&machine, "create a"), 3);
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn what_the_cluster_has_heard_or_ordered_stays_ended() {
+async fn acknowledged_exits_and_ordered_stops_are_not_restarted() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
@@ -82,18 +82,18 @@ async fn what_the_cluster_has_heard_or_ordered_stays_ended() {
     let wanted = |id| assignment(id, id != "unwanted");
     agent.assign(ids.map(wanted).to_vec()).await;
     agent.until_state("unwanted", TaskState::Killed).await;
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     // No master acknowledged this task's exit, so none will replace it.
     let again = restarted(&agent, "unheard", 1).await;
     assert!(again.sequence > unheard.sequence);
-    pass_the_grace(&agent, &machine, "other").await;
+    wait_out_restart_delay(&agent, &machine, "other").await;
     assert_eq!(count(&machine, "create heard"), 1);
     assert_eq!(count(&machine, "create unwanted"), 1);
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn a_task_that_fails_its_checks_is_started_again_too() {
+async fn an_unhealthy_task_is_restarted_while_disconnected() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
@@ -104,7 +104,7 @@ async fn a_task_that_fails_its_checks_is_started_again_too() {
         max_consecutive_failures: 1,
         ..check(HealthCheckKind::Command)
     }];
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     agent.assign(vec![task]).await;
     let killed = agent.until_state("a", TaskState::Killed).await;
     assert_eq!(killed.message, UNHEALTHY);
@@ -114,9 +114,9 @@ async fn a_task_that_fails_its_checks_is_started_again_too() {
 }
 
 #[tokio::test]
-async fn after_a_reboot_with_no_master_tasks_come_up_with_what_is_at_hand() {
+async fn after_a_disconnected_reboot_tasks_start_from_local_images() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
     let mut task = assignment("a", true);
     task.spec.image = Some(TaskImage { force_pull: true, ..image("nginx") });
@@ -130,23 +130,23 @@ async fn after_a_reboot_with_no_master_tasks_come_up_with_what_is_at_hand() {
     agent.leave().await;
 
     machine.with(|state| state.log.clear());
-    let agent = Agent::start_alone(directory.path(), &machine, "second boot").await;
+    let agent = Agent::start_disconnected(directory.path(), &machine, "second boot").await;
     let again = restarted(&agent, "a", 1).await;
     assert!(again.message.contains("the node rebooted"), "{}", again.message);
     assert_eq!((count(&machine, "create a"), count(&machine, "create told")), (1, 0));
-    let at_hand = super::at_hand(Arc::new(task));
+    let at_hand = super::without_downloads(Arc::new(task));
     assert!(!at_hand.spec.image.as_ref().unwrap().force_pull);
     // The same after another boot without a session.
     agent.leave().await;
-    let agent = Agent::start_alone(directory.path(), &machine, "third boot").await;
+    let agent = Agent::start_disconnected(directory.path(), &machine, "third boot").await;
     restarted(&agent, "a", 2).await;
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn with_a_master_there_a_reboot_is_for_the_cluster() {
+async fn after_a_connected_reboot_the_cluster_replaces_tasks() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
     agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
     agent.until_state("a", TaskState::Running).await;
@@ -155,7 +155,7 @@ async fn with_a_master_there_a_reboot_is_for_the_cluster() {
     let agent = Agent::start(directory.path(), &machine, "second boot").await;
     let killed = agent.until_state("a", TaskState::Killed).await;
     agent.handle.acknowledge(vec![key_of(&killed)]).await;
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     // The exit of `b` was not acknowledged.
     restarted(&agent, "b", 1).await;
     assert_eq!(count(&machine, "create a"), 1);
@@ -163,28 +163,28 @@ async fn with_a_master_there_a_reboot_is_for_the_cluster() {
 }
 
 #[tokio::test]
-async fn what_went_down_on_purpose_stays_down() {
+async fn tasks_stopped_by_a_shutdown_are_not_restarted() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.until_state("a", TaskState::Running).await;
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     within(agent.handle.stop_all()).await.unwrap();
     agent.leave().await;
-    let mut agent = Agent::start_alone(directory.path(), &machine, "boot").await;
+    let mut agent = Agent::start_disconnected(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
     agent.until_state("b", TaskState::Running).await;
-    pass_the_grace(&agent, &machine, "b").await;
+    wait_out_restart_delay(&agent, &machine, "b").await;
     assert_eq!(count(&machine, "create a"), 1);
     agent.until_state("a", TaskState::Killed).await;
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn an_app_may_ask_not_to_run_cut_off() {
+async fn an_app_can_be_stopped_on_disconnect() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut task = assignment("a", true);
     task.spec.alone.stop_after_ms = Some(1);
@@ -192,23 +192,23 @@ async fn an_app_may_ask_not_to_run_cut_off() {
     agent.until_state("a", TaskState::Running).await;
     agent.until_state("b", TaskState::Running).await;
     assert_eq!(count(&machine, "stop(3000) a"), 0);
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     let killed = agent.until_state("a", TaskState::Killed).await;
     assert_eq!(killed.message, crate::ledger::CUT_OFF);
     assert_eq!(count(&machine, "stop(3000) a"), 1);
-    pass_the_grace(&agent, &machine, "b").await;
+    wait_out_restart_delay(&agent, &machine, "b").await;
     assert_eq!(count(&machine, "create a"), 1);
     // After reconnecting, the agent reports the exit and the cluster replaces the task.
-    agent.handle.led(true).await;
+    agent.handle.set_connected(true).await;
     agent.settle().await;
     assert_eq!(agent.until_state("a", TaskState::Killed).await, killed);
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn what_must_not_run_twice_runs_under_a_lease_only() {
+async fn a_leased_task_runs_only_with_a_valid_lease() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut task = assignment("a", true);
     task.spec.alone.leased = true;
@@ -236,17 +236,17 @@ async fn what_must_not_run_twice_runs_under_a_lease_only() {
     leased(until + 5).await;
     assert!(!machine.with(|state| state.leases.contains_key(&TaskId::new("b"))));
 
-    agent.handle.led(false).await;
+    agent.handle.set_connected(false).await;
     let over = ExitRecord { lease_over: true, ..exited(143, true) };
-    machine.exit("a", Ending::Exited(over));
+    machine.exit("a", ContainerExit::Exited(over));
     let killed = agent.until_state("a", TaskState::Killed).await;
-    assert_eq!(killed.message, LEASE_OVER);
-    pass_the_grace(&agent, &machine, "b").await;
+    assert_eq!(killed.message, LEASE_EXPIRED);
+    wait_out_restart_delay(&agent, &machine, "b").await;
     assert_eq!(count(&machine, "create a"), 1, "not started again, even under a lease");
     agent.leave().await;
 
     // After a reboot, such tasks are not started without a lease either.
-    let mut agent = Agent::start_alone(directory.path(), &machine, "next boot").await;
+    let mut agent = Agent::start_disconnected(directory.path(), &machine, "next boot").await;
     let mut fresh = task.clone();
     fresh.task_id = TaskId::new("fresh");
     agent.assign(vec![task, fresh.clone(), assignment("b", true)]).await;
@@ -268,9 +268,9 @@ fn stateful(id: &str) -> Assignment {
 }
 
 #[tokio::test]
-async fn a_successor_starts_only_after_the_task_on_its_volume_has_ended() {
+async fn a_successor_starts_only_after_the_task_on_its_volume_has_exited() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![stateful("db.1")]).await;
     agent.until_state("db.1", TaskState::Running).await;

@@ -1,8 +1,8 @@
 //! The reconciler's in-memory copy of the ledger. Turns each status update into a numbered report.
 //! Every mutation returns the ledger changes that persist it.
 
-use super::pod::{self, carried};
-use crate::ledger::{Change, Contents, StopReason, TaskFacts};
+use super::pod::{self, merge_container_statuses};
+use crate::ledger::{Change, Contents, StopReason, TaskRecord};
 use bramble_core::model::{
     Assignment, ContainerStatus, HeldDevice, ProbeReport, Resources, SizeReport, TaskId, TaskState,
     TaskStatus,
@@ -16,7 +16,7 @@ const MESSAGE_BYTES_MAX: usize = 2048;
 
 /// A status update that has no sequence number yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct News {
+pub(super) struct StatusUpdate {
     pub message: String,
     pub exit_code: Option<i32>,
     /// Replaces the known value; `None` keeps it.
@@ -27,7 +27,7 @@ pub(super) struct News {
     /// For a pod, the containers whose state changed.
     pub containers: Vec<ContainerStatus>,
     pub size: Option<SizeReport>,
-    pub last_words: String,
+    pub last_output: String,
 }
 
 /// A numbered report, the older reports that it replaces, and the ledger changes for both.
@@ -39,7 +39,7 @@ pub(super) struct Report {
 
 /// Resources that assignments take, for offers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct Allocated {
     pub generation: u64,
     pub taken: Resources,
     /// Host ports, in no particular order.
@@ -50,16 +50,16 @@ pub struct Held {
     pub devices: Vec<HeldDevice>,
 }
 
-pub(super) struct Book {
+pub(super) struct TaskTable {
     pub generation: u64,
     pub assignments: BTreeMap<TaskId, Arc<Assignment>>,
-    pub facts: BTreeMap<TaskId, TaskFacts>,
+    pub facts: BTreeMap<TaskId, TaskRecord>,
     /// Reports that are not acknowledged yet, oldest first.
     unacknowledged: BTreeMap<TaskId, Vec<(u32, TaskState)>>,
     boot_id: String,
 }
 
-impl Book {
+impl TaskTable {
     pub(super) fn new(contents: &Contents, boot_id: String) -> Self {
         let mut unacknowledged: BTreeMap<TaskId, Vec<(u32, TaskState)>> = BTreeMap::new();
         for (key, status) in &contents.statuses {
@@ -81,7 +81,7 @@ impl Book {
 
     /// Resources that the assignments take. A task that has exited counts until the cluster removes
     /// its assignment, because the master counts the same way.
-    pub(super) fn held(&self) -> Held {
+    pub(super) fn held(&self) -> Allocated {
         let taken = self
             .assignments
             .values()
@@ -90,7 +90,7 @@ impl Book {
         let leased = self.assignments.values().any(|a| a.spec.alone.needs_lease());
         let devices = self.assignments.values().flat_map(|a| &a.spec.devices);
         let devices = devices.map(|device| device.held.clone()).collect();
-        Held { generation: self.generation, taken, ports, leased, devices }
+        Allocated { generation: self.generation, taken, ports, leased, devices }
     }
 
     /// The ledger changes for a new assignment set; to be written before `take`.
@@ -110,7 +110,7 @@ impl Book {
     }
 
     /// Uses a new assignment set that is on disk.
-    pub(super) fn take(&mut self, generation: u64, put: Vec<Arc<Assignment>>, remove: &[TaskId]) {
+    pub(super) fn apply(&mut self, generation: u64, put: Vec<Arc<Assignment>>, remove: &[TaskId]) {
         self.generation = generation;
         for assignment in put {
             self.assignments.insert(assignment.task_id.clone(), assignment);
@@ -128,8 +128,8 @@ impl Book {
         known
     }
 
-    fn new_facts(boot_id: &str) -> TaskFacts {
-        TaskFacts {
+    fn new_facts(boot_id: &str) -> TaskRecord {
+        TaskRecord {
             sequence: 0,
             state: TaskState::Staging,
             healthy: None,
@@ -147,7 +147,12 @@ impl Book {
     }
 
     /// Numbers a report. `None` if the task's end was already reported: no report may follow that.
-    pub(super) fn report(&mut self, id: &TaskId, state: TaskState, news: News) -> Option<Report> {
+    pub(super) fn report(
+        &mut self,
+        id: &TaskId,
+        state: TaskState,
+        news: StatusUpdate,
+    ) -> Option<Report> {
         let facts = self.facts.entry(id.clone()).or_insert_with(|| Self::new_facts(&self.boot_id));
         if facts.state.is_terminal() {
             return None;
@@ -163,15 +168,16 @@ impl Book {
         facts.running_since_ms = news.running_since_ms.or(facts.running_since_ms);
         let pod = self.assignments.get(id).map_or(&[][..], |task| &task.spec.pod);
         let message = match news.message.is_empty() && !state.is_terminal() {
-            true => restarted(facts),
-            false => bounded(news.message),
+            true => restart_message(facts),
+            false => truncate_message(news.message),
         };
         if state.is_terminal() {
             facts.last_end.clone_from(&message);
         }
-        facts.containers = carried(&facts.containers, pod, &news.containers, state, &message);
+        facts.containers =
+            merge_container_statuses(&facts.containers, pod, &news.containers, state, &message);
         for container in &mut facts.containers {
-            container.message = bounded(std::mem::take(&mut container.message));
+            container.message = truncate_message(std::mem::take(&mut container.message));
         }
         let status = TaskStatus {
             task_id: id.clone(),
@@ -185,7 +191,7 @@ impl Book {
             containers: facts.containers.clone(),
             size: facts.size.clone(),
             restarts: facts.restarts,
-            last_words: news.last_words,
+            last_words: news.last_output,
         };
         let mut changes = vec![Change::PutFacts(id.clone(), facts.clone())];
         let superseded = self.supersede(&status);
@@ -195,14 +201,14 @@ impl Book {
     }
 
     /// Returns whether the end of a task still waits for a master's acknowledgement.
-    pub(super) fn has_unheard_end(&self, id: &TaskId) -> bool {
+    pub(super) fn has_unacknowledged_exit(&self, id: &TaskId) -> bool {
         let of_task = self.unacknowledged.get(id);
         of_task.is_some_and(|all| all.iter().any(|(_, state)| state.is_terminal()))
     }
 
     /// Withdraws a task's terminal status because the task is restarting. Returns `None` if the
     /// task has not exited.
-    pub(super) fn take_back(&mut self, id: &TaskId) -> Option<Report> {
+    pub(super) fn withdraw_exit(&mut self, id: &TaskId) -> Option<Report> {
         let facts = self.facts.get_mut(id).filter(|facts| facts.state.is_terminal())?;
         facts.state = TaskState::Staging;
         facts.healthy = None;
@@ -216,14 +222,14 @@ impl Book {
         let old = self.unacknowledged.remove(id).unwrap_or_default();
         let key = |(sequence, _)| StatusKey { task_id: id.clone(), sequence };
         let old: Vec<StatusKey> = old.into_iter().map(key).collect();
-        let mut report = self.report(id, TaskState::Staging, News::default())?;
+        let mut report = self.report(id, TaskState::Staging, StatusUpdate::default())?;
         report.changes.extend(old.iter().cloned().map(Change::RemoveStatus));
         report.superseded.extend(old);
         Some(report)
     }
 
     /// Whether containers of a pod, or the pod's health, differ from the last report.
-    pub(super) fn turned(
+    pub(super) fn pod_status_changed(
         &self,
         id: &TaskId,
         containers: &[ContainerStatus],
@@ -231,13 +237,13 @@ impl Book {
     ) -> bool {
         self.facts.get(id).is_none_or(|facts| {
             let told = &facts.containers;
-            let carried = carried(told, &[], containers, facts.state, "");
+            let carried = merge_container_statuses(told, &[], containers, facts.state, "");
             carried != *told || healthy.is_some() && healthy != facts.healthy
         })
     }
 
     /// The ids under which a task has files on this node: for a pod, those of its containers too.
-    pub(super) fn traces_of(&self, id: &TaskId) -> Vec<TaskId> {
+    pub(super) fn artifact_ids(&self, id: &TaskId) -> Vec<TaskId> {
         let assignment = self.assignments.get(id);
         assignment.map_or(vec![id.clone()], |task| pod::task_ids(task).cloned().collect())
     }
@@ -276,7 +282,7 @@ impl Book {
     }
 
     /// Remembers why a task is being stopped.
-    pub(super) fn note_stop(&mut self, id: &TaskId, reason: &StopReason) -> Vec<Change> {
+    pub(super) fn record_stop_reason(&mut self, id: &TaskId, reason: &StopReason) -> Vec<Change> {
         let Some(facts) = self.facts.get_mut(id) else {
             return Vec::new();
         };
@@ -301,17 +307,17 @@ impl Book {
 }
 
 /// The message for a task that its agent has started again by itself.
-fn restarted(facts: &TaskFacts) -> String {
+fn restart_message(facts: &TaskRecord) -> String {
     match facts.restarts {
         0 => String::new(),
-        times => bounded(format!(
+        times => truncate_message(format!(
             "restarted locally {times}x while no master was reachable; last exit: {}",
             facts.last_end
         )),
     }
 }
 
-fn bounded(mut message: String) -> String {
+fn truncate_message(mut message: String) -> String {
     if message.len() > MESSAGE_BYTES_MAX {
         let mut end = MESSAGE_BYTES_MAX;
         while !message.is_char_boundary(end) {
@@ -328,8 +334,8 @@ mod tests {
     use crate::samples::assignment;
     use TaskState::{Failed, Killed, Running, Staging, Starting};
 
-    fn book() -> Book {
-        Book::new(&Contents::default(), "boot".into())
+    fn book() -> TaskTable {
+        TaskTable::new(&Contents::default(), "boot".into())
     }
 
     #[test]
@@ -346,25 +352,25 @@ mod tests {
         for (states, left) in cases {
             let mut book = book();
             for state in states {
-                book.report(&id, *state, News::default()).expect("not ended");
+                book.report(&id, *state, StatusUpdate::default()).expect("not ended");
             }
             assert_eq!(book.unacknowledged[&id], left, "{states:?}");
         }
     }
 
     #[test]
-    fn nothing_follows_an_end() {
+    fn no_report_follows_a_terminal_status() {
         let (mut book, id) = (book(), TaskId::new("a"));
-        assert!(book.report(&id, Killed, News::default()).is_some());
-        assert!(book.report(&id, Running, News::default()).is_none());
+        assert!(book.report(&id, Killed, StatusUpdate::default()).is_some());
+        assert!(book.report(&id, Running, StatusUpdate::default()).is_none());
         assert_eq!(book.facts[&id].state, Killed);
     }
 
     #[test]
     fn acknowledging_drops_only_what_is_named() {
         let (mut book, id) = (book(), TaskId::new("a"));
-        book.report(&id, Running, News::default());
-        book.report(&id, Killed, News::default());
+        book.report(&id, Running, StatusUpdate::default());
+        book.report(&id, Killed, StatusUpdate::default());
         let key = |sequence| StatusKey { task_id: TaskId::new("a"), sequence };
         assert_eq!(book.acknowledge(vec![key(1), key(1), key(9)]), [key(1)]);
         assert_eq!(book.acknowledge(vec![key(2)]), [key(2)]);
@@ -372,11 +378,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_a_task_is_carried_on() {
+    fn known_fields_carry_over_to_later_reports() {
         let (mut book, id) = (book(), TaskId::new("a"));
         let ip = Some("10.0.0.2".to_string());
-        book.report(&id, Running, News { ip: ip.clone(), ..News::default() });
-        let healthy = News { healthy: Some(true), ..News::default() };
+        book.report(&id, Running, StatusUpdate { ip: ip.clone(), ..StatusUpdate::default() });
+        let healthy = StatusUpdate { healthy: Some(true), ..StatusUpdate::default() };
         let report = book.report(&id, Running, healthy).expect("runs");
         assert_eq!((report.status.ip, report.status.healthy), (ip, Some(true)));
         assert_eq!(report.superseded.len(), 1);
@@ -387,17 +393,17 @@ mod tests {
         let mut book = book();
         let mut second = assignment("b", false);
         second.spec.host_ports = vec![31_000];
-        book.take(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
+        book.apply(3, vec![Arc::new(assignment("a", true)), Arc::new(second)], &[]);
         let held = book.held();
         assert_eq!((held.generation, held.taken.cpus_milli, held.ports), (3, 200, vec![31_000]));
-        book.take(4, vec![], &[TaskId::new("b")]);
+        book.apply(4, vec![], &[TaskId::new("b")]);
         assert_eq!(book.held().taken.cpus_milli, 100);
     }
 
     #[test]
     fn long_messages_are_cut_between_characters() {
-        let text = bounded("ä".repeat(MESSAGE_BYTES_MAX));
+        let text = truncate_message("ä".repeat(MESSAGE_BYTES_MAX));
         assert_eq!(text.len(), MESSAGE_BYTES_MAX);
-        assert_eq!(bounded(format!("x{text}")).len(), MESSAGE_BYTES_MAX - 1);
+        assert_eq!(truncate_message(format!("x{text}")).len(), MESSAGE_BYTES_MAX - 1);
     }
 }

@@ -1,28 +1,29 @@
 //! Stops tasks whose device was unplugged: it may be plugged into another node a moment later, and
 //! the app then runs there.
 
-use super::task_runner::Order;
-use super::{Performer, Reconciler};
+use super::task_runner::StopRequest;
+use super::{Driver, Reconciler};
 use crate::ledger::StopReason;
-use bramble_core::converge::Seen;
+use bramble_core::converge::ObservedState;
 use bramble_core::model::TaskId;
 use std::collections::BTreeSet;
 
 /// Message for a device that is not plugged in.
 pub const UNPLUGGED: &str = "no longer connected to this node";
 
-impl<P: Performer> Reconciler<P> {
+impl<P: Driver> Reconciler<P> {
     /// Stops tasks that have a device which is not in `here`. They are reported as killed: the app
     /// did not fail, so its next launch need not wait.
-    pub(super) fn end_unplugged(&mut self, here: &BTreeSet<String>) {
+    pub(super) fn stop_tasks_with_missing_devices(&mut self, here: &BTreeSet<String>) {
         let living = self.roster.snapshot().into_iter();
-        let living = living.filter(|(_, seen)| matches!(seen, Seen::Starting | Seen::Running));
-        let orders: Vec<(TaskId, Order)> = living
+        let living = living
+            .filter(|(_, seen)| matches!(seen, ObservedState::Starting | ObservedState::Running));
+        let orders: Vec<(TaskId, StopRequest)> = living
             .filter_map(|(id, _)| {
-                let spec = &self.book.assignments.get(&id)?.spec;
+                let spec = &self.task_table.assignments.get(&id)?.spec;
                 let gone = spec.devices.iter().find(|d| !here.contains(&d.held.key))?;
                 let reason = Some(StopReason::Other(format!("device {}: {UNPLUGGED}", gone.id)));
-                Some((id, Order { grace_ms: spec.kill_grace_ms, reason }))
+                Some((id, StopRequest { grace_ms: spec.kill_grace_ms, reason }))
             })
             .collect();
         for (id, order) in orders {

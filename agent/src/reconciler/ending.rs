@@ -1,8 +1,8 @@
 //! Maps a task's exit to a terminal state and message, using the wording of Mesos' command
 //! executor.
 
-use super::performer::Ending;
-use super::pod::judge_pod;
+use super::performer::ContainerExit;
+use super::pod::pod_terminal_status;
 use bramble_core::model::{BYTES_PER_MIB, ContainerStatus, EXITED_WITH, TaskSpec, TaskState};
 
 /// An exit code above this number stands for a signal.
@@ -10,21 +10,21 @@ const SIGNAL_BASE: i32 = 128;
 const SIGNAL_MAX: i32 = 64;
 
 /// Message for tasks that must not run twice, once their lease has run out.
-pub const LEASE_OVER: &str = "stopped: the lease expired because no master was reachable";
+pub const LEASE_EXPIRED: &str = "stopped: the lease expired because no master was reachable";
 
 /// How a task exited, or why it could not start, as reported to users.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskEnd {
+pub struct TerminalStatus {
     pub state: TaskState,
     pub message: String,
     pub exit_code: Option<i32>,
     /// For a pod that was started: how each container ended.
     pub containers: Vec<ContainerStatus>,
     /// The last lines that a failed task wrote to its standard error.
-    pub last_words: String,
+    pub last_output: String,
 }
 
-impl TaskEnd {
+impl TerminalStatus {
     /// The task was stopped on purpose, so no launch backoff applies.
     pub fn killed(message: impl Into<String>) -> Self {
         Self::new(TaskState::Killed, message.into(), None)
@@ -46,7 +46,7 @@ impl TaskEnd {
     }
 
     fn new(state: TaskState, message: String, exit_code: Option<i32>) -> Self {
-        Self { state, message, exit_code, containers: Vec::new(), last_words: String::new() }
+        Self { state, message, exit_code, containers: Vec::new(), last_output: String::new() }
     }
 }
 
@@ -55,22 +55,26 @@ impl TaskEnd {
 ///
 /// A dead executor is a failure, not a loss (in Mesos, "executor terminated" is TASK_FAILED),
 /// because the agent is running and knows that the container is gone.
-pub fn judge(ending: &Ending, spec: &TaskSpec, stop_reason: Option<&str>) -> TaskEnd {
+pub fn terminal_status(
+    ending: &ContainerExit,
+    spec: &TaskSpec,
+    stop_reason: Option<&str>,
+) -> TerminalStatus {
     let exit = match ending {
-        Ending::ExecutorDied => return executor_died(stop_reason),
-        Ending::Pod(ends) => return judge_pod(ends, spec, stop_reason),
-        Ending::Exited(exit) => exit,
+        ContainerExit::ExecutorDied => return executor_died(stop_reason),
+        ContainerExit::Pod(ends) => return pod_terminal_status(ends, spec, stop_reason),
+        ContainerExit::Exited(exit) => exit,
     };
     if exit.lease_over {
-        let killed = TaskEnd::killed(stop_reason.unwrap_or(LEASE_OVER));
-        return TaskEnd { exit_code: Some(exit.code), ..killed };
+        let killed = TerminalStatus::killed(stop_reason.unwrap_or(LEASE_EXPIRED));
+        return TerminalStatus { exit_code: Some(exit.code), ..killed };
     }
     if exit.stopped {
         let message = stop_reason.map_or_else(|| exit_text(exit.code), str::to_string);
-        return TaskEnd { exit_code: Some(exit.code), ..TaskEnd::killed(message) };
+        return TerminalStatus { exit_code: Some(exit.code), ..TerminalStatus::killed(message) };
     }
     if let Some(failure) = &exit.failure {
-        return TaskEnd::failed(failure.as_str());
+        return TerminalStatus::failed(failure.as_str());
     }
     let (state, message) = match exit.code {
         0 => (TaskState::Finished, exit_text(0)),
@@ -78,20 +82,20 @@ pub fn judge(ending: &Ending, spec: &TaskSpec, stop_reason: Option<&str>) -> Tas
         _ if exit.oom => (TaskState::Failed, oom_text(spec.mem_limit_bytes)),
         code => (TaskState::Failed, exit_text(code)),
     };
-    TaskEnd::new(state, message, Some(exit.code))
+    TerminalStatus::new(state, message, Some(exit.code))
 }
 
 /// The end of a task whose executor is gone within the same boot.
-pub fn executor_died(stop_reason: Option<&str>) -> TaskEnd {
+pub fn executor_died(stop_reason: Option<&str>) -> TerminalStatus {
     match stop_reason {
-        Some(reason) => TaskEnd::killed(reason),
-        None => TaskEnd::failed("executor died"),
+        Some(reason) => TerminalStatus::killed(reason),
+        None => TerminalStatus::failed("executor died"),
     }
 }
 
 /// The end of a task that ran when the host went down.
-pub fn machine_restarted() -> TaskEnd {
-    TaskEnd::killed("the node rebooted")
+pub fn host_rebooted() -> TerminalStatus {
+    TerminalStatus::killed("the node rebooted")
 }
 
 fn oom_text(limit: Option<u64>) -> String {
@@ -144,7 +148,7 @@ mod tests {
     use bramble_protocol::executor::ExitRecord;
 
     #[test]
-    fn endings_are_told_as_mesos_tells_them() {
+    fn exits_are_reported_as_in_mesos() {
         let exit = |code| ExitRecord {
             code,
             oom: false,
@@ -192,8 +196,8 @@ mod tests {
         ];
         let spec = assignment("a", true).spec;
         for (exit, reason, state, message, exit_code) in cases {
-            let told = judge(&Ending::Exited(exit.clone()), &spec, reason);
-            let expected = TaskEnd::new(state, message.into(), exit_code);
+            let told = terminal_status(&ContainerExit::Exited(exit.clone()), &spec, reason);
+            let expected = TerminalStatus::new(state, message.into(), exit_code);
             assert_eq!(told, expected, "{exit:?}");
         }
     }
@@ -201,9 +205,9 @@ mod tests {
     #[test]
     fn a_dead_executor_is_a_failure_unless_it_was_being_stopped() {
         let spec = assignment("a", true).spec;
-        let told = judge(&Ending::ExecutorDied, &spec, None);
+        let told = terminal_status(&ContainerExit::ExecutorDied, &spec, None);
         assert_eq!((told.state, told.message.as_str()), (TaskState::Failed, "executor died"));
-        let told = judge(&Ending::ExecutorDied, &spec, Some("node went down"));
+        let told = terminal_status(&ContainerExit::ExecutorDied, &spec, Some("node went down"));
         assert_eq!((told.state, told.message.as_str()), (TaskState::Killed, "node went down"));
     }
 }

@@ -2,7 +2,7 @@
 //! call.
 
 use super::*;
-use crate::checks::RunsCommands;
+use crate::checks::CommandRunner;
 use bramble_core::model::{TaskSpec, TaskStatus};
 use bramble_protocol::executor::ExitRecord;
 use std::future::Future;
@@ -11,19 +11,19 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 /// Maximum wait for something that must happen; no result depends on it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fake host that tests control.
 #[derive(Default)]
-pub(crate) struct Machine {
-    pub(crate) state: Mutex<MachineState>,
+pub(crate) struct FakeHost {
+    pub(crate) state: Mutex<FakeHostState>,
     pub(crate) changed: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-pub(crate) struct MachineState {
+pub(crate) struct FakeHostState {
     /// Containers by task: whether they were started, and the ending that a test set.
-    pub(crate) containers: BTreeMap<TaskId, FakeLife>,
+    pub(crate) containers: BTreeMap<TaskId, FakeContainerState>,
     pub(crate) log: Vec<String>,
     pub(crate) creating: usize,
     pub(crate) creating_most: usize,
@@ -31,23 +31,23 @@ pub(crate) struct MachineState {
     /// As `hold_fetch`, for tasks with an image only.
     pub(crate) hold_images: bool,
     pub(crate) hold_create: bool,
-    pub(crate) refuse: Option<TaskEnd>,
+    pub(crate) refuse: Option<TerminalStatus>,
     pub(crate) refuse_start: Option<TaskId>,
     /// Tasks in which a command was run.
     pub(crate) probed: BTreeSet<TaskId>,
-    pub(crate) refuse_resize: Option<TaskEnd>,
+    pub(crate) refuse_resize: Option<TerminalStatus>,
     pub(crate) found: Vec<(TaskId, &'static str)>,
     /// Time until which each container may run.
     pub(crate) leases: BTreeMap<TaskId, u64>,
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct FakeLife {
-    pub(crate) ending: Option<Ending>,
+pub(crate) struct FakeContainerState {
+    pub(crate) ending: Option<ContainerExit>,
 }
 
-impl Machine {
-    pub(crate) fn with<R>(&self, change: impl FnOnce(&mut MachineState) -> R) -> R {
+impl FakeHost {
+    pub(crate) fn with<R>(&self, change: impl FnOnce(&mut FakeHostState) -> R) -> R {
         let result = change(&mut self.state.lock().unwrap());
         self.changed.send_modify(|n| *n += 1);
         result
@@ -61,7 +61,7 @@ impl Machine {
         self.with(|state| state.log.clone())
     }
 
-    pub(crate) async fn until(&self, mut ready: impl FnMut(&MachineState) -> bool) {
+    pub(crate) async fn until(&self, mut ready: impl FnMut(&FakeHostState) -> bool) {
         let mut changed = self.changed.subscribe();
         loop {
             if ready(&self.state.lock().unwrap()) {
@@ -71,7 +71,7 @@ impl Machine {
         }
     }
 
-    pub(crate) fn exit(&self, id: &str, ending: Ending) {
+    pub(crate) fn exit(&self, id: &str, ending: ContainerExit) {
         self.with(|state| {
             state.containers.entry(TaskId::new(id)).or_default().ending = Some(ending);
         });
@@ -79,20 +79,20 @@ impl Machine {
 }
 
 pub(crate) struct FakeContainer {
-    machine: Arc<Machine>,
+    machine: Arc<FakeHost>,
     id: TaskId,
 }
 
 impl Container for FakeContainer {
-    async fn start(&self) -> Result<(), TaskEnd> {
+    async fn start(&self) -> Result<(), TerminalStatus> {
         self.machine.note("start", &self.id);
         match self.machine.with(|state| state.refuse_start.as_ref() == Some(&self.id)) {
-            true => Err(TaskEnd::failed("no such program")),
+            true => Err(TerminalStatus::failed("no such program")),
             false => Ok(()),
         }
     }
 
-    async fn resize(&self, spec: &TaskSpec) -> Result<(), TaskEnd> {
+    async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         let bytes = spec.mem_limit_bytes.unwrap_or_default();
         self.machine.note(&format!("resize({bytes})"), &self.id);
         match self.machine.with(|state| state.refuse_resize.clone()) {
@@ -107,10 +107,10 @@ impl Container for FakeContainer {
 
     async fn stop(&self, grace_ms: u64) {
         self.machine.note(&format!("stop({grace_ms})"), &self.id);
-        self.machine.exit(self.id.as_str(), Ending::Exited(exited(143, true)));
+        self.machine.exit(self.id.as_str(), ContainerExit::Exited(exited(143, true)));
     }
 
-    async fn wait(&self) -> Ending {
+    async fn wait(&self) -> ContainerExit {
         self.machine.until(|state| state.containers[&self.id].ending.is_some()).await;
         self.machine.with(|state| state.containers[&self.id].ending.clone()).unwrap()
     }
@@ -120,10 +120,10 @@ impl Container for FakeContainer {
     }
 }
 
-pub(crate) struct Fake(Arc<Machine>);
+pub(crate) struct FakeDriver(Arc<FakeHost>);
 
-impl Fake {
-    async fn create_one(&self, id: &TaskId) -> Result<FakeContainer, TaskEnd> {
+impl FakeDriver {
+    async fn create_one(&self, id: &TaskId) -> Result<FakeContainer, TerminalStatus> {
         let id = id.clone();
         self.0.with(|state| {
             state.creating += 1;
@@ -133,7 +133,7 @@ impl Fake {
         self.0.note("create", &id);
         self.0.with(|state| {
             state.creating -= 1;
-            state.containers.insert(id.clone(), FakeLife::default());
+            state.containers.insert(id.clone(), FakeContainerState::default());
         });
         match self.0.with(|state| state.refuse.clone()) {
             Some(refusal) => Err(refusal),
@@ -142,16 +142,16 @@ impl Fake {
     }
 }
 
-impl RunsCommands for Fake {
+impl CommandRunner for FakeDriver {
     async fn run_inside(&self, id: &TaskId, line: &str) -> Result<i32, String> {
         self.0.with(|state| state.probed.insert(id.clone()));
         Ok(i32::from(line == "false"))
     }
 }
 
-impl Performer for Fake {
+impl Driver for FakeDriver {
     type Image = ();
-    type Container = Whole<FakeContainer>;
+    type Container = TaskContainers<FakeContainer>;
 
     fn seal(
         &self,
@@ -162,7 +162,7 @@ impl Performer for Fake {
         Ok(())
     }
 
-    async fn fetch(&self, task: &Assignment, progress: Progress<'_>) -> Result<(), TaskEnd> {
+    async fn fetch(&self, task: &Assignment, progress: Progress<'_>) -> Result<(), TerminalStatus> {
         if let Some(image) = &task.spec.image {
             progress(format!("pulling {}", image.reference));
         }
@@ -171,15 +171,19 @@ impl Performer for Fake {
         Ok(())
     }
 
-    async fn create(&self, task: &Assignment, (): ()) -> Result<Whole<FakeContainer>, TaskEnd> {
+    async fn create(
+        &self,
+        task: &Assignment,
+        (): (),
+    ) -> Result<TaskContainers<FakeContainer>, TerminalStatus> {
         if task.spec.pod.is_empty() {
-            return Ok(Whole::One(self.create_one(&task.task_id).await?));
+            return Ok(TaskContainers::One(self.create_one(&task.task_id).await?));
         }
         let mut parts = Vec::new();
         for container in &task.spec.pod {
-            parts.push(Part::Live(self.create_one(&container.task_id).await?));
+            parts.push(PodPart::Live(self.create_one(&container.task_id).await?));
         }
-        Ok(Whole::Pod(Pod::new(task, parts)))
+        Ok(TaskContainers::Pod(Pod::new(task, parts)))
     }
 
     async fn release(&self, id: &TaskId) {
@@ -193,17 +197,17 @@ impl Performer for Fake {
     async fn recover(
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
-    ) -> BTreeMap<TaskId, Found<Whole<FakeContainer>>> {
+    ) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<FakeContainer>>> {
         let found = self.0.with(|state| std::mem::take(&mut state.found));
         let found = found.into_iter().map(|(id, kind)| {
-            self.0.with(|state| state.containers.insert(id.clone(), FakeLife::default()));
+            self.0.with(|state| state.containers.insert(id.clone(), FakeContainerState::default()));
             let container = FakeContainer { machine: Arc::clone(&self.0), id: id.clone() };
             let found = match kind {
-                "created" => Found::Created(container),
-                "running" => Found::Running(container),
-                "exited" => Found::Ended(Ending::Exited(exited(1, false))),
-                "finished" => Found::Ended(Ending::Exited(exited(0, false))),
-                _ => Found::Dead,
+                "created" => RecoveredTask::Created(container),
+                "running" => RecoveredTask::Running(container),
+                "exited" => RecoveredTask::Ended(ContainerExit::Exited(exited(1, false))),
+                "finished" => RecoveredTask::Ended(ContainerExit::Exited(exited(0, false))),
+                _ => RecoveredTask::Dead,
             };
             (id, found)
         });
@@ -228,8 +232,8 @@ pub(crate) fn exited(code: i32, stopped: bool) -> ExitRecord {
 
 /// An agent on a machine, over a ledger in `directory`.
 pub(crate) struct Agent {
-    pub(crate) handle: Reconciling,
-    pub(crate) machine: Arc<Machine>,
+    pub(crate) handle: ReconcilerHandle,
+    pub(crate) machine: Arc<FakeHost>,
     leave: CancellationToken,
     running: tokio::task::JoinHandle<()>,
     pub(crate) generation: u64,
@@ -237,20 +241,20 @@ pub(crate) struct Agent {
 
 impl Agent {
     /// An agent with a session, so that masters decide.
-    pub(crate) async fn start(directory: &Path, machine: &Arc<Machine>, boot_id: &str) -> Agent {
-        let agent = Self::start_alone(directory, machine, boot_id).await;
-        agent.handle.led(true).await;
+    pub(crate) async fn start(directory: &Path, machine: &Arc<FakeHost>, boot_id: &str) -> Agent {
+        let agent = Self::start_disconnected(directory, machine, boot_id).await;
+        agent.handle.set_connected(true).await;
         agent
     }
 
     /// An agent that has not found a master yet.
-    pub(crate) async fn start_alone(
+    pub(crate) async fn start_disconnected(
         directory: &Path,
-        machine: &Arc<Machine>,
+        machine: &Arc<FakeHost>,
         boot_id: &str,
     ) -> Agent {
         let (ledger, contents) = Ledger::open(directory, &directory.join("run")).unwrap();
-        let fake = Arc::new(Fake(Arc::clone(machine)));
+        let fake = Arc::new(FakeDriver(Arc::clone(machine)));
         let generation = contents.generation;
         let (reconciler, handle) =
             Reconciler::recover(fake, ledger, contents, boot_id.into()).await;
@@ -268,13 +272,13 @@ impl Agent {
     pub(crate) async fn assign(&mut self, put: Vec<Assignment>) {
         self.generation += 1;
         let set = AssignmentSet { generation: self.generation, put, ..AssignmentSet::default() };
-        assert_eq!(self.handle.follow(set).await.unwrap(), Followed::Taken);
+        assert_eq!(self.handle.apply_assignments(set).await.unwrap(), ApplyOutcome::Applied);
     }
 
     /// Waits until all earlier events were handled: they are handled in order.
     pub(crate) async fn settle(&self) {
         let set = AssignmentSet::default();
-        assert_eq!(self.handle.follow(set).await.unwrap(), Followed::Older);
+        assert_eq!(self.handle.apply_assignments(set).await.unwrap(), ApplyOutcome::Stale);
     }
 
     /// Every status that waits for a master.
@@ -311,5 +315,5 @@ impl Agent {
 }
 
 pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("it happens in time")
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("it happens in time")
 }

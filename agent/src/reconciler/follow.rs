@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 /// The result of comparing an assignment set with the current assignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Follow {
+pub enum AssignmentDiff {
     /// The set is older than the agent's: the leader that sent it has an older state.
-    Older,
+    Stale,
     /// The set is a difference from a generation that the agent does not have.
     Gap,
     /// The assignments that really change.
@@ -20,16 +20,16 @@ pub enum Follow {
 /// Compares a set with the assignments of `generation`.
 ///
 /// A set of the same generation is accepted again: each session begins with a complete one.
-pub fn follow(
+pub fn diff_assignments(
     generation: u64,
     held: &BTreeMap<TaskId, Arc<Assignment>>,
     set: AssignmentSet,
-) -> Follow {
+) -> AssignmentDiff {
     if set.generation < generation {
-        return Follow::Older;
+        return AssignmentDiff::Stale;
     }
     let remove: Vec<TaskId> = match set.base {
-        Some(base) if base != generation => return Follow::Gap,
+        Some(base) if base != generation => return AssignmentDiff::Gap,
         Some(_) => set.remove.into_iter().filter(|id| held.contains_key(id)).collect(),
         None => {
             let named: BTreeSet<&TaskId> = set.put.iter().map(|a| &a.task_id).collect();
@@ -42,7 +42,7 @@ pub fn follow(
         .filter(|new| held.get(&new.task_id).is_none_or(|old| **old != *new))
         .map(Arc::new)
         .collect();
-    Follow::Change { put, remove }
+    AssignmentDiff::Change { put, remove }
 }
 
 #[cfg(test)]
@@ -63,13 +63,13 @@ mod tests {
             remove: remove.iter().map(|id| TaskId::new(*id)).collect(),
             ..AssignmentSet::default()
         };
-        let change = |put: &[(&str, bool)], remove: &[&str]| Follow::Change {
+        let change = |put: &[(&str, bool)], remove: &[&str]| AssignmentDiff::Change {
             put: put.iter().map(|(id, run)| Arc::new(assignment(id, *run))).collect(),
             remove: remove.iter().map(|id| TaskId::new(*id)).collect(),
         };
         let cases = [
-            ("older complete", set(4, None, &[], &[]), Follow::Older),
-            ("older difference", set(4, Some(3), &[], &[]), Follow::Older),
+            ("older complete", set(4, None, &[], &[]), AssignmentDiff::Stale),
+            ("older difference", set(4, Some(3), &[], &[]), AssignmentDiff::Stale),
             ("the same again", set(5, None, &[("a", true), ("b", true)], &[]), change(&[], &[])),
             ("complete drops the unnamed", set(6, None, &[("b", true), ("c", true)], &[]), {
                 change(&[("c", true)], &["a"])
@@ -77,17 +77,21 @@ mod tests {
             ("chained difference", set(6, Some(5), &[("a", false)], &["b", "unknown"]), {
                 change(&[("a", false)], &["b"])
             }),
-            ("difference not on ours", set(7, Some(6), &[("c", true)], &[]), Follow::Gap),
-            ("difference on an older base", set(7, Some(4), &[("c", true)], &[]), Follow::Gap),
+            ("difference not on ours", set(7, Some(6), &[("c", true)], &[]), AssignmentDiff::Gap),
+            (
+                "difference on an older base",
+                set(7, Some(4), &[("c", true)], &[]),
+                AssignmentDiff::Gap,
+            ),
         ];
         for (name, set, expected) in cases {
-            assert_eq!(follow(5, &held, set), expected, "{name}");
+            assert_eq!(diff_assignments(5, &held, set), expected, "{name}");
         }
     }
 
     #[test]
     fn a_difference_to_an_agent_that_holds_nothing_is_a_gap() {
         let set = AssignmentSet { generation: 9, base: Some(8), ..AssignmentSet::default() };
-        assert_eq!(follow(0, &BTreeMap::new(), set), Follow::Gap);
+        assert_eq!(diff_assignments(0, &BTreeMap::new(), set), AssignmentDiff::Gap);
     }
 }

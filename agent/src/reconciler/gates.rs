@@ -15,7 +15,7 @@ const FETCHES_MAX: usize = 8;
 /// Maximum number of probes that run at the same time.
 const PROBES_MAX: usize = 64;
 
-pub(super) struct Gates {
+pub(super) struct ConcurrencyLimits {
     starts: Semaphore,
     runs: Semaphore,
     /// Apps that start, or wait for their turn.
@@ -26,7 +26,7 @@ pub(super) struct Gates {
 
 /// A permit to create and start one container. It must be released after the start, or other
 /// containers could never start.
-pub(super) struct Turn<'a> {
+pub(super) struct StartPermit<'a> {
     _among_runs: Option<SemaphorePermit<'a>>,
     /// `None` only if the gates were closed, which they never are.
     _place: Option<SemaphorePermit<'a>>,
@@ -48,7 +48,7 @@ impl Drop for AppStart<'_> {
     }
 }
 
-impl Gates {
+impl ConcurrencyLimits {
     pub(super) fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
@@ -62,17 +62,17 @@ impl Gates {
 
     /// Waits until a task may start. Apps take priority, because hundreds of job runs may be due at
     /// once.
-    pub(super) async fn turn(&self, task: &TaskId) -> Turn<'_> {
-        if !task.as_str().starts_with(InstanceId::OF_JOBS) {
+    pub(super) async fn acquire_start(&self, task: &TaskId) -> StartPermit<'_> {
+        if !task.as_str().starts_with(InstanceId::JOB_PREFIX) {
             let app = AppStart::begin(&self.apps);
             let place = self.starts.acquire().await.ok();
-            return Turn { _among_runs: None, _place: place, _app: Some(app) };
+            return StartPermit { _among_runs: None, _place: place, _app: Some(app) };
         }
         let among_runs = self.runs.acquire().await.ok();
         let _fails_only_without_a_sender =
             self.apps.subscribe().wait_for(|apps| *apps == 0).await.is_ok();
         let place = self.starts.acquire().await.ok();
-        Turn { _among_runs: among_runs, _place: place, _app: None }
+        StartPermit { _among_runs: among_runs, _place: place, _app: None }
     }
 }
 
@@ -83,22 +83,23 @@ mod tests {
 
     #[tokio::test]
     async fn runs_wait_while_an_app_starts_and_apps_for_no_run() {
-        let gates = Gates::new();
+        let gates = ConcurrencyLimits::new();
         let (app, run) = (TaskId::new("web.1"), TaskId::new("@jobs_a.1"));
-        let starts = gates.turn(&app).await;
-        let mut waits = Box::pin(gates.turn(&run));
+        let starts = gates.acquire_start(&app).await;
+        let mut waits = Box::pin(gates.acquire_start(&run));
         assert!((&mut waits).now_or_never().is_none());
         drop(starts);
         let mut runs = vec![waits.await];
-        while let Some(another) = gates.turn(&run).now_or_never() {
+        while let Some(another) = gates.acquire_start(&run).now_or_never() {
             runs.push(another);
         }
         assert!(runs.len() <= RUNS_STARTED_MAX);
-        assert!(gates.turn(&app).now_or_never().is_some());
+        assert!(gates.acquire_start(&app).now_or_never().is_some());
         // A cancelled waiter does not block others.
-        let all: Vec<Turn<'_>> = std::iter::from_fn(|| gates.turn(&app).now_or_never()).collect();
+        let all: Vec<StartPermit<'_>> =
+            std::iter::from_fn(|| gates.acquire_start(&app).now_or_never()).collect();
         assert_eq!(all.len(), STARTS_MAX - runs.len());
         drop((all, runs));
-        assert!(gates.turn(&run).now_or_never().is_some());
+        assert!(gates.acquire_start(&run).now_or_never().is_some());
     }
 }

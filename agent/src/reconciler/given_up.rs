@@ -3,56 +3,56 @@
 //! A volume is removed only if the leader lists it and no local assignment uses it. The leader
 //! sends the full list in every session, so failed removals and volumes in use are retried.
 
-use super::{Event, Performer, Reconciler};
+use super::{Driver, Event, Reconciler};
 use bramble_core::model::VolumeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-pub(super) struct GivenUp {
+pub(super) struct ReleasedVolumes {
     /// Volumes to remove.
     ordered: BTreeSet<VolumeId>,
     /// A removal is running.
     busy: bool,
     /// Another removal was asked for meanwhile.
-    again: bool,
+    rerun: bool,
     /// Removed volumes, until the cluster knows of it.
     removed: watch::Sender<BTreeSet<VolumeId>>,
 }
 
-impl GivenUp {
+impl ReleasedVolumes {
     pub(super) fn new() -> (Self, watch::Receiver<BTreeSet<VolumeId>>) {
         let (removed, watch) = watch::channel(BTreeSet::new());
-        (Self { ordered: BTreeSet::new(), busy: false, again: false, removed }, watch)
+        (Self { ordered: BTreeSet::new(), busy: false, rerun: false, removed }, watch)
     }
 }
 
-impl<P: Performer> Reconciler<P> {
-    pub(super) fn give_up(&mut self, ids: BTreeSet<VolumeId>) {
+impl<P: Driver> Reconciler<P> {
+    pub(super) fn release_volumes(&mut self, ids: BTreeSet<VolumeId>) {
         // The cluster knows that a volume is removed once it is no longer in the order.
-        self.given_up.removed.send_modify(|removed| removed.retain(|id| ids.contains(id)));
-        self.given_up.ordered = ids;
+        self.released_volumes.removed.send_modify(|removed| removed.retain(|id| ids.contains(id)));
+        self.released_volumes.ordered = ids;
         self.remove_volumes();
     }
 
     /// Removes the volumes that no assignment uses, one removal at a time.
     pub(super) fn remove_volumes(&mut self) {
-        if self.given_up.busy {
-            self.given_up.again = true;
+        if self.released_volumes.busy {
+            self.released_volumes.rerun = true;
             return;
         }
         let used: BTreeSet<&VolumeId> =
-            self.book.assignments.values().flat_map(|a| a.spec.volume_ids()).collect();
-        let removed = self.given_up.removed.borrow().clone();
+            self.task_table.assignments.values().flat_map(|a| a.spec.volume_ids()).collect();
+        let removed = self.released_volumes.removed.borrow().clone();
         let ready = |id: &&VolumeId| !used.contains(id) && !removed.contains(id);
         let ready: BTreeSet<VolumeId> =
-            self.given_up.ordered.iter().filter(ready).cloned().collect();
+            self.released_volumes.ordered.iter().filter(ready).cloned().collect();
         if ready.is_empty() {
             return;
         }
-        self.given_up.busy = true;
-        let (performer, events) = (Arc::clone(&self.performer), self.sender.clone());
-        self.lives.spawn(async move {
+        self.released_volumes.busy = true;
+        let (performer, events) = (Arc::clone(&self.driver), self.sender.clone());
+        self.runners.spawn(async move {
             let gone = performer.remove_volumes(ready).await;
             // Fails only when the agent ends; the next session sends the order again.
             let _ = events.send(Event::VolumesRemoved(gone)).await;
@@ -60,9 +60,9 @@ impl<P: Performer> Reconciler<P> {
     }
 
     pub(super) fn volumes_removed(&mut self, gone: BTreeSet<VolumeId>) {
-        self.given_up.busy = false;
-        self.given_up.removed.send_modify(|removed| removed.extend(gone));
-        if std::mem::take(&mut self.given_up.again) {
+        self.released_volumes.busy = false;
+        self.released_volumes.removed.send_modify(|removed| removed.extend(gone));
+        if std::mem::take(&mut self.released_volumes.rerun) {
             self.remove_volumes();
         }
     }
@@ -100,7 +100,7 @@ mod tests {
         let machine = Arc::default();
         let mut agent = Agent::start(directory.path(), &machine, "boot").await;
         agent.assign(vec![with_volume("a", true, "kept"), with_volume("b", true, "used")]).await;
-        agent.handle.give_up(ids(&["old", "used", "stuck"])).await;
+        agent.handle.release_volumes(ids(&["old", "used", "stuck"])).await;
         removed(&agent, &["old"]).await;
         // Without its task in the assignments a volume can be removed; `kept` is never touched.
         agent.assign(vec![with_volume("a", true, "kept")]).await;
@@ -108,7 +108,7 @@ mod tests {
         agent.assign(vec![]).await;
         // The order comes again, as with a new session: a failed removal is repeated, a finished
         // one not.
-        agent.handle.give_up(ids(&["used", "stuck"])).await;
+        agent.handle.release_volumes(ids(&["used", "stuck"])).await;
         removed(&agent, &["used"]).await;
         agent.settle().await;
         let log = machine.log();
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!((count("remove old"), count("remove used")), (1, 1), "{log:?}");
         assert_eq!(count("remove kept"), 0, "{log:?}");
         // An empty list removes nothing.
-        agent.handle.give_up(BTreeSet::new()).await;
+        agent.handle.release_volumes(BTreeSet::new()).await;
         removed(&agent, &[]).await;
         assert_eq!(machine.log().iter().filter(|l| l.starts_with("remove kept")).count(), 0);
         agent.leave().await;

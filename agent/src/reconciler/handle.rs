@@ -1,9 +1,9 @@
 //! The reconciler's interface to the rest of the agent: its handle and the state of each task.
 
-use super::book::Held;
+use super::book::Allocated;
 use super::outbox::Outbox;
-use super::{Event, Followed, OwnTask, ReconcileError};
-use bramble_core::converge::Seen;
+use super::{ApplyOutcome, Event, LocalTask, ReconcileError};
+use bramble_core::converge::ObservedState;
 use bramble_core::model::{Assignment, TaskId, VolumeId};
 use bramble_protocol::message::{AssignmentSet, StatusKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,56 +12,58 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// The state of each task, for streams that need to know whether a task still runs.
 #[derive(Default)]
-pub struct Roster(RwLock<Sight>);
+pub struct TaskStates(RwLock<TaskStatesInner>);
 
 #[derive(Default)]
-struct Sight {
-    tasks: BTreeMap<TaskId, Seen>,
+struct TaskStatesInner {
+    tasks: BTreeMap<TaskId, ObservedState>,
     /// Containers of pods, by their own ids.
-    containers: BTreeMap<TaskId, OfPod>,
+    containers: BTreeMap<TaskId, PodMembership>,
 }
 
-struct OfPod {
+struct PodMembership {
     pod: TaskId,
     name: String,
     /// The container has exited, although the pod as a whole may run.
     ended: bool,
 }
 
-impl Sight {
-    fn seen(&self, id: &TaskId) -> Option<Seen> {
+impl TaskStatesInner {
+    fn state_of(&self, id: &TaskId) -> Option<ObservedState> {
         match self.containers.get(id) {
-            Some(container) if container.ended => Some(Seen::Ended),
+            Some(container) if container.ended => Some(ObservedState::Ended),
             Some(container) => self.tasks.get(&container.pod).copied(),
             None => self.tasks.get(id).copied(),
         }
     }
 }
 
-impl Roster {
+impl TaskStates {
     /// The state of a task, or of a container of a pod; `None` if it is unknown.
-    pub fn seen(&self, id: &TaskId) -> Option<Seen> {
-        self.read().seen(id)
+    pub fn state_of(&self, id: &TaskId) -> Option<ObservedState> {
+        self.read().state_of(id)
     }
 
     /// Counts the tasks that have not ended.
-    pub fn living(&self) -> usize {
-        self.snapshot().values().filter(|seen| **seen != Seen::Ended).count()
+    pub fn active_count(&self) -> usize {
+        self.snapshot().values().filter(|seen| **seen != ObservedState::Ended).count()
     }
 
     /// Tasks, without the containers of pods.
-    pub(super) fn snapshot(&self) -> BTreeMap<TaskId, Seen> {
+    pub(super) fn snapshot(&self) -> BTreeMap<TaskId, ObservedState> {
         self.read().tasks.clone()
     }
 
     /// All tasks that may still write into their sandbox, containers of pods included.
-    pub(super) fn living_ids(&self) -> Vec<TaskId> {
+    pub(super) fn active_ids(&self) -> Vec<TaskId> {
         let sight = self.read();
         let all = sight.tasks.keys().chain(sight.containers.keys());
-        all.filter(|id| sight.seen(id).is_some_and(|seen| seen != Seen::Ended)).cloned().collect()
+        all.filter(|id| sight.state_of(id).is_some_and(|seen| seen != ObservedState::Ended))
+            .cloned()
+            .collect()
     }
 
-    pub(crate) fn set(&self, id: &TaskId, seen: Seen) {
+    pub(crate) fn set(&self, id: &TaskId, seen: ObservedState) {
         self.write().tasks.insert(id.clone(), seen);
     }
 
@@ -72,7 +74,7 @@ impl Roster {
         }
         let containers = pod.spec.pod.iter().map(|task| {
             let (pod, name) = (pod.task_id.clone(), task.name.clone());
-            (task.task_id.clone(), OfPod { pod, name, ended: false })
+            (task.task_id.clone(), PodMembership { pod, name, ended: false })
         });
         self.write().containers.extend(containers);
     }
@@ -95,32 +97,35 @@ impl Roster {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Sight> {
+    fn read(&self) -> RwLockReadGuard<'_, TaskStatesInner> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Sight> {
+    fn write(&self) -> RwLockWriteGuard<'_, TaskStatesInner> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The handle of a reconciler.
 #[derive(Clone)]
-pub struct Reconciling {
+pub struct ReconcilerHandle {
     pub(super) events: mpsc::Sender<Event>,
     pub outbox: Arc<Outbox>,
-    pub held: watch::Receiver<Held>,
-    pub roster: Arc<Roster>,
+    pub held: watch::Receiver<Allocated>,
+    pub roster: Arc<TaskStates>,
     /// Released volumes whose data has been removed.
     pub removed: watch::Receiver<BTreeSet<VolumeId>>,
 }
 
-impl Reconciling {
+impl ReconcilerHandle {
     /// Uses an assignment set; resolves once it is on disk (or refused).
     ///
     /// # Errors
     /// When the disk does not accept the set: then nothing changed.
-    pub async fn follow(&self, set: AssignmentSet) -> Result<Followed, ReconcileError> {
+    pub async fn apply_assignments(
+        &self,
+        set: AssignmentSet,
+    ) -> Result<ApplyOutcome, ReconcileError> {
         let (reply, result) = oneshot::channel();
         let event = Event::Assignments { set, reply };
         self.events.send(event).await.map_err(|_| ReconcileError::Gone)?;
@@ -134,9 +139,9 @@ impl Reconciling {
     }
 
     /// Reports that a session with a leader began or ended.
-    pub async fn led(&self, led: bool) {
+    pub async fn set_connected(&self, led: bool) {
         // Without a reconciler nothing depends on it.
-        let _ = self.events.send(Event::Led(led)).await;
+        let _ = self.events.send(Event::LeaderConnected(led)).await;
     }
 
     /// Tasks that need a lease may run until this time (CLOCK_BOOTTIME, milliseconds).
@@ -146,9 +151,9 @@ impl Reconciling {
     }
 
     /// Sets the complete list of volumes that the cluster has released.
-    pub async fn give_up(&self, ids: BTreeSet<VolumeId>) {
+    pub async fn release_volumes(&self, ids: BTreeSet<VolumeId>) {
         // Without a reconciler the order comes again in the next session.
-        let _ = self.events.send(Event::GivenUp(ids)).await;
+        let _ = self.events.send(Event::VolumesReleased(ids)).await;
     }
 
     /// These devices are plugged in, and no others: tasks that have another one are ended.
@@ -161,9 +166,9 @@ impl Reconciling {
     ///
     /// # Errors
     /// When the reconciler has exited.
-    pub async fn tasks(&self) -> Result<Vec<OwnTask>, ReconcileError> {
+    pub async fn tasks(&self) -> Result<Vec<LocalTask>, ReconcileError> {
         let (reply, told) = oneshot::channel();
-        self.events.send(Event::Tell(reply)).await.map_err(|_| ReconcileError::Gone)?;
+        self.events.send(Event::ListTasks(reply)).await.map_err(|_| ReconcileError::Gone)?;
         told.await.map_err(|_| ReconcileError::Gone)
     }
 

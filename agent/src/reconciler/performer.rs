@@ -1,9 +1,9 @@
 //! The driver traits through which the reconciler manages containers. The agent implements them
 //! with libcontainer, images and networks; tests use a fake host.
 
-use super::ending::TaskEnd;
-use super::pod::Ends;
-use crate::checks::RunsCommands;
+use super::ending::TerminalStatus;
+use super::pod::PodExits;
+use crate::checks::CommandRunner;
 use bramble_core::model::{Assignment, HealthCheck, TaskId, TaskSpec, VolumeId};
 use bramble_net::SealError;
 use bramble_protocol::executor::ExitRecord;
@@ -15,21 +15,21 @@ use tokio::sync::watch;
 
 /// The outcome of a container's exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum ContainerExit {
     Exited(ExitRecord),
     /// Its executor died without a report; no process of the container runs anymore.
     ExecutorDied,
     /// Every container of a pod has exited.
-    Pod(Ends),
+    Pod(PodExits),
 }
 
 /// The state in which a previous agent process left a task.
 #[derive(Debug)]
-pub enum Found<C> {
+pub enum RecoveredTask<C> {
     /// Created, but not started yet.
     Created(C),
     Running(C),
-    Ended(Ending),
+    Ended(ContainerExit),
     /// Without an executor: no process runs, but files may be left.
     Dead,
 }
@@ -40,10 +40,10 @@ pub type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
 /// One container, from its creation to its end.
 pub trait Container: Send + Sync + 'static {
     /// Starts the container's process.
-    fn start(&self) -> impl Future<Output = Result<(), TaskEnd>> + Send;
+    fn start(&self) -> impl Future<Output = Result<(), TerminalStatus>> + Send;
 
     /// Applies the limits of `spec` to the running container. Unchanged limits are a no-op.
-    fn resize(&self, spec: &TaskSpec) -> impl Future<Output = Result<(), TaskEnd>> + Send;
+    fn resize(&self, spec: &TaskSpec) -> impl Future<Output = Result<(), TerminalStatus>> + Send;
 
     /// Lets the container run until this time (CLOCK_BOOTTIME, milliseconds) if it needs a lease;
     /// it then ends by itself, also without an agent.
@@ -54,7 +54,7 @@ pub trait Container: Send + Sync + 'static {
     fn stop(&self, grace_ms: u64) -> impl Future<Output = ()> + Send;
 
     /// Resolves when the container has exited. The future may be dropped and called again.
-    fn wait(&self) -> impl Future<Output = Ending> + Send;
+    fn wait(&self) -> impl Future<Output = ContainerExit> + Send;
 
     /// The container's own address, on networks that have one.
     fn ip(&self) -> Option<String>;
@@ -65,13 +65,13 @@ pub trait Container: Send + Sync + 'static {
     }
 
     /// The ends of a pod's containers as they happen; an app has none.
-    fn ends(&self) -> Option<watch::Receiver<Ends>> {
+    fn ends(&self) -> Option<watch::Receiver<PodExits>> {
         None
     }
 }
 
 /// The operations that the reconciler performs on the host.
-pub trait Performer: RunsCommands {
+pub trait Driver: CommandRunner {
     type Image: Send;
     type Container: Container;
 
@@ -88,7 +88,7 @@ pub trait Performer: RunsCommands {
         &self,
         assignment: &Assignment,
         progress: Progress<'_>,
-    ) -> impl Future<Output = Result<Self::Image, TaskEnd>> + Send;
+    ) -> impl Future<Output = Result<Self::Image, TerminalStatus>> + Send;
 
     /// Creates sandbox, container and network; the program does not run yet. Leaves nothing behind
     /// if that fails. The future is never dropped before it resolves.
@@ -96,7 +96,7 @@ pub trait Performer: RunsCommands {
         &self,
         assignment: &Assignment,
         image: Self::Image,
-    ) -> impl Future<Output = Result<Self::Container, TaskEnd>> + Send;
+    ) -> impl Future<Output = Result<Self::Container, TerminalStatus>> + Send;
 
     /// Releases what an exited task no longer needs (its network, its ports).
     fn release(&self, task_id: &TaskId) -> impl Future<Output = ()> + Send;
@@ -110,10 +110,10 @@ pub trait Performer: RunsCommands {
     fn recover(
         &self,
         assignments: &BTreeMap<TaskId, Arc<Assignment>>,
-    ) -> impl Future<Output = BTreeMap<TaskId, Found<Self::Container>>> + Send;
+    ) -> impl Future<Output = BTreeMap<TaskId, RecoveredTask<Self::Container>>> + Send;
 
     /// The last lines that a task wrote to its standard error; empty if it wrote none.
-    fn last_words(&self, _task_id: &TaskId) -> impl Future<Output = String> + Send {
+    fn last_output(&self, _task_id: &TaskId) -> impl Future<Output = String> + Send {
         std::future::ready(String::new())
     }
 

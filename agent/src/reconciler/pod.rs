@@ -12,11 +12,11 @@ mod watching;
 mod tests;
 
 pub use assemble::{assemble, owners};
-pub(super) use status::{carried, judge_pod};
+pub(super) use status::{merge_container_statuses, pod_terminal_status};
 pub(super) use watching::PodWatch;
 
-use super::ending::TaskEnd;
-use super::performer::{Container, Ending};
+use super::ending::TerminalStatus;
+use super::performer::{Container, ContainerExit};
 use bramble_core::model::{Assignment, HealthCheck, PodTask, TaskId, TaskSpec};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -42,23 +42,23 @@ pub fn task_ids(assignment: &Assignment) -> impl Iterator<Item = &TaskId> {
 
 /// The containers of one assignment: a single container for an app, or several for a pod.
 #[derive(Debug)]
-pub enum Whole<C> {
+pub enum TaskContainers<C> {
     One(C),
     Pod(Pod<C>),
 }
 
 /// One container of a pod, as it was created or found.
 #[derive(Debug)]
-pub enum Part<C> {
+pub enum PodPart<C> {
     Live(C),
     /// The container had exited before the agent started.
-    Ended(Ending),
+    Ended(ContainerExit),
 }
 
 /// The exits of a pod's containers so far, in definition order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ends {
-    pub endings: Vec<Option<Ending>>,
+pub struct PodExits {
+    pub endings: Vec<Option<ContainerExit>>,
     /// The first container that failed, because of which the others are stopped.
     pub culprit: Option<usize>,
 }
@@ -68,7 +68,7 @@ pub struct Ends {
 pub struct Pod<C> {
     members: Vec<Member<C>>,
     ip: Option<String>,
-    ends: watch::Sender<Ends>,
+    ends: watch::Sender<PodExits>,
     /// Whether a stop has been requested for all containers.
     stopping: AtomicBool,
 }
@@ -81,9 +81,9 @@ struct Member<C> {
     container: Option<C>,
 }
 
-impl Ends {
-    fn note(&mut self, at: usize, ending: Ending) {
-        if self.culprit.is_none() && !is_finish(&ending) {
+impl PodExits {
+    fn record(&mut self, at: usize, ending: ContainerExit) {
+        if self.culprit.is_none() && !is_success(&ending) {
             self.culprit = Some(at);
         }
         self.endings[at] = Some(ending);
@@ -91,24 +91,24 @@ impl Ends {
 }
 
 /// Returns whether a container ended with success.
-fn is_finish(ending: &Ending) -> bool {
+fn is_success(ending: &ContainerExit) -> bool {
     match ending {
-        Ending::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
-        Ending::Pod(ends) => ends.culprit.is_none(),
-        Ending::ExecutorDied => false,
+        ContainerExit::Exited(exit) => exit.code == 0 && !exit.stopped && exit.failure.is_none(),
+        ContainerExit::Pod(ends) => ends.culprit.is_none(),
+        ContainerExit::ExecutorDied => false,
     }
 }
 
 impl<C: Container> Pod<C> {
     /// Treats the containers of `pod` as one; `parts` are in the order of their definition.
-    pub fn new(pod: &Assignment, parts: Vec<Part<C>>) -> Self {
-        let mut ends = Ends { endings: vec![None; parts.len()], culprit: None };
+    pub fn new(pod: &Assignment, parts: Vec<PodPart<C>>) -> Self {
+        let mut ends = PodExits { endings: vec![None; parts.len()], culprit: None };
         let mut members = Vec::with_capacity(parts.len());
         for (at, (task, part)) in pod.spec.pod.iter().zip(parts).enumerate() {
             let container = match part {
-                Part::Live(container) => Some(container),
-                Part::Ended(ending) => {
-                    ends.note(at, ending);
+                PodPart::Live(container) => Some(container),
+                PodPart::Ended(ending) => {
+                    ends.record(at, ending);
                     None
                 }
             };
@@ -137,11 +137,11 @@ impl<C: Container> Pod<C> {
         join_all(living.map(|container| container.renew(until_ms))).await;
     }
 
-    async fn start(&self) -> Result<(), TaskEnd> {
+    async fn start(&self) -> Result<(), TerminalStatus> {
         let culprit = self.ends.borrow().culprit;
         if let Some(at) = culprit {
             let name = &self.members[at].name;
-            return Err(TaskEnd::failed(format!(
+            return Err(TerminalStatus::failed(format!(
                 "container {name} exited before all containers had started"
             )));
         }
@@ -153,7 +153,7 @@ impl<C: Container> Pod<C> {
     }
 
     /// Gives each container that runs the limits of its own specification.
-    async fn resize(&self, spec: &TaskSpec) -> Result<(), TaskEnd> {
+    async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         let ended: Vec<bool> = self.ends.borrow().endings.iter().map(Option::is_some).collect();
         for ((member, task), ended) in self.members.iter().zip(&spec.pod).zip(ended) {
             if let (Some(container), false) = (&member.container, ended) {
@@ -165,7 +165,7 @@ impl<C: Container> Pod<C> {
     }
 
     /// Waits for the end of all containers. When one fails, this stops the others.
-    async fn wait(&self) -> Ends {
+    async fn wait(&self) -> PodExits {
         let waits = self.members.iter().enumerate().filter_map(|(at, member)| {
             let container = member.container.as_ref()?;
             Some(async move { (at, container.wait().await) })
@@ -180,7 +180,7 @@ impl<C: Container> Pod<C> {
             self.ends.send_if_modified(|ends| {
                 let new = ends.endings[at].is_none();
                 if new {
-                    ends.note(at, ending);
+                    ends.record(at, ending);
                 }
                 new
             });
@@ -189,60 +189,60 @@ impl<C: Container> Pod<C> {
     }
 }
 
-impl<C: Container> Container for Whole<C> {
-    async fn start(&self) -> Result<(), TaskEnd> {
+impl<C: Container> Container for TaskContainers<C> {
+    async fn start(&self) -> Result<(), TerminalStatus> {
         match self {
-            Whole::One(container) => container.start().await,
-            Whole::Pod(pod) => pod.start().await,
+            TaskContainers::One(container) => container.start().await,
+            TaskContainers::Pod(pod) => pod.start().await,
         }
     }
 
-    async fn resize(&self, spec: &TaskSpec) -> Result<(), TaskEnd> {
+    async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         match self {
-            Whole::One(container) => container.resize(spec).await,
-            Whole::Pod(pod) => pod.resize(spec).await,
+            TaskContainers::One(container) => container.resize(spec).await,
+            TaskContainers::Pod(pod) => pod.resize(spec).await,
         }
     }
 
     async fn renew(&self, until_ms: u64) {
         match self {
-            Whole::One(container) => container.renew(until_ms).await,
-            Whole::Pod(pod) => pod.renew(until_ms).await,
+            TaskContainers::One(container) => container.renew(until_ms).await,
+            TaskContainers::Pod(pod) => pod.renew(until_ms).await,
         }
     }
 
     async fn stop(&self, grace_ms: u64) {
         match self {
-            Whole::One(container) => container.stop(grace_ms).await,
-            Whole::Pod(pod) => pod.stop_all(grace_ms).await,
+            TaskContainers::One(container) => container.stop(grace_ms).await,
+            TaskContainers::Pod(pod) => pod.stop_all(grace_ms).await,
         }
     }
 
-    async fn wait(&self) -> Ending {
+    async fn wait(&self) -> ContainerExit {
         match self {
-            Whole::One(container) => container.wait().await,
-            Whole::Pod(pod) => Ending::Pod(pod.wait().await),
+            TaskContainers::One(container) => container.wait().await,
+            TaskContainers::Pod(pod) => ContainerExit::Pod(pod.wait().await),
         }
     }
 
     fn ip(&self) -> Option<String> {
         match self {
-            Whole::One(container) => container.ip(),
-            Whole::Pod(pod) => pod.ip.clone(),
+            TaskContainers::One(container) => container.ip(),
+            TaskContainers::Pod(pod) => pod.ip.clone(),
         }
     }
 
     fn image_check(&self) -> Option<HealthCheck> {
         match self {
-            Whole::One(container) => container.image_check(),
-            Whole::Pod(_) => None,
+            TaskContainers::One(container) => container.image_check(),
+            TaskContainers::Pod(_) => None,
         }
     }
 
-    fn ends(&self) -> Option<watch::Receiver<Ends>> {
+    fn ends(&self) -> Option<watch::Receiver<PodExits>> {
         match self {
-            Whole::One(_) => None,
-            Whole::Pod(pod) => Some(pod.ends.subscribe()),
+            TaskContainers::One(_) => None,
+            TaskContainers::Pod(pod) => Some(pod.ends.subscribe()),
         }
     }
 }

@@ -3,16 +3,16 @@
 //! Such a task can run only on this node. The agent alone can therefore guarantee that two tasks
 //! never use one volume, which is what a lease guarantees across nodes.
 
-use super::{Performer, Reconciler};
+use super::{Driver, Reconciler};
 use bramble_core::model::{Assignment, TaskId};
 use std::sync::Arc;
 
-impl<P: Performer> Reconciler<P> {
+impl<P: Driver> Reconciler<P> {
     /// Waives the lease of irreplaceable tasks. A task that was started with a lease keeps it whatever
     /// a leader of another version sends, because its executor enforces the deadline.
     pub(super) fn settle_leases(&self, assignments: &mut [Assignment]) {
         for task in assignments {
-            let held = self.book.assignments.get(&task.task_id).map(|held| &held.spec.alone);
+            let held = self.task_table.assignments.get(&task.task_id).map(|held| &held.spec.alone);
             task.spec.alone.fenced |= held.is_some_and(|held| held.fenced);
             if task.spec.alone.irreplaceable && held.is_none_or(|held| !held.leased) {
                 task.spec.waive_lease();
@@ -35,7 +35,9 @@ impl<P: Performer> Reconciler<P> {
     /// down keeps a stopped stateful task until its successor arrives, so that it can start one at
     /// boot.
     pub(super) fn keeps_for_boot(&self, id: &TaskId, put: &[Arc<Assignment>]) -> bool {
-        let Some(task) = self.book.assignments.get(id).filter(|_| self.down) else { return false };
+        let Some(task) = self.task_table.assignments.get(id).filter(|_| self.down) else {
+            return false;
+        };
         task.run
             && task.spec.alone.irreplaceable
             && !put.iter().any(|new| new.spec.shares_volume_with(&task.spec))
@@ -47,6 +49,11 @@ impl<P: Performer> Reconciler<P> {
             put.iter()
                 .any(|new| new.task_id != held.task_id && new.spec.shares_volume_with(&held.spec))
         };
-        self.book.assignments.values().filter(superseded).map(|held| held.task_id.clone()).collect()
+        self.task_table
+            .assignments
+            .values()
+            .filter(superseded)
+            .map(|held| held.task_id.clone())
+            .collect()
     }
 }

@@ -2,41 +2,41 @@
 //! process left, before it handles new events.
 
 use super::adopt::{Recovery, recovery};
-use super::task_runner::{Order, Origin, running_news};
-use super::{Container, Event, Performer, Reconciler, TaskEnd, TaskNews};
-use crate::checks::Resumed;
-use bramble_core::converge::Seen;
+use super::task_runner::{Origin, StopRequest, running_update};
+use super::{Container, Driver, Event, Reconciler, TaskEvent, TerminalStatus};
+use crate::checks::InitialCheckState;
+use bramble_core::converge::ObservedState;
 use bramble_core::model::{TaskId, TaskState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-impl<P: Performer> Reconciler<P> {
+impl<P: Driver> Reconciler<P> {
     pub(super) async fn take_over(&mut self) {
-        let mut found = self.performer.recover(&self.book.assignments).await;
+        let mut found = self.driver.recover(&self.task_table.assignments).await;
         let ids: BTreeSet<TaskId> = found
             .keys()
-            .chain(self.book.assignments.keys())
-            .chain(self.book.facts.keys())
+            .chain(self.task_table.assignments.keys())
+            .chain(self.task_table.facts.keys())
             .cloned()
             .collect();
         for id in ids {
-            let assignment = self.book.assignments.get(&id).cloned();
-            let facts = self.book.facts.get(&id);
+            let assignment = self.task_table.assignments.get(&id).cloned();
+            let facts = self.task_table.facts.get(&id);
             let was_found = found.remove(&id);
             let traces = was_found.is_some();
-            match recovery(assignment.as_deref(), facts, was_found, self.book.boot_id()) {
+            match recovery(assignment.as_deref(), facts, was_found, self.task_table.boot_id()) {
                 Recovery::AdoptCreated(container) => self.adopt(&id, Origin::Created(container)),
                 Recovery::AdoptRunning(container) => self.adopt_running(&id, container),
                 Recovery::Report(terminal) => self.report_unwatched(&id, terminal).await,
-                Recovery::Anew if traces => self.remove_traces(&id).await,
-                Recovery::Anew => {}
+                Recovery::StartFresh if traces => self.release_and_clean(&id).await,
+                Recovery::StartFresh => {}
                 Recovery::Ended => {
-                    self.remove_traces(&id).await;
-                    self.roster.set(&id, Seen::Ended);
+                    self.release_and_clean(&id).await;
+                    self.roster.set(&id, ObservedState::Ended);
                 }
                 Recovery::Clean => {
-                    self.remove_traces(&id).await;
+                    self.release_and_clean(&id).await;
                     self.forget(&id);
                 }
                 Recovery::Discard(container) => self.discard(&id, container),
@@ -45,8 +45,8 @@ impl<P: Performer> Reconciler<P> {
     }
 
     fn adopt_running(&mut self, id: &TaskId, container: P::Container) {
-        let facts = self.book.facts.get(id);
-        let resumed = Resumed {
+        let facts = self.task_table.facts.get(id);
+        let resumed = InitialCheckState {
             healthy: facts.and_then(|facts| facts.healthy),
             probes: facts.and_then(|facts| facts.probes.clone()),
             running_since_ms: facts
@@ -55,54 +55,57 @@ impl<P: Performer> Reconciler<P> {
         };
         let sized = facts.and_then(|facts| facts.size.as_ref()).map(|size| size.version);
         if facts.is_none_or(|facts| facts.state != TaskState::Running) {
-            self.report(id, TaskState::Running, running_news(container.ip(), None), || {});
+            self.report(id, TaskState::Running, running_update(container.ip(), None), || {});
         }
         tracing::info!(task_id = %id, "adopted a running task");
         self.adopt(id, Origin::Running(container, resumed, sized));
     }
 
     fn adopt(&mut self, id: &TaskId, origin: Origin<P::Container>) {
-        let Some(assignment) = self.book.assignments.get(id).cloned() else { return };
-        let seen =
-            if matches!(origin, Origin::Created(_)) { Seen::Starting } else { Seen::Running };
+        let Some(assignment) = self.task_table.assignments.get(id).cloned() else { return };
+        let seen = if matches!(origin, Origin::Created(_)) {
+            ObservedState::Starting
+        } else {
+            ObservedState::Running
+        };
         let grace_ms = assignment.spec.kill_grace_ms;
-        self.begin(assignment, origin, seen);
-        let stopping = self.book.facts.get(id).and_then(|facts| facts.stop_reason.clone());
+        self.spawn_runner(assignment, origin, seen);
+        let stopping = self.task_table.facts.get(id).and_then(|facts| facts.stop_reason.clone());
         if let Some(reason) = stopping {
-            self.stop(id, Order { grace_ms, reason: Some(reason) });
+            self.stop(id, StopRequest { grace_ms, reason: Some(reason) });
         }
     }
 
     /// Reports a task that exited while no agent was running, then cleans it up.
-    async fn report_unwatched(&mut self, id: &TaskId, terminal: TaskEnd) {
-        self.performer.release(id).await;
+    async fn report_unwatched(&mut self, id: &TaskId, terminal: TerminalStatus) {
+        self.driver.release(id).await;
         let (durable, told) = oneshot::channel();
-        self.end(id, terminal, durable);
+        self.report_terminal(id, terminal, durable);
         if told.await.is_ok() {
             self.clean(id).await;
         }
     }
 
-    async fn remove_traces(&self, id: &TaskId) {
-        self.performer.release(id).await;
+    async fn release_and_clean(&self, id: &TaskId) {
+        self.driver.release(id).await;
         self.clean(id).await;
     }
 
     async fn clean(&self, id: &TaskId) {
-        for id in self.book.traces_of(id) {
-            self.performer.clean(&id).await;
+        for id in self.task_table.artifact_ids(id) {
+            self.driver.clean(&id).await;
         }
     }
 
     /// Stops a container that belongs to no assignment.
     fn discard(&mut self, id: &TaskId, container: P::Container) {
         tracing::warn!(task_id = %id, "stopping unassigned container");
-        let (performer, id) = (Arc::clone(&self.performer), id.clone());
-        let traces = self.book.traces_of(&id);
+        let (performer, id) = (Arc::clone(&self.driver), id.clone());
+        let traces = self.task_table.artifact_ids(&id);
         self.forget(&id);
         self.discarding.insert(id.clone());
         let events = self.sender.clone();
-        self.lives.spawn(async move {
+        self.runners.spawn(async move {
             container.stop(0).await;
             container.wait().await;
             performer.release(&id).await;
@@ -110,7 +113,7 @@ impl<P: Performer> Reconciler<P> {
                 performer.clean(trace).await;
             }
             // Fails only when the agent is exiting.
-            let _ = events.send(Event::Task(id, TaskNews::Cleaned)).await;
+            let _ = events.send(Event::Task(id, TaskEvent::Cleaned)).await;
         });
     }
 }

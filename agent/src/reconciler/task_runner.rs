@@ -7,14 +7,14 @@
 //! A runner does not decide whether its task should run: orders come from the reconciler, and
 //! everything that happens is reported to it.
 
-use super::book::News;
-use super::ending::{TaskEnd, judge};
-use super::gates::{Gates, Turn};
-use super::performer::{Container, Performer};
+use super::book::StatusUpdate;
+use super::ending::{TerminalStatus, terminal_status};
+use super::gates::{ConcurrencyLimits, StartPermit};
+use super::performer::{Container, Driver};
 use super::pod::task_ids;
-use super::watching::Watch;
-use super::{Event, TaskNews};
-use crate::checks::Resumed;
+use super::watching::TaskMonitor;
+use super::{Event, TaskEvent};
+use crate::checks::InitialCheckState;
 use crate::ledger::StopReason;
 use bramble_core::lease::may_begin;
 use bramble_core::model::{Assignment, SizeReport, TaskId, TaskSpec, TaskState, Time};
@@ -25,11 +25,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// Shortest time between two progress reports of a fetch; each report is a Raft entry.
-const PROGRESS_PAUSE: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A request to stop the task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Order {
+pub(super) struct StopRequest {
     pub grace_ms: u64,
     /// Reported instead of the exit code, if set.
     pub reason: Option<StopReason>,
@@ -37,7 +37,7 @@ pub(super) struct Order {
 
 /// The reconciler's channels to a runner.
 pub(super) struct TaskControls {
-    pub orders: watch::Sender<Option<Order>>,
+    pub orders: watch::Sender<Option<StopRequest>>,
     /// The present assignment. For a running task only the size ever changes.
     pub assigned: watch::Sender<Arc<Assignment>>,
 }
@@ -47,48 +47,48 @@ pub(super) enum Origin<C> {
     Fresh,
     Created(C),
     /// Running, with the version of the size that was reported last.
-    Running(C, Resumed, Option<Time>),
+    Running(C, InitialCheckState, Option<Time>),
 }
 
-pub(super) struct TaskRunner<P: Performer> {
-    pub performer: Arc<P>,
+pub(super) struct TaskRunner<P: Driver> {
+    pub driver: Arc<P>,
     pub assignment: Arc<Assignment>,
-    pub orders: watch::Receiver<Option<Order>>,
+    pub orders: watch::Receiver<Option<StopRequest>>,
     pub assigned: watch::Receiver<Arc<Assignment>>,
     pub events: mpsc::Sender<Event>,
-    pub gates: Arc<Gates>,
+    pub gates: Arc<ConcurrencyLimits>,
     /// Time until which the task may run, if it needs a lease.
     pub lease: watch::Receiver<u64>,
 }
 
-impl<P: Performer> TaskRunner<P> {
+impl<P: Driver> TaskRunner<P> {
     /// Runs the task until it has exited and its end is on disk.
-    pub(super) async fn live(self, origin: Origin<P::Container>) {
-        let mut terminal = self.to_the_end(origin).await;
+    pub(super) async fn run_to_completion(self, origin: Origin<P::Container>) {
+        let mut terminal = self.run_until_exit(origin).await;
         let id = self.id();
         if terminal.state == TaskState::Failed {
             for part in task_ids(&self.assignment).filter(|_| terminal.exit_code.is_some()) {
-                if terminal.last_words.is_empty() {
-                    terminal.last_words = self.performer.last_words(part).await;
+                if terminal.last_output.is_empty() {
+                    terminal.last_output = self.driver.last_output(part).await;
                 }
             }
         }
         // Ports and addresses first: once the cluster knows of the end, it may give them to other
         // tasks.
-        self.performer.release(id).await;
+        self.driver.release(id).await;
         let (durable, told) = oneshot::channel();
-        self.tell(TaskNews::Ended { terminal, durable }).await;
+        self.send_event(TaskEvent::Ended { terminal, durable }).await;
         // The exit record is removed only when the ledger has the end. An error means that the
         // agent is ending: the next process finds the record.
         if told.await.is_ok() {
             for id in task_ids(&self.assignment) {
-                self.performer.clean(id).await;
+                self.driver.clean(id).await;
             }
-            self.tell(TaskNews::Cleaned).await;
+            self.send_event(TaskEvent::Cleaned).await;
         }
     }
 
-    async fn to_the_end(&self, origin: Origin<P::Container>) -> TaskEnd {
+    async fn run_until_exit(&self, origin: Origin<P::Container>) -> TerminalStatus {
         match origin {
             Origin::Running(container, resumed, sized) => {
                 // The container may not have got its latest size, although that is in the ledger.
@@ -100,7 +100,7 @@ impl<P: Performer> TaskRunner<P> {
                     container.wait().await;
                     return self.never_ran();
                 }
-                let turn = self.gates.turn(self.id()).await;
+                let turn = self.gates.acquire_start(self.id()).await;
                 self.start(container, turn).await
             }
             Origin::Fresh => match self.fetch().await {
@@ -110,16 +110,16 @@ impl<P: Performer> TaskRunner<P> {
         }
     }
 
-    async fn fetch(&self) -> Result<P::Image, TaskEnd> {
+    async fn fetch(&self) -> Result<P::Image, TerminalStatus> {
         let told: Mutex<Option<Instant>> = Mutex::new(None);
         let progress = |text: String| {
             let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-            if told.is_none_or(|at| at.elapsed() >= PROGRESS_PAUSE) {
+            if told.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                 *told = Some(Instant::now());
                 let task_id = self.id().clone();
                 // Dropped if the reconciler's queue is full: the next progress report is newer
                 // anyway.
-                let _ = self.events.try_send(Event::Task(task_id, TaskNews::Progress(text)));
+                let _ = self.events.try_send(Event::Task(task_id, TaskEvent::Progress(text)));
             }
         };
         let work = async {
@@ -129,11 +129,11 @@ impl<P: Performer> TaskRunner<P> {
                 true => Some(self.gates.fetches.acquire().await),
                 false => None,
             };
-            self.performer.fetch(&self.assignment, &progress).await
+            self.driver.fetch(&self.assignment, &progress).await
         };
         tokio::select! {
             biased;
-            () = self.ordered() => Err(self.never_ran()),
+            () = self.stop_requested() => Err(self.never_ran()),
             fetched = work => fetched,
         }
     }
@@ -150,14 +150,14 @@ impl<P: Performer> TaskRunner<P> {
         };
         tokio::select! {
             biased;
-            () = self.ordered() => false,
+            () = self.stop_requested() => false,
             // Fails only if the reconciler has exited, which owns the sender.
             held = lease.wait_for(holds) => held.is_ok(),
         }
     }
 
     /// Let a container run, under the lease where it needs one.
-    async fn let_run(&self, container: &P::Container) -> Result<(), TaskEnd> {
+    async fn start_container(&self, container: &P::Container) -> Result<(), TerminalStatus> {
         if self.assignment.spec.alone.needs_lease() {
             let until_ms = *self.lease.borrow();
             container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
@@ -165,27 +165,27 @@ impl<P: Performer> TaskRunner<P> {
         container.start().await
     }
 
-    async fn create(&self, image: P::Image) -> TaskEnd {
+    async fn create(&self, image: P::Image) -> TerminalStatus {
         if !self.may_begin().await {
             return self.never_ran();
         }
         let turn = tokio::select! {
             biased;
-            () = self.ordered() => return self.never_ran(),
-            turn = self.gates.turn(self.id()) => turn,
+            () = self.stop_requested() => return self.never_ran(),
+            turn = self.gates.acquire_start(self.id()) => turn,
         };
-        self.tell(TaskNews::Starting).await;
-        let container = match self.performer.create(&self.assignment, image).await {
+        self.send_event(TaskEvent::Starting).await;
+        let container = match self.driver.create(&self.assignment, image).await {
             Ok(container) => container,
-            Err(refusal) if self.order().is_none() => return refusal,
+            Err(refusal) if self.stop_request().is_none() => return refusal,
             Err(_) => return self.never_ran(),
         };
-        if self.order().is_some() {
+        if self.stop_request().is_some() {
             container.stop(0).await;
             container.wait().await;
             return self.never_ran();
         }
-        if let Err(refusal) = self.let_run(&container).await {
+        if let Err(refusal) = self.start_container(&container).await {
             return self.failed_to_start(container, refusal).await;
         }
         drop(turn);
@@ -193,8 +193,8 @@ impl<P: Performer> TaskRunner<P> {
     }
 
     /// Starts a container that a previous agent process created.
-    async fn start(&self, container: P::Container, turn: Turn<'_>) -> TaskEnd {
-        let started = self.let_run(&container).await;
+    async fn start(&self, container: P::Container, turn: StartPermit<'_>) -> TerminalStatus {
+        let started = self.start_container(&container).await;
         drop(turn);
         match started {
             Ok(()) => self.running(container).await,
@@ -202,19 +202,23 @@ impl<P: Performer> TaskRunner<P> {
         }
     }
 
-    async fn failed_to_start(&self, container: P::Container, refusal: TaskEnd) -> TaskEnd {
+    async fn failed_to_start(
+        &self,
+        container: P::Container,
+        refusal: TerminalStatus,
+    ) -> TerminalStatus {
         container.stop(0).await;
         let ending = container.wait().await;
-        let TaskEnd { containers, .. } =
-            judge(&ending, &self.assignment.spec, Some(&refusal.message));
-        TaskEnd { containers, ..refusal }
+        let TerminalStatus { containers, .. } =
+            terminal_status(&ending, &self.assignment.spec, Some(&refusal.message));
+        TerminalStatus { containers, ..refusal }
     }
 
-    async fn running(&self, container: P::Container) -> TaskEnd {
+    async fn running(&self, container: P::Container) -> TerminalStatus {
         let version = self.assignment.app_version;
-        self.tell(TaskNews::Running { ip: container.ip(), version }).await;
+        self.send_event(TaskEvent::Running { ip: container.ip(), version }).await;
         let running_since_ms = crate::clock::uptime_ms();
-        let resumed = Resumed { healthy: None, probes: None, running_since_ms };
+        let resumed = InitialCheckState { healthy: None, probes: None, running_since_ms };
         self.run(container, resumed, Some(version), false).await
     }
 
@@ -223,12 +227,12 @@ impl<P: Performer> TaskRunner<P> {
     async fn run(
         &self,
         container: P::Container,
-        resumed: Resumed,
+        resumed: InitialCheckState,
         mut sized: Option<Time>,
         resize: bool,
-    ) -> TaskEnd {
-        let (performer, gate) = (&self.performer, &self.gates.probes);
-        let mut watch = Watch::begin(performer, &self.assignment, &container, resumed, gate);
+    ) -> TerminalStatus {
+        let (performer, gate) = (&self.driver, &self.gates.probes);
+        let mut watch = TaskMonitor::begin(performer, &self.assignment, &container, resumed, gate);
         let mut orders = self.orders.clone();
         orders.mark_changed();
         let mut assigned = self.assigned.clone();
@@ -250,7 +254,7 @@ impl<P: Performer> TaskRunner<P> {
                         container.stop(order.grace_ms).await;
                     }
                 }
-                news = watch.next() => self.tell(news).await,
+                news = watch.next() => self.send_event(news).await,
                 Ok(()) = lease.changed(), if leased => {
                     let until_ms = *lease.borrow_and_update();
                     container.renew(self.assignment.spec.alone.deadline(until_ms)).await;
@@ -263,8 +267,8 @@ impl<P: Performer> TaskRunner<P> {
                 }
             }
         };
-        let reason = self.order().and_then(|order| order.reason);
-        judge(&ending, &in_force.spec, reason.as_ref().map(StopReason::text))
+        let reason = self.stop_request().and_then(|order| order.reason);
+        terminal_status(&ending, &in_force.spec, reason.as_ref().map(StopReason::text))
     }
 
     /// Gives a running container its assigned size, and reports the result for a version not
@@ -275,7 +279,7 @@ impl<P: Performer> TaskRunner<P> {
         wanted: &Assignment,
         sized: &mut Option<Time>,
     ) -> bool {
-        if self.order().is_some() {
+        if self.stop_request().is_some() {
             return false;
         }
         let refused = container.resize(&wanted.spec).await.err().map(|refusal| refusal.message);
@@ -284,26 +288,26 @@ impl<P: Performer> TaskRunner<P> {
             tracing::warn!(task_id = %self.id(), why, "failed to resize task, keeping its previous size");
         }
         if sized.replace(version) != Some(version) {
-            self.tell(TaskNews::Resized(SizeReport { version, refused })).await;
+            self.send_event(TaskEvent::Resized(SizeReport { version, refused })).await;
         }
         done
     }
 
-    fn never_ran(&self) -> TaskEnd {
-        let reason = self.order().and_then(|order| order.reason);
-        TaskEnd::killed(reason.as_ref().map_or("stopped before it ran", StopReason::text))
+    fn never_ran(&self) -> TerminalStatus {
+        let reason = self.stop_request().and_then(|order| order.reason);
+        TerminalStatus::killed(reason.as_ref().map_or("stopped before it ran", StopReason::text))
     }
 
     fn id(&self) -> &TaskId {
         &self.assignment.task_id
     }
 
-    fn order(&self) -> Option<Order> {
+    fn stop_request(&self) -> Option<StopRequest> {
         self.orders.borrow().clone()
     }
 
     /// Resolves when the task has to stop.
-    async fn ordered(&self) {
+    async fn stop_requested(&self) {
         let mut orders = self.orders.clone();
         if orders.wait_for(Option::is_some).await.is_err() {
             // Without a reconciler no order comes; this future is about to be dropped.
@@ -311,7 +315,7 @@ impl<P: Performer> TaskRunner<P> {
         }
     }
 
-    async fn tell(&self, news: TaskNews) {
+    async fn send_event(&self, news: TaskEvent) {
         // Fails only when the reconciler has exited; then the report is not needed.
         let _ = self.events.send(Event::Task(self.id().clone(), news)).await;
     }
@@ -323,7 +327,7 @@ fn has_image(spec: &TaskSpec) -> bool {
 }
 
 /// The report of a task that runs, or continues to run.
-pub(super) fn running_news(ip: Option<String>, size: Option<SizeReport>) -> News {
+pub(super) fn running_update(ip: Option<String>, size: Option<SizeReport>) -> StatusUpdate {
     let running_since_ms = Some(crate::clock::uptime_ms());
-    News { ip, running_since_ms, size, ..News::default() }
+    StatusUpdate { ip, running_since_ms, size, ..StatusUpdate::default() }
 }

@@ -1,6 +1,6 @@
 //! Lists the agent's tasks from local state, without contacting a master.
 
-use super::{Performer, Reconciler};
+use super::{Driver, Reconciler};
 use crate::clock;
 use bramble_core::model::{Assignment, ContainerStatus, TaskState};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A task of this agent, from its ledger.
 #[derive(Clone, Debug)]
-pub struct OwnTask {
+pub struct LocalTask {
     pub assignment: Arc<Assignment>,
     pub state: TaskState,
     pub healthy: Option<bool>,
@@ -19,15 +19,15 @@ pub struct OwnTask {
     pub containers: Vec<ContainerStatus>,
 }
 
-impl<P: Performer> Reconciler<P> {
+impl<P: Driver> Reconciler<P> {
     /// All assigned tasks, in the order of their ids.
-    pub(super) fn own_tasks(&self) -> Vec<OwnTask> {
+    pub(super) fn local_tasks(&self) -> Vec<LocalTask> {
         let now_ms = clock::uptime_ms();
-        let told = self.book.assignments.iter().map(|(id, assignment)| {
-            let facts = self.book.facts.get(id);
-            let since = facts.filter(|f| f.boot_id == self.book.boot_id());
+        let told = self.task_table.assignments.iter().map(|(id, assignment)| {
+            let facts = self.task_table.facts.get(id);
+            let since = facts.filter(|f| f.boot_id == self.task_table.boot_id());
             let since_ms = since.and_then(|f| f.running_since_ms);
-            OwnTask {
+            LocalTask {
                 assignment: assignment.clone(),
                 state: facts.map_or(TaskState::Staging, |f| f.state),
                 healthy: facts.and_then(|f| f.healthy),

@@ -1,31 +1,31 @@
-use super::fake::{Agent, Machine, exited, within};
+use super::fake::{Agent, FakeHost, exited, within};
 use super::*;
 use crate::samples::{assignment, image};
 use bramble_core::model::{HealthCheck, HealthCheckKind, TaskStatus};
 use bramble_protocol::executor::ExitRecord;
 
 #[tokio::test]
-async fn a_task_runs_to_its_end_and_is_cleaned_after_its_end_is_on_disk() {
+async fn a_task_is_cleaned_up_after_its_exit_is_persisted() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     let running = agent.until_state("a", TaskState::Running).await;
     assert_eq!(running.ip.as_deref(), Some("172.30.0.2"));
-    machine.exit("a", Ending::Exited(exited(3, false)));
+    machine.exit("a", ContainerExit::Exited(exited(3, false)));
     let failed = agent.until_state("a", TaskState::Failed).await;
     assert_eq!(failed.message, "Command exited with status 3");
     assert_eq!(failed.exit_code, Some(3));
     assert!(failed.sequence > running.sequence);
     agent.until_logged("clean a").await;
     assert_eq!(machine.log(), ["create a", "start a", "release a", "clean a"]);
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("a")), Some(Seen::Ended));
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Ended));
 
     // The same set again changes nothing; when the cluster removes the task, the agent forgets it.
     agent.assign(vec![assignment("a", true)]).await;
     agent.assign(vec![]).await;
     assert_eq!(machine.log().len(), 4);
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("a")), None);
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), None);
     agent.leave().await;
     let (_ledger, contents) =
         Ledger::open(directory.path(), &directory.path().join("run")).unwrap();
@@ -33,7 +33,7 @@ async fn a_task_runs_to_its_end_and_is_cleaned_after_its_end_is_on_disk() {
 }
 
 #[tokio::test]
-async fn stopping_is_told_as_killed_with_the_grace_of_the_task() {
+async fn a_stop_uses_the_grace_period_and_is_reported_as_killed() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
@@ -51,9 +51,9 @@ async fn stopping_is_told_as_killed_with_the_grace_of_the_task() {
 }
 
 #[tokio::test]
-async fn a_fetch_is_told_and_can_be_stopped() {
+async fn a_fetch_is_reported_and_can_be_cancelled() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.hold_fetch = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut task = assignment("a", true);
@@ -68,9 +68,9 @@ async fn a_fetch_is_told_and_can_be_stopped() {
 }
 
 #[tokio::test]
-async fn slow_fetches_hold_up_no_command_task() {
+async fn slow_pulls_do_not_block_command_tasks() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.hold_images = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut tasks: Vec<Assignment> = (0..20).map(|n| assignment(&format!("i{n}"), true)).collect();
@@ -86,10 +86,11 @@ async fn slow_fetches_hold_up_no_command_task() {
 }
 
 #[tokio::test]
-async fn a_refused_task_ends_with_the_reason() {
+async fn a_rejected_task_reports_the_reason() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
-    machine.with(|state| state.refuse = Some(TaskEnd::error("privileged is not allowed here")));
+    let machine: Arc<FakeHost> = Arc::default();
+    machine
+        .with(|state| state.refuse = Some(TerminalStatus::error("privileged is not allowed here")));
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     let told = agent.until_state("a", TaskState::Error).await;
@@ -100,7 +101,7 @@ async fn a_refused_task_ends_with_the_reason() {
 #[tokio::test]
 async fn starts_are_bounded_and_all_happen() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.hold_create = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let ids: Vec<String> = (0..40).map(|n| format!("t{n:02}")).collect();
@@ -116,13 +117,13 @@ async fn starts_are_bounded_and_all_happen() {
 }
 
 #[tokio::test]
-async fn statuses_are_kept_over_restarts_until_they_are_acknowledged() {
+async fn statuses_survive_restarts_until_acknowledged() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.until_state("a", TaskState::Running).await;
-    machine.exit("a", Ending::Exited(exited(0, false)));
+    machine.exit("a", ContainerExit::Exited(exited(0, false)));
     let finished = agent.until_state("a", TaskState::Finished).await;
     let before = agent.waiting();
     agent.until_logged("clean a").await;
@@ -146,7 +147,7 @@ async fn statuses_are_kept_over_restarts_until_they_are_acknowledged() {
 #[tokio::test]
 async fn a_restart_adopts_reports_and_discards() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let ids = ["lives", "ended", "died", "vanished"];
     agent.assign(ids.map(|id| assignment(id, true)).to_vec()).await;
@@ -169,7 +170,7 @@ async fn a_restart_adopts_reports_and_discards() {
     assert_eq!(ended.message, "Command exited with status 1");
     assert_eq!(agent.until_state("died", TaskState::Failed).await.message, "executor died");
     assert_eq!(agent.until_state("vanished", TaskState::Killed).await.message, "the node rebooted");
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("lives")), Some(Seen::Running));
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("lives")), Some(ObservedState::Running));
     agent.until_logged("clean stranger").await;
     let log = machine.log();
     assert!(!log.iter().any(|line| line.starts_with("create")), "{log:?}");
@@ -182,7 +183,7 @@ async fn a_restart_adopts_reports_and_discards() {
         "nothing new is reported"
     );
     // The adopted task is still watched.
-    machine.exit("lives", Ending::Exited(exited(0, false)));
+    machine.exit("lives", ContainerExit::Exited(exited(0, false)));
     agent.until_state("lives", TaskState::Finished).await;
     agent.leave().await;
 }
@@ -190,7 +191,7 @@ async fn a_restart_adopts_reports_and_discards() {
 #[tokio::test]
 async fn adopting_many_created_containers_leaves_room_for_starts() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.hold_fetch = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let ids: Vec<String> = (0..=gates::STARTS_MAX).map(|n| format!("made{n}")).collect();
@@ -213,9 +214,9 @@ async fn adopting_many_created_containers_leaves_room_for_starts() {
 }
 
 #[tokio::test]
-async fn a_reboot_is_told_as_killed_and_what_never_ran_begins_again() {
+async fn a_reboot_is_reported_as_killed_and_pending_tasks_start() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
     agent.assign(vec![assignment("ran", true)]).await;
     agent.until_state("ran", TaskState::Running).await;
@@ -232,9 +233,9 @@ async fn a_reboot_is_told_as_killed_and_what_never_ran_begins_again() {
 }
 
 #[tokio::test]
-async fn going_down_stops_everything_starts_nothing_and_keeps_the_assignments() {
+async fn shutdown_stops_everything_starts_nothing_and_keeps_the_assignments() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
     agent.until_state("a", TaskState::Running).await;
@@ -247,17 +248,21 @@ async fn going_down_stops_everything_starts_nothing_and_keeps_the_assignments() 
     }
     let more = vec![assignment("a", true), assignment("b", true), assignment("c", true)];
     agent.assign(more).await;
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("c")), None, "nothing starts during shutdown");
+    assert_eq!(
+        agent.handle.roster.state_of(&TaskId::new("c")),
+        None,
+        "nothing starts during shutdown"
+    );
     agent.leave().await;
 
     let agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.until_state("c", TaskState::Running).await;
-    assert_eq!(agent.handle.roster.seen(&TaskId::new("a")), Some(Seen::Ended));
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Ended));
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn an_unhealthy_task_is_stopped_and_says_why() {
+async fn an_unhealthy_task_is_stopped_with_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
@@ -275,7 +280,7 @@ async fn an_unhealthy_task_is_stopped_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_healthy_task_says_so_once() {
+async fn a_healthy_task_is_reported_once() {
     let directory = tempfile::tempdir().unwrap();
     let machine = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
@@ -295,7 +300,7 @@ async fn a_healthy_task_says_so_once() {
 }
 
 #[tokio::test]
-async fn a_gap_asks_for_everything() {
+async fn a_generation_gap_requires_a_resync() {
     let directory = tempfile::tempdir().unwrap();
     let agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
     let set = AssignmentSet {
@@ -304,7 +309,7 @@ async fn a_gap_asks_for_everything() {
         put: vec![assignment("a", true)],
         ..AssignmentSet::default()
     };
-    assert_eq!(agent.handle.follow(set).await.unwrap(), Followed::Gap);
+    assert_eq!(agent.handle.apply_assignments(set).await.unwrap(), ApplyOutcome::Gap);
     assert_eq!(agent.handle.held.borrow().generation, 0);
     agent.leave().await;
 }
@@ -323,9 +328,9 @@ fn size_of(status: &TaskStatus) -> Option<(u64, Option<&str>)> {
 }
 
 #[tokio::test]
-async fn a_running_task_is_given_its_new_size_and_says_so() {
+async fn a_running_task_is_resized_and_reports_it() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     let running = agent.until_state("a", TaskState::Running).await;
@@ -335,23 +340,23 @@ async fn a_running_task_is_given_its_new_size_and_says_so() {
     assert_eq!(told.len(), 1, "the earlier status is superseded: {told:?}");
     assert_eq!(machine.log(), ["create a", "start a", "resize(5242880) a"]);
     // The OOM message names the current limit.
-    machine.exit("a", Ending::Exited(ExitRecord { oom: true, ..exited(137, false) }));
+    machine.exit("a", ContainerExit::Exited(ExitRecord { oom: true, ..exited(137, false) }));
     let failed = agent.until_state("a", TaskState::Failed).await;
     assert_eq!(failed.message, "Memory limit exceeded: Requested: 5MB");
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn a_size_that_is_refused_is_told_and_the_task_keeps_the_one_it_has() {
+async fn a_failed_resize_is_reported_and_keeps_the_old_size() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
-    machine.with(|state| state.refuse_resize = Some(TaskEnd::failed("in use")));
+    let machine: Arc<FakeHost> = Arc::default();
+    machine.with(|state| state.refuse_resize = Some(TerminalStatus::failed("in use")));
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.until_state("a", TaskState::Running).await;
     agent.assign(vec![resized(1 << 10)]).await;
     agent.until(|all| all.iter().any(|s| size_of(s) == Some((2, Some("in use"))))).await;
-    machine.exit("a", Ending::Exited(ExitRecord { oom: true, ..exited(137, false) }));
+    machine.exit("a", ContainerExit::Exited(ExitRecord { oom: true, ..exited(137, false) }));
     let failed = agent.until_state("a", TaskState::Failed).await;
     assert_eq!(failed.message, "Memory limit exceeded: Requested: 1MB");
     agent.leave().await;
@@ -360,9 +365,9 @@ async fn a_size_that_is_refused_is_told_and_the_task_keeps_the_one_it_has() {
 /// The agent exits after writing the new size to the ledger but before updating the cgroup. The
 /// next agent applies it.
 #[tokio::test]
-async fn a_size_that_was_only_written_down_is_given_after_a_restart() {
+async fn a_persisted_resize_is_applied_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![assignment("a", true)]).await;
     agent.until_state("a", TaskState::Running).await;

@@ -1,26 +1,26 @@
 //! Watches a running task of one or several containers: its checks, and the ends of a pod's
 //! containers.
 
-use super::TaskNews;
-use super::performer::{Container, Performer};
+use super::TaskEvent;
+use super::performer::{Container, Driver};
 use super::pod::PodWatch;
-use crate::checks::{Checks, Resumed, Verdict};
+use crate::checks::{CheckEvent, Checks, InitialCheckState};
 use bramble_core::model::Assignment;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-pub(super) enum Watch {
+pub(super) enum TaskMonitor {
     App(Checks),
     Pod(PodWatch),
 }
 
-impl Watch {
+impl TaskMonitor {
     /// Starts all checks of a running task.
-    pub(super) fn begin<P: Performer>(
+    pub(super) fn begin<P: Driver>(
         performer: &Arc<P>,
         assignment: &Arc<Assignment>,
         container: &P::Container,
-        resumed: Resumed,
+        resumed: InitialCheckState,
         gate: &Arc<Semaphore>,
     ) -> Self {
         let (mut assignment, ip) = (Arc::clone(assignment), container.ip());
@@ -29,11 +29,11 @@ impl Watch {
         }
         match container.ends() {
             Some(ends) => {
-                Watch::Pod(PodWatch::begin(performer, assignment, ip, &resumed, gate, ends))
+                TaskMonitor::Pod(PodWatch::begin(performer, assignment, ip, &resumed, gate, ends))
             }
             None => {
                 let (performer, gate) = (Arc::clone(performer), Arc::clone(gate));
-                Watch::App(Checks::begin(performer, assignment, ip, resumed, gate))
+                TaskMonitor::App(Checks::begin(performer, assignment, ip, resumed, gate))
             }
         }
     }
@@ -41,20 +41,20 @@ impl Watch {
     /// Stops probing: a task that is being stopped fails its checks, which is not reported.
     pub(super) fn end(&mut self) {
         match self {
-            Watch::App(checks) => checks.end(),
-            Watch::Pod(pod) => pod.end(),
+            TaskMonitor::App(checks) => checks.end(),
+            TaskMonitor::Pod(pod) => pod.end(),
         }
     }
 
     /// Waits for the next event; forever if there is nothing to watch. The future may be dropped
     /// and called again.
-    pub(super) async fn next(&mut self) -> TaskNews {
+    pub(super) async fn next(&mut self) -> TaskEvent {
         match self {
-            Watch::App(checks) => match checks.next().await {
-                Verdict::Turned { healthy, probes } => TaskNews::Probed { healthy, probes },
-                Verdict::Kill => TaskNews::Unhealthy { container: None },
+            TaskMonitor::App(checks) => match checks.next().await {
+                CheckEvent::Changed { healthy, probes } => TaskEvent::Probed { healthy, probes },
+                CheckEvent::Kill => TaskEvent::Unhealthy { container: None },
             },
-            Watch::Pod(pod) => pod.next().await,
+            TaskMonitor::Pod(pod) => pod.next().await,
         }
     }
 }

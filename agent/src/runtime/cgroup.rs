@@ -14,13 +14,13 @@ const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// Period of CPU quotas in microseconds.
 pub const CPU_PERIOD_US: u64 = 100_000;
 /// Longest pause between two checks of killed processes.
-const KILL_PAUSE_MAX: Duration = Duration::from_millis(50);
+const KILL_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Maximum checks (about ten seconds) before emptying a cgroup fails.
 const KILL_ROUNDS_MAX: u32 = 200;
 /// Maximum rmdir attempts. The kernel returns EBUSY while it removes the last process.
 const REMOVE_TRIES_MAX: u32 = 200;
 /// Interval between tries of rmdir.
-const REMOVE_PAUSE: Duration = Duration::from_millis(5);
+const REMOVE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Error)]
 pub enum CgroupError {
@@ -251,7 +251,7 @@ impl TaskCgroup<'_> {
             }
             self.kill_now(&pids);
             sleep(pause);
-            pause = (pause * 2).min(KILL_PAUSE_MAX);
+            pause = (pause * 2).min(KILL_POLL_INTERVAL_MAX);
         }
         Err(CgroupError::Unkillable { cgroup: self.path.clone(), pids: self.processes() })
     }
@@ -389,7 +389,7 @@ fn remove_tree(dir: &Path) -> Result<(), CgroupError> {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(e) if e.raw_os_error() == Some(libc::EBUSY) && tries < REMOVE_TRIES_MAX => {
                 tries += 1;
-                sleep(REMOVE_PAUSE);
+                sleep(REMOVE_RETRY_DELAY);
             }
             Err(source) => return Err(CgroupError::Remove { path: dir.to_path_buf(), source }),
         }

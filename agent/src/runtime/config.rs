@@ -5,7 +5,7 @@ use super::devices;
 use super::files::OVERLAY_ROOT;
 use super::launch::{Host, Launch, LaunchImage};
 use super::limits;
-use super::view::{self, SANDBOX, View};
+use super::view::{self, MountPlan, SANDBOX};
 use bramble_core::docker::{self, DEFAULT_CAPABILITIES, ParameterError, Parameters, Ulimit};
 use bramble_core::model::{TaskCommand, TaskImage};
 use bramble_protocol::setting::turn_on;
@@ -21,7 +21,7 @@ pub const PIDS_MAX: i64 = 2048;
 /// `umask` of a container's first process.
 const UMASK: u32 = 0o022;
 /// The subcommand that bind-mounts the host's `/dev` on a given directory.
-pub const DEVICES_VERB: &str = "bind-dev";
+pub const DEVICES_SUBCOMMAND: &str = "bind-dev";
 /// Environment variable with the path of the first device; the names of the others have numbers.
 const DEVICE_VARIABLE: &str = "BRAMBLE_DEVICE_";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -108,7 +108,7 @@ pub fn oci_config(
         }
         .into());
     }
-    let View { mounts, seeds, host_devices } = match &launch.image {
+    let MountPlan { mounts, seeds, host_devices } = match &launch.image {
         Some(_) => view::of_image(launch, host, &parameters, task_dir, cgroup, privileged)?,
         None => view::of_command(launch, host)?,
     };
@@ -154,7 +154,7 @@ pub fn oci_config(
         let target = task_dir.join(OVERLAY_ROOT).join("dev");
         config["hooks"] = json!({ "createContainer": [{
             "path": "/proc/self/exe",
-            "args": ["bramble", DEVICES_VERB, target.to_string_lossy()],
+            "args": ["bramble", DEVICES_SUBCOMMAND, target.to_string_lossy()],
         }] });
     }
     let spec = serde_json::from_value(config).map_err(ConfigError::Malformed)?;

@@ -1,9 +1,9 @@
 //! Tests for the generated OCI container configuration.
 
 use super::*;
-use crate::hardware::Node;
+use crate::hardware::DeviceNode;
 use crate::runtime::cgroup::{Hierarchies, V1Mount};
-use crate::runtime::{LaunchDevice, PodPlace, SharedDirectory};
+use crate::runtime::{LaunchDevice, PodContext, SharedDirectory};
 use crate::samples;
 use bramble_core::model::{Resources, TaskNetwork, Volume, VolumeMode};
 use bramble_protocol::executor::ExecutorSecrets;
@@ -34,7 +34,7 @@ fn launch(image: bool) -> Launch {
         Resources { cpus_milli: 250, mem_bytes: 1 << 21, disk_bytes: 0, gpus: 0 };
     assignment.spec.mem_limit_bytes = Some(1 << 21);
     Launch {
-        pod: PodPlace::default(),
+        pod: PodContext::default(),
         assignment,
         image: image.then(|| LaunchImage {
             layers: vec!["/layers/a".into()],
@@ -105,8 +105,8 @@ fn command_lines_follow_docker_and_mesos() {
 }
 
 #[test]
-fn devices_are_given_without_privileges() {
-    let node = |name: &str, minor| Node { name: name.into(), major: 188, minor };
+fn devices_are_passed_through_without_privileges() {
+    let node = |name: &str, minor| DeviceNode { name: name.into(), major: 188, minor };
     let stick = LaunchDevice {
         nodes: vec![node("ttyUSB0", 0), node("bus/usb/001/004", 3)],
         path: Some("/dev/zigbee".into()),
@@ -177,7 +177,7 @@ fn every_container_is_confined() {
 }
 
 #[test]
-fn limits_follow_what_the_machine_has() {
+fn limits_depend_on_the_available_controllers() {
     let resources = |host: &Host| json_of(&launch(false), host)["linux"]["resources"].clone();
     let mut host = v1_host();
     let full = resources(&host);
@@ -223,7 +223,7 @@ fn command_tasks_see_only_what_is_listed() {
 }
 
 #[test]
-fn users_and_signals_have_an_order() {
+fn users_and_signals_follow_their_precedence() {
     let mut launch = launch(true);
     let of = |launch: &Launch| configure(launch, &v1_host()).expect("configures");
     assert_eq!(of(&launch).user.as_deref(), Some("web"));
@@ -242,7 +242,7 @@ fn users_and_signals_have_an_order() {
 }
 
 #[test]
-fn what_the_node_forbids_is_refused_by_name() {
+fn forbidden_options_are_rejected_by_name() {
     let volume = Volume::Host {
         container_path: "data".into(),
         host_path: "/srv/data".into(),
@@ -289,7 +289,7 @@ fn bridge_tasks_have_their_own_network() {
 }
 
 #[test]
-fn a_container_starts_where_its_image_its_app_or_its_kind_says() {
+fn the_working_directory_comes_from_the_image_or_the_sandbox() {
     // (the image's directory, whether started as Mesos does, result)
     let rows = [
         (Some("/srv"), true, "/srv"),
@@ -322,7 +322,7 @@ fn a_volume_cannot_replace_the_root() {
 }
 
 #[test]
-fn directories_of_a_pod_need_no_leave_and_follow_their_mode() {
+fn pod_directories_need_no_permission_and_follow_their_mode() {
     for image in [true, false] {
         let mut launch = launch(image);
         launch.allow_host_volumes = false;
@@ -347,7 +347,7 @@ fn directories_of_a_pod_need_no_leave_and_follow_their_mode() {
 }
 
 #[test]
-fn persistent_volumes_lie_in_the_sandbox_and_where_a_host_volume_shows_them() {
+fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
     for image in [false, true] {
         let mut launch = launch(image);
         launch.volumes.insert("data".into(), "/data/volumes/db#data#1".into());

@@ -17,7 +17,7 @@ const OWN: [&str; 8] = ["pts", "shm", "mqueue", "fd", "console", "ptmx", "hugepa
 const DEPTH_MAX: usize = 5;
 
 /// A device of this node and its place in a container.
-struct Placed {
+struct DeviceMapping {
     path: String,
     kind: &'static str,
     major: u32,
@@ -29,7 +29,7 @@ struct Placed {
     access: String,
 }
 
-impl Placed {
+impl DeviceMapping {
     fn node(&self) -> Value {
         json!({ "path": self.path, "type": self.kind, "major": self.major, "minor": self.minor,
             "fileMode": self.mode, "uid": self.uid, "gid": self.gid })
@@ -50,7 +50,7 @@ pub fn of(
     parameters: &Parameters,
     privileged: bool,
 ) -> Result<(Vec<Value>, Vec<Value>), ConfigError> {
-    let mut placed: Vec<Placed> = launch.devices.iter().flat_map(claimed).collect();
+    let mut placed: Vec<DeviceMapping> = launch.devices.iter().flat_map(claimed).collect();
     for device in &parameters.devices {
         if !launch.allow_host_volumes {
             let path = device.host_path.clone();
@@ -59,19 +59,20 @@ pub fn of(
         placed.extend(named(device)?);
     }
     let mut rules = vec![json!({ "allow": privileged, "access": "rwm" })];
-    rules.extend(placed.iter().map(Placed::rule));
+    rules.extend(placed.iter().map(DeviceMapping::rule));
     if privileged {
         let all = below(Path::new("/dev"), "/dev", "rwm");
         let given = |path: &String| placed.iter().any(|device| device.path == *path);
-        let more: Vec<Placed> = all.into_iter().filter(|device| !given(&device.path)).collect();
+        let more: Vec<DeviceMapping> =
+            all.into_iter().filter(|device| !given(&device.path)).collect();
         placed.extend(more);
     }
-    Ok((placed.iter().map(Placed::node).collect(), rules))
+    Ok((placed.iter().map(DeviceMapping::node).collect(), rules))
 }
 
 /// A device that the cluster gave to this task. Every user in the container may use it.
-fn claimed(device: &LaunchDevice) -> Vec<Placed> {
-    let placed = device.placed().map(|(path, node)| Placed {
+fn claimed(device: &LaunchDevice) -> Vec<DeviceMapping> {
+    let placed = device.placed().map(|(path, node)| DeviceMapping {
         path,
         kind: "c",
         major: node.major,
@@ -85,7 +86,7 @@ fn claimed(device: &LaunchDevice) -> Vec<Placed> {
 }
 
 /// The devices of a `device` parameter: one node, or all nodes of a directory.
-fn named(device: &HostDevice) -> Result<Vec<Placed>, ConfigError> {
+fn named(device: &HostDevice) -> Result<Vec<DeviceMapping>, ConfigError> {
     let HostDevice { host_path, container_path, access } = device;
     let host = fs::canonicalize(host_path)
         .map_err(|_| ConfigError::DeviceAbsent { path: host_path.clone() })?;
@@ -97,7 +98,7 @@ fn named(device: &HostDevice) -> Result<Vec<Placed>, ConfigError> {
 }
 
 /// Every device in a directory, except those that containers have for themselves.
-fn below(directory: &Path, inside: &str, access: &str) -> Vec<Placed> {
+fn below(directory: &Path, inside: &str, access: &str) -> Vec<DeviceMapping> {
     let mut found = Vec::new();
     let mut left: Vec<(PathBuf, String, usize)> = vec![(directory.into(), inside.into(), 1)];
     while let Some((directory, inside, depth)) = left.pop() {
@@ -121,7 +122,7 @@ fn below(directory: &Path, inside: &str, access: &str) -> Vec<Placed> {
 }
 
 /// The device at a path; `None` if there is none.
-fn node(host: &Path, path: String, access: &str) -> Option<Placed> {
+fn node(host: &Path, path: String, access: &str) -> Option<DeviceMapping> {
     let seen = fs::symlink_metadata(host).ok()?;
     let kind = match seen.file_type() {
         kind if kind.is_char_device() => "c",
@@ -129,7 +130,7 @@ fn node(host: &Path, path: String, access: &str) -> Option<Placed> {
         _ => return None,
     };
     let number = seen.rdev();
-    Some(Placed {
+    Some(DeviceMapping {
         path,
         kind,
         major: u32::try_from(nix::sys::stat::major(number)).ok()?,

@@ -72,9 +72,9 @@ impl ExecSession {
 
     /// The error message of a command on a terminal that could not be run; without a terminal the
     /// message goes to the command's standard error.
-    pub fn last_words(&self) -> Option<String> {
+    pub fn error_output(&self) -> Option<String> {
         self.terminal.as_ref()?;
-        Some(last_words(&self.dir.path.join(LOG_FILE))).filter(|words| !words.is_empty())
+        Some(read_error_output(&self.dir.path.join(LOG_FILE))).filter(|words| !words.is_empty())
     }
 
     /// Waits for the command's end; returns its exit code, or 128 + signal.
@@ -152,7 +152,7 @@ impl Runtime {
         let mut child = self.spawn(command)?;
         let terminal = tokio::select! {
             received = receive_terminal(&listener) => received.map_err(RuntimeError::Terminal)?,
-            _ended = child.wait() => return Err(RuntimeError::NotExecuted(last_words(&log))),
+            _ended = child.wait() => return Err(RuntimeError::NotExecuted(read_error_output(&log))),
         };
         terminal.resize(request.rows, request.columns).map_err(RuntimeError::Terminal)?;
         let streams = Some(ExecStreams::Terminal(terminal.clone()));
@@ -160,7 +160,7 @@ impl Runtime {
     }
 }
 
-fn last_words(log: &Path) -> String {
+fn read_error_output(log: &Path) -> String {
     let mut text = String::new();
     if let Ok(file) = File::open(log) {
         let _unreadable = file.take(MESSAGE_BYTES_MAX).read_to_string(&mut text);

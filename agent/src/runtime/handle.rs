@@ -21,18 +21,18 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Mutex, watch};
 
 /// Time to wait for an executor to exit after its connection closes, before reconnecting.
-const DEATH_LIMIT: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks whether an executor that has not answered yet still lives.
-const ALIVE_PAUSE: Duration = Duration::from_millis(50);
+const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after the grace period for an executor to acknowledge a stop. A suspended executor
 /// (SIGSTOP, a debugger) never would.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const STOP_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest frame an executor sends, in bytes.
 const STATE_BYTES_MAX: usize = 64 * 1024;
 
 /// The outcome of a task, as observed through its executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ExecutorExit {
     Exited(ExitRecord),
     /// The executor died, and its container with it; [`super::Runtime::clean`] has to remove what
     /// is left.
@@ -48,9 +48,9 @@ pub enum Phase {
 }
 
 #[derive(Clone, Debug)]
-enum Seen {
+enum ExecutorState {
     Alive(Phase),
-    Ended(Ended),
+    Ended(ExecutorExit),
 }
 
 /// A task with a running executor. Dropping the handle does not affect the task.
@@ -59,7 +59,7 @@ pub struct TaskHandle {
     init: ProcessKey,
     executor: Option<ProcessKey>,
     writer: Arc<Mutex<OwnedWriteHalf>>,
-    seen: watch::Receiver<Seen>,
+    state: watch::Receiver<ExecutorState>,
     dir: PathBuf,
     /// Read from the task's specification at the first use.
     leased: OnceLock<bool>,
@@ -73,9 +73,9 @@ impl TaskHandle {
 
     /// The last state that the executor sent; `None` once the task has exited.
     pub fn phase(&self) -> Option<Phase> {
-        match &*self.seen.borrow() {
-            Seen::Alive(phase) => Some(*phase),
-            Seen::Ended(_) => None,
+        match &*self.state.borrow() {
+            ExecutorState::Alive(phase) => Some(*phase),
+            ExecutorState::Ended(_) => None,
         }
     }
 
@@ -85,11 +85,11 @@ impl TaskHandle {
     /// The task ended instead; [`TaskHandle::wait`] gives the reason.
     pub async fn start(&self) -> Result<(), RuntimeError> {
         self.send(&ToExecutor::Start).await?;
-        let mut seen = self.seen.clone();
-        let settled = seen.wait_for(|s| !matches!(s, Seen::Alive(Phase::Created))).await;
+        let mut seen = self.state.clone();
+        let settled = seen.wait_for(|s| !matches!(s, ExecutorState::Alive(Phase::Created))).await;
         match settled.as_deref() {
-            Ok(Seen::Alive(_)) => Ok(()),
-            Ok(Seen::Ended(Ended::Exited(record))) => match &record.failure {
+            Ok(ExecutorState::Alive(_)) => Ok(()),
+            Ok(ExecutorState::Ended(ExecutorExit::Exited(record))) => match &record.failure {
                 // The program ran and has exited already: it was started.
                 None => Ok(()),
                 Some(reason) => Err(RuntimeError::NotStarted(reason.clone())),
@@ -116,17 +116,21 @@ impl TaskHandle {
     /// # Errors
     /// The executor cannot be written to although it lives.
     pub async fn stop(&self, grace_ms: u64) -> Result<(), RuntimeError> {
-        self.expect_answer(Duration::from_millis(grace_ms).saturating_add(ANSWER_LIMIT));
+        self.kill_unless_acknowledged(
+            Duration::from_millis(grace_ms).saturating_add(STOP_ACK_TIMEOUT),
+        );
         let sent = self.send(&ToExecutor::Stop { grace_ms }).await;
-        if sent.is_err() && self.seen.has_changed().is_err() { Ok(()) } else { sent }
+        if sent.is_err() && self.state.has_changed().is_err() { Ok(()) } else { sent }
     }
 
     /// Kills an executor that does not confirm within `limit` that it stops its container; the
     /// container ends with it.
-    fn expect_answer(&self, limit: Duration) {
-        let (mut seen, executor) = (self.seen.clone(), self.executor);
+    fn kill_unless_acknowledged(&self, limit: Duration) {
+        let (mut seen, executor) = (self.state.clone(), self.executor);
         let answered = async move {
-            let stops = |seen: &Seen| !matches!(seen, Seen::Alive(Phase::Created | Phase::Running));
+            let stops = |seen: &ExecutorState| {
+                !matches!(seen, ExecutorState::Alive(Phase::Created | Phase::Running))
+            };
             seen.wait_for(stops).await.is_ok()
         };
         tokio::spawn(async move {
@@ -140,13 +144,13 @@ impl TaskHandle {
     }
 
     /// Waits until the task has exited.
-    pub async fn wait(&self) -> Ended {
-        let mut seen = self.seen.clone();
-        match seen.wait_for(|s| matches!(s, Seen::Ended(_))).await.as_deref() {
-            Ok(Seen::Ended(ended)) => ended.clone(),
+    pub async fn wait(&self) -> ExecutorExit {
+        let mut seen = self.state.clone();
+        match seen.wait_for(|s| matches!(s, ExecutorState::Ended(_))).await.as_deref() {
+            Ok(ExecutorState::Ended(ended)) => ended.clone(),
             // The task that reads the connection was dropped with its runtime: no more reports can
             // come.
-            _ => Ended::ExecutorDied,
+            _ => ExecutorExit::ExecutorDied,
         }
     }
 
@@ -176,7 +180,7 @@ pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
     let first = tokio::select! {
         biased;
         first = receive(&mut reader) => first?,
-        () = death(key) => return Err(RuntimeError::ExecutorDied),
+        () = wait_for_exit(key) => return Err(RuntimeError::ExecutorDied),
     };
     let (init, phase) = match first {
         FromExecutor::Created { init } => (init, Phase::Created),
@@ -186,17 +190,17 @@ pub(super) async fn connect(dir: &Path) -> Result<Greeting, RuntimeError> {
         FromExecutor::Failed { message } => return Ok(Greeting::Failed(message)),
     };
     let writer = Arc::new(Mutex::new(writer));
-    let (tell, seen) = watch::channel(Seen::Alive(phase));
+    let (tell, seen) = watch::channel(ExecutorState::Alive(phase));
     tokio::spawn(follow(dir.to_path_buf(), reader, writer.clone(), tell));
     let (dir, leased) = (dir.to_path_buf(), OnceLock::new());
-    Ok(Greeting::Alive(TaskHandle { init, executor: key, writer, seen, dir, leased }))
+    Ok(Greeting::Alive(TaskHandle { init, executor: key, writer, state: seen, dir, leased }))
 }
 
 /// Resolves when the process has exited; without a key, never.
-async fn death(key: Option<ProcessKey>) {
+async fn wait_for_exit(key: Option<ProcessKey>) {
     let Some(key) = key else { return std::future::pending().await };
     while process::is_alive(key) {
-        tokio::time::sleep(ALIVE_PAUSE).await;
+        tokio::time::sleep(LIVENESS_POLL_INTERVAL).await;
     }
 }
 
@@ -223,15 +227,19 @@ async fn follow(
     dir: PathBuf,
     mut reader: OwnedReadHalf,
     writer: Arc<Mutex<OwnedWriteHalf>>,
-    tell: watch::Sender<Seen>,
+    tell: watch::Sender<ExecutorState>,
 ) {
     let ended = loop {
         match receive(&mut reader).await {
             Ok(FromExecutor::Created { .. }) => continue,
-            Ok(FromExecutor::Running { .. }) => tell.send_replace(Seen::Alive(Phase::Running)),
-            Ok(FromExecutor::Stopping { .. }) => tell.send_replace(Seen::Alive(Phase::Stopping)),
-            Ok(FromExecutor::Exited(record)) => break Ended::Exited(record),
-            Ok(FromExecutor::Failed { message }) => break Ended::Exited(failed(message)),
+            Ok(FromExecutor::Running { .. }) => {
+                tell.send_replace(ExecutorState::Alive(Phase::Running))
+            }
+            Ok(FromExecutor::Stopping { .. }) => {
+                tell.send_replace(ExecutorState::Alive(Phase::Stopping))
+            }
+            Ok(FromExecutor::Exited(record)) => break ExecutorExit::Exited(record),
+            Ok(FromExecutor::Failed { message }) => break ExecutorExit::Exited(failed(message)),
             Err(_closed) => match after_close(&dir).await {
                 Closed::Ended(ended) => break ended,
                 Closed::Reconnected(new_reader, new_writer) => {
@@ -242,7 +250,7 @@ async fn follow(
             },
         };
     };
-    tell.send_replace(Seen::Ended(ended));
+    tell.send_replace(ExecutorState::Ended(ended));
 }
 
 fn failed(message: String) -> ExitRecord {
@@ -250,7 +258,7 @@ fn failed(message: String) -> ExitRecord {
 }
 
 enum Closed {
-    Ended(Ended),
+    Ended(ExecutorExit),
     Reconnected(OwnedReadHalf, OwnedWriteHalf),
 }
 
@@ -259,13 +267,13 @@ async fn after_close(dir: &Path) -> Closed {
     let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
     // A process that is ending closes its sockets a moment before it is gone.
     let gone = match key {
-        Some(key) => tokio::task::spawn_blocking(move || process::wait_gone(key, DEATH_LIMIT))
+        Some(key) => tokio::task::spawn_blocking(move || process::wait_for_exit(key, EXIT_TIMEOUT))
             .await
             .unwrap_or(false),
         None => true,
     };
     if let Some(record) = read_file::<ExitRecord>(&dir.join(EXIT_FILE)) {
-        return Closed::Ended(Ended::Exited(record));
+        return Closed::Ended(ExecutorExit::Exited(record));
     }
     if !gone {
         if let Ok((reader, writer)) = open(dir).await {
@@ -276,7 +284,7 @@ async fn after_close(dir: &Path) -> Closed {
             let _refused = process::kill(key);
         }
     }
-    Closed::Ended(Ended::ExecutorDied)
+    Closed::Ended(ExecutorExit::ExecutorDied)
 }
 
 /// Reads a CBOR file; `None` if it is missing or incomplete.
@@ -329,7 +337,7 @@ mod tests {
             panic!("it is alive");
         };
         let _held = deaf.join().expect("it spoke");
-        handle.expect_answer(Duration::ZERO);
+        handle.kill_unless_acknowledged(Duration::ZERO);
         let ended = tokio::task::spawn_blocking(move || executor.wait());
         let ended = tokio::time::timeout(LIMIT, ended).await.expect("killed").expect("waited");
         let status = ended.expect("reaps");

@@ -1,7 +1,7 @@
 //! Plain data that describes the task to launch and the host it runs on.
 
 use super::cgroup::Hierarchies;
-use crate::hardware::Node;
+use crate::hardware::DeviceNode;
 use bramble_core::model::{Assignment, VolumeMode};
 use bramble_oci::DirectoryOwner;
 use bramble_protocol::executor::{ExecutorSecrets, ProcessKey};
@@ -29,12 +29,12 @@ pub struct Launch {
     pub allow_host_volumes: bool,
     /// Whether the node lets apps be privileged.
     pub allow_privileged: bool,
-    pub pod: PodPlace,
+    pub pod: PodContext,
 }
 
 /// Resources that a container shares with the rest of its pod. Empty for an app.
 #[derive(Clone, Debug, Default)]
-pub struct PodPlace {
+pub struct PodContext {
     /// First process of the container whose network this one joins; `None` = a network of its own,
     /// if the task has one.
     pub network_of: Option<ProcessKey>,
@@ -53,14 +53,14 @@ pub struct SharedDirectory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaunchDevice {
     /// The device's nodes, the one that most programs need first.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<DeviceNode>,
     /// Path of the first node in the container; `None`: the same as on the host.
     pub path: Option<String>,
 }
 
 impl LaunchDevice {
     /// Each node with its path in the container.
-    pub fn placed(&self) -> impl Iterator<Item = (String, &Node)> {
+    pub fn placed(&self) -> impl Iterator<Item = (String, &DeviceNode)> {
         self.nodes.iter().enumerate().map(|(at, node)| {
             let given = self.path.clone().filter(|_| at == 0);
             (given.unwrap_or_else(|| format!("/dev/{}", node.name)), node)

@@ -24,8 +24,8 @@ mod view;
 
 pub use error::RuntimeError;
 pub use exec::{ExecRequest, ExecSession, ExecStreams};
-pub use handle::{Ended, Phase, TaskHandle};
-pub use launch::{Host, Launch, LaunchDevice, LaunchImage, PodPlace, SharedDirectory};
+pub use handle::{ExecutorExit, Phase, TaskHandle};
+pub use launch::{Host, Launch, LaunchDevice, LaunchImage, PodContext, SharedDirectory};
 pub use systemd::{executors_cgroup, stop_for_shutdown};
 pub use view::SANDBOX;
 
@@ -48,13 +48,13 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// Containers created at the same time. With dozens at once on a small machine all would be slow
-/// and exceed [`start::CREATE_LIMIT_S`]; further ones wait, and their time counts from when they
+/// and exceed [`start::CREATE_TIMEOUT_S`]; further ones wait, and their time counts from when they
 /// begin.
 const CREATIONS_MAX: usize = 8;
 /// Timeout in seconds for an executor to respond to a restarted agent.
-const ADOPT_LIMIT_S: u64 = 10;
+const ADOPT_TIMEOUT_S: u64 = 10;
 /// Maximum time a killed executor may take to end.
-const KILL_LIMIT: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest task id that is used as a directory name, in bytes; file names end at 255.
 const NAME_BYTES_MAX: usize = 200;
 /// Bytes of a longer task id that the directory name keeps.
@@ -188,7 +188,7 @@ impl Runtime {
         let dir = self.task_dir(task_id)?;
         let key: Option<ProcessKey> = read_file(&dir.join(PID_FILE));
         let alive = || key.is_some_and(process::is_alive);
-        let answer = timeout(Duration::from_secs(ADOPT_LIMIT_S), async {
+        let answer = timeout(Duration::from_secs(ADOPT_TIMEOUT_S), async {
             // An executor that is just starting has no socket yet; try again until it has one.
             loop {
                 match handle::connect(&dir).await {
@@ -404,7 +404,7 @@ impl Shared {
         // The executor first, or it would create again what is being removed.
         if let Some(key) = read_file::<ProcessKey>(&dir.join(PID_FILE)) {
             process::kill(key).map_err(|source| file_error(&dir.join(PID_FILE), source))?;
-            if !process::wait_gone(key, KILL_LIMIT) {
+            if !process::wait_for_exit(key, KILL_TIMEOUT) {
                 return Err(RuntimeError::ExecutorStuck { pid: key.pid });
             }
         }

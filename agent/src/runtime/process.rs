@@ -35,7 +35,7 @@ fn parse_stat(stat: &str) -> Option<u64> {
 
 /// How a process reacts to a signal that asks it to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Handling {
+pub enum SignalHandling {
     /// A handler is installed.
     Caught,
     /// Blocked: read by `sigwait` or a signalfd, as small inits (tini, dumb-init) do, or blocked
@@ -46,23 +46,23 @@ pub enum Handling {
 }
 
 /// Reads how a process handles `signal`.
-pub fn handling(pid: i32, signal: i32) -> Handling {
+pub fn handling(pid: i32, signal: i32) -> SignalHandling {
     match fs::read_to_string(format!("/proc/{pid}/status")) {
         Ok(status) => status_handling(&status, signal),
-        Err(_) => Handling::Unhandled,
+        Err(_) => SignalHandling::Unhandled,
     }
 }
 
-fn status_handling(status: &str, signal: i32) -> Handling {
+fn status_handling(status: &str, signal: i32) -> SignalHandling {
     let bit = 1u64 << (signal - 1);
     let holds = |field: &str| {
         let mask = status.lines().find_map(|line| line.strip_prefix(field));
         mask.and_then(|m| u64::from_str_radix(m.trim(), 16).ok()).is_some_and(|m| m & bit != 0)
     };
     match (holds("SigCgt:"), holds("SigBlk:")) {
-        (true, _) => Handling::Caught,
-        (false, true) => Handling::Blocked,
-        (false, false) => Handling::Unhandled,
+        (true, _) => SignalHandling::Caught,
+        (false, true) => SignalHandling::Blocked,
+        (false, false) => SignalHandling::Unhandled,
     }
 }
 
@@ -106,7 +106,7 @@ pub fn kill(key: ProcessKey) -> io::Result<()> {
 }
 
 /// Blocks until the process has exited; false when `limit` passed first.
-pub fn wait_gone(key: ProcessKey, limit: Duration) -> bool {
+pub fn wait_for_exit(key: ProcessKey, limit: Duration) -> bool {
     let Some(fd) = open_pidfd(key) else { return true };
     let mut poll = [nix::poll::PollFd::new(fd.as_fd(), nix::poll::PollFlags::POLLIN)];
     let end = Instant::now() + limit;
@@ -137,10 +137,14 @@ mod tests {
         let term = libc::SIGTERM;
         let none =
             "SigBlk:\t0000000000000000\nSigIgn:\t0000000000004000\nSigCgt:\t0000000000000000";
-        assert_eq!(status_handling(none, term), Handling::Unhandled, "ignored is not handled");
-        assert_eq!(status_handling("SigCgt:\t0000000000004000", term), Handling::Caught);
+        assert_eq!(
+            status_handling(none, term),
+            SignalHandling::Unhandled,
+            "ignored is not handled"
+        );
+        assert_eq!(status_handling("SigCgt:\t0000000000004000", term), SignalHandling::Caught);
         let tini = "SigBlk:\tfffffffe7ffbfeff\nSigCgt:\t0000000000000000";
-        assert_eq!(status_handling(tini, term), Handling::Blocked);
+        assert_eq!(status_handling(tini, term), SignalHandling::Blocked);
     }
 
     #[test]

@@ -76,7 +76,7 @@ impl ResolvConf {
             _ if !self.servers.is_empty() => {
                 self.servers.iter().map(|server| format!("nameserver {server}\n")).collect()
             }
-            Some(gateway) => only(&bridged(), gateway),
+            Some(gateway) => with_nameserver(&bridged(), gateway),
             None if self.bridged => bridged(),
             None => host.resolv_conf.lines().map(|line| format!("{line}\n")).collect(),
         };
@@ -145,7 +145,7 @@ impl Runtime {
 }
 
 /// The same configuration with only this server.
-fn only(resolv_conf: &str, server: Ipv4Addr) -> String {
+fn with_nameserver(resolv_conf: &str, server: Ipv4Addr) -> String {
     let others = resolv_conf.lines().filter(|line| !line.trim_start().starts_with("nameserver"));
     let lines = others.map(|line| format!("{line}\n"));
     std::iter::once(format!("nameserver {server}\n")).chain(lines).collect()
@@ -222,7 +222,7 @@ mod tests {
         }
         let text = "nameserver 10.0.2.3\n nameserver fd00::1\nsearch lan\noptions ndots:2\n";
         let want = "nameserver 10.228.0.1\nsearch lan\noptions ndots:2\n";
-        assert_eq!(only(text, [10, 228, 0, 1].into()), want);
+        assert_eq!(with_nameserver(text, [10, 228, 0, 1].into()), want);
         let nothing = container_resolv_conf("", String::new);
         assert_eq!(nothing, "nameserver 9.9.9.9\nnameserver 1.1.1.1\n");
     }

@@ -38,7 +38,7 @@ const WITH_CAPABILITY: [(&str, &str); 12] = [
 ];
 /// System calls that are denied, either always or unless the capability above is granted. Calls in
 /// no list are newer than these lists and return ENOSYS, so that programs fall back to older calls.
-const REFUSED: &str = "add_key io_uring_enter io_uring_register io_uring_setup kexec_file_load \
+const DENIED: &str = "add_key io_uring_enter io_uring_register io_uring_setup kexec_file_load \
     kexec_load keyctl migrate_pages move_pages nfsservctl pivot_root request_key swapoff swapon \
     userfaultfd uselib vm86 vm86old";
 /// Flags of clone and unshare that create namespaces (user, pid, net, mount, ipc, uts, cgroup).
@@ -111,7 +111,7 @@ fn filter(more: &BTreeSet<&str>) -> Result<ScmpFilterContext, SeccompError> {
         }
     }
     let with_capability = WITH_CAPABILITY.iter().flat_map(|(_, calls)| calls.split_whitespace());
-    let refused: BTreeSet<&str> = REFUSED.split_whitespace().chain(with_capability).collect();
+    let refused: BTreeSet<&str> = DENIED.split_whitespace().chain(with_capability).collect();
     for name in refused.into_iter().filter(|name| !more.contains(name) && *name != "clone") {
         if let Ok(call) = ScmpSyscall::from_name(name) {
             filter.add_rule(ScmpAction::Errno(libc::EPERM), call)?;

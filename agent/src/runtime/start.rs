@@ -14,13 +14,13 @@ use tokio::time::timeout;
 
 /// Maximum time a container may take to be created, in seconds: a cold SD card and a large image on
 /// a busy Pi Zero need a few.
-pub const CREATE_LIMIT_S: u64 = 60;
+pub const CREATE_TIMEOUT_S: u64 = 60;
 
 /// Starts the executor of a run directory that holds its specification, and waits until its
 /// container is created.
 ///
 /// # Errors
-/// The container cannot be created, or [`CREATE_LIMIT_S`] pass.
+/// The container cannot be created, or [`CREATE_TIMEOUT_S`] pass.
 pub async fn executor(
     executable: &Path,
     dir: &Path,
@@ -42,7 +42,7 @@ pub async fn executor(
     let secrets = Secret::new(codec::to_bytes(secrets).map_err(RuntimeError::Frame)?);
     // Reaps the executor when it ends; the handle notices the end by its connection.
     tokio::spawn(async move { child.wait().await });
-    let greeting = timeout(Duration::from_secs(CREATE_LIMIT_S), async {
+    let greeting = timeout(Duration::from_secs(CREATE_TIMEOUT_S), async {
         if let Some(mut feed) = feed {
             // If the executor has exited already, the error below gives the reason.
             let _broken = feed.write_all(secrets.expose()).await;
@@ -66,6 +66,6 @@ pub async fn executor(
             Some(ExitRecord { failure: Some(reason), .. }) => Err(RuntimeError::NotCreated(reason)),
             _ => Err(error),
         },
-        Err(_elapsed) => Err(RuntimeError::Silent(CREATE_LIMIT_S)),
+        Err(_elapsed) => Err(RuntimeError::Silent(CREATE_TIMEOUT_S)),
     }
 }

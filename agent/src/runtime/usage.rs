@@ -6,7 +6,7 @@ use std::fs::read_to_string;
 
 /// CPU time and memory used by a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Used {
+pub struct CgroupUsage {
     pub busy_ms: u64,
     /// Excludes inactive page cache, which the kernel can reclaim immediately.
     pub memory_bytes: u64,
@@ -14,14 +14,14 @@ pub struct Used {
 
 impl Runtime {
     /// Returns a task's resource usage, or `None` if it has no cgroup.
-    pub fn used(&self, task_id: &str) -> Option<Used> {
+    pub fn usage(&self, task_id: &str) -> Option<CgroupUsage> {
         let cgroup = self.cgroup_of(task_id).ok()?;
-        self.hierarchies().task(&cgroup).used()
+        self.hierarchies().task(&cgroup).usage()
     }
 }
 
 impl TaskCgroup<'_> {
-    fn used(&self) -> Option<Used> {
+    fn usage(&self) -> Option<CgroupUsage> {
         let text =
             |controller, v1, v2| read_to_string(self.controller_file(controller, v1, v2)?).ok();
         let number = |text: String| text.trim().parse::<u64>().ok();
@@ -40,7 +40,7 @@ impl TaskCgroup<'_> {
             // Raspberry Pi OS boots without the memory controller.
             None => self.processes().into_iter().filter_map(proportional_bytes).sum(),
         };
-        Some(Used { busy_ms, memory_bytes })
+        Some(CgroupUsage { busy_ms, memory_bytes })
     }
 }
 
@@ -64,7 +64,7 @@ mod tests {
         fs::write(task.join("cpu.stat"), "usage_usec 5000\n").unwrap();
         fs::write(task.join("cgroup.procs"), format!("{}\n", std::process::id())).unwrap();
         let hierarchies = Hierarchies { unified: Some(root.path().into()), ..Default::default() };
-        let used = hierarchies.task("task").used().unwrap();
+        let used = hierarchies.task("task").usage().unwrap();
         assert!(used.busy_ms == 5 && used.memory_bytes > 100 << 10, "{used:?}");
     }
 }

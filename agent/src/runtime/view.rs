@@ -90,7 +90,7 @@ fn sandbox(launch: &Launch) -> Value {
 
 /// The mounts of a container, and what else has to be done for its file systems.
 #[derive(Default)]
-pub struct View {
+pub struct MountPlan {
     pub mounts: Vec<Value>,
     /// Host directories to fill with the image's content at a path.
     pub seeds: Vec<(PathBuf, String)>,
@@ -109,7 +109,7 @@ pub fn of_image(
     task_dir: &Path,
     cgroup: &str,
     privileged: bool,
-) -> Result<View, ConfigError> {
+) -> Result<MountPlan, ConfigError> {
     let rights = if privileged { "rw" } else { "ro" };
     let mut mounts = kernel_mounts(parameters.shm_bytes.unwrap_or(SHM_BYTES));
     mounts.push(mount("/sys", "sysfs", "sysfs", &["nosuid", "noexec", "nodev", rights]));
@@ -135,7 +135,7 @@ pub fn of_image(
     // A mount inside another one has to come after it.
     given.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
     mounts.extend(given);
-    Ok(View { mounts, seeds, host_devices })
+    Ok(MountPlan { mounts, seeds, host_devices })
 }
 
 fn depth(path: &str) -> usize {
@@ -174,7 +174,7 @@ fn own_volumes(
 /// # Errors
 /// A volume that this node does not allow or support; a sandbox in a directory that the task can
 /// read.
-pub fn of_command(launch: &Launch, host: &Host) -> Result<View, ConfigError> {
+pub fn of_command(launch: &Launch, host: &Host) -> Result<MountPlan, ConfigError> {
     for private in [&launch.sandbox, &launch.work_dir] {
         if let Some(root) = host_roots().iter().find(|root| private.starts_with(root)) {
             let (path, root) = (private.display().to_string(), root.display().to_string());
@@ -195,7 +195,7 @@ pub fn of_command(launch: &Launch, host: &Host) -> Result<View, ConfigError> {
     let mut given = volumes(launch, &Parameters::default())?;
     given.sort_by_key(|mount| depth(mount["destination"].as_str().unwrap_or_default()));
     mounts.extend(given);
-    Ok(View { mounts, ..View::default() })
+    Ok(MountPlan { mounts, ..MountPlan::default() })
 }
 
 /// The container's own cgroup. libcontainer's `cgroup` mount is used only on v2: on v1 it scans

@@ -35,15 +35,15 @@ pub enum LogError {
 }
 
 /// One log file, held open so that its last lines are not lost in a rotation.
-struct Part {
+struct LogSegment {
     path: PathBuf,
     file: File,
     inode: u64,
 }
 
-impl Part {
+impl LogSegment {
     /// `None` when the file does not exist.
-    fn open(path: &Path) -> Result<Option<Part>, LogError> {
+    fn open(path: &Path) -> Result<Option<LogSegment>, LogError> {
         let opened = OpenOptions::new()
             .read(true)
             // Non-blocking: opening a fifo of that name must not block a thread forever.
@@ -60,7 +60,7 @@ impl Part {
         if !found.is_file() {
             return Err(LogError::NotAFile { path: path.to_path_buf() });
         }
-        Ok(Some(Part { path: path.to_path_buf(), file, inode: found.ino() }))
+        Ok(Some(LogSegment { path: path.to_path_buf(), file, inode: found.ino() }))
     }
 
     fn length(&self) -> Result<u64, LogError> {
@@ -127,8 +127,8 @@ impl Part {
 /// block.
 pub struct LogReader {
     current: PathBuf,
-    rotated: Option<Part>,
-    part: Option<Part>,
+    rotated: Option<LogSegment>,
+    part: Option<LogSegment>,
 }
 
 impl LogReader {
@@ -141,8 +141,8 @@ impl LogReader {
         let current = sandbox.join(name);
         // The present part first: after a rotation in between, lines are shown twice but never
         // lost.
-        let mut part = Part::open(&current)?;
-        let mut rotated = Part::open(&sandbox.join(format!("{name}.1")))?;
+        let mut part = LogSegment::open(&current)?;
+        let mut rotated = LogSegment::open(&sandbox.join(format!("{name}.1")))?;
         if let (Some(old), Some(new)) = (&rotated, &part)
             && old.inode == new.inode
         {
@@ -176,7 +176,7 @@ impl LogReader {
         }
         // The rotation is detected before the old file is read for the last time, so no line
         // written to it is lost.
-        let turned = match (Part::open(&self.current)?, &self.part) {
+        let turned = match (LogSegment::open(&self.current)?, &self.part) {
             (Some(new), Some(old)) if new.inode == old.inode => None,
             (new, _) => new,
         };
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_blown_up_is_not_searched_to_its_begin() {
+    fn tail_of_a_huge_sparse_file_is_bounded() {
         let sandbox = tempfile::tempdir().unwrap();
         let file = fs::File::create(sandbox.path().join("stdout")).unwrap();
         file.set_len(1 << 40).unwrap();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_is_read_over_rotations_and_cuts() {
+    fn follows_across_rotation_and_truncation() {
         let sandbox = tempfile::tempdir().unwrap();
         let path = |name: &str| sandbox.path().join(name);
         let mut reader = LogReader::open(sandbox.path(), "stdout", None).unwrap();

@@ -9,39 +9,39 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Pause before the same message is logged again.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The masters that have rejected this agent since its last session.
 #[derive(Debug, Default)]
-pub(super) struct Doubters {
+pub(super) struct RejectingMasters {
     masters: BTreeSet<NodeId>,
-    said: Option<Instant>,
+    last_logged: Option<Instant>,
 }
 
-impl Doubters {
+impl RejectingMasters {
     pub(super) fn contains(&self, master: Option<&NodeId>) -> bool {
         master.is_some_and(|master| self.masters.contains(master))
     }
 
     /// Records a rejection, and logs it if no other master responds.
-    pub(super) fn heard(&mut self, master: NodeId) {
-        if self.is_news(master, Instant::now()) {
+    pub(super) fn record(&mut self, master: NodeId) {
+        if self.should_log(master, Instant::now()) {
             tracing::error!(
                 "no leader is reachable, and the reachable masters report: {}",
-                Dismissal::Removed.told()
+                Dismissal::Removed.message()
             );
         }
     }
 
     /// Returns whether to log it: only when a master has refused for a second time, although it is
     /// tried last.
-    fn is_news(&mut self, master: NodeId, now: Instant) -> bool {
+    fn should_log(&mut self, master: NodeId, now: Instant) -> bool {
         if self.masters.insert(master) {
             return false;
         }
-        let due = self.said.is_none_or(|said| now.duration_since(said) >= SAY_AGAIN);
+        let due = self.last_logged.is_none_or(|said| now.duration_since(said) >= LOG_INTERVAL);
         if due {
-            self.said = Some(now);
+            self.last_logged = Some(now);
         }
         due
     }
@@ -52,11 +52,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_word_is_told_and_then_once_a_minute() {
-        let mut doubters = Doubters::default();
+    fn logs_on_the_second_rejection_and_then_once_a_minute() {
+        let mut doubters = RejectingMasters::default();
         let (one, other, begin) = (NodeId::new("one"), NodeId::new("other"), Instant::now());
-        let mut news =
-            |id: &NodeId, after| doubters.is_news(id.clone(), begin + Duration::from_secs(after));
+        let mut news = |id: &NodeId, after| {
+            doubters.should_log(id.clone(), begin + Duration::from_secs(after))
+        };
         assert!(!news(&one, 0) && !news(&other, 0));
         assert!(news(&one, 1));
         assert!(!news(&other, 2) && !news(&one, 60));

@@ -3,7 +3,7 @@
 //! The kernel can report the source address for a destination without sending anything. A reported
 //! address is retained for as long as the host has it, because service discovery depends on it.
 
-use bramble_core::model::Reach;
+use bramble_core::model::AdvertisedAddress;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
@@ -11,24 +11,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// Addresses in the documentation ranges, used to find the default route.
-const FAR: [IpAddr; 2] = [
+const DEFAULT_ROUTE_PROBES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 /// Any port: nothing is sent to it.
 const PORT: u16 = 9;
 /// Name prefixes of interfaces that only reach containers and virtual machines on this host.
-const INNER: [&str; 7] = ["docker", "br-", "veth", "virbr", "cni", "podman", "bramble"];
+const VIRTUAL_INTERFACES: [&str; 7] =
+    ["docker", "br-", "veth", "virbr", "cni", "podman", "bramble"];
 
 /// Maximum number of nodes for which the kernel is asked; more would give the same result.
-const ASKED_MAX: usize = 8;
+const ROUTE_LOOKUPS_MAX: usize = 8;
 /// Weight of a node in one of this node's networks; a node behind a router counts 1, because its
 /// address may be out of date.
 const ON_LINK: u32 = 10;
 
 /// An address of this node, with the mask of its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Own {
+struct LocalAddress {
     ip: IpAddr,
     mask: IpAddr,
 }
@@ -39,19 +40,23 @@ struct Own {
 ///
 /// An address that another node also has is skipped, because virtual machines behind their host's
 /// NAT all share the same address.
-pub(super) fn reach(advertised: Option<&str>, near: &[Vec<SocketAddr>], known: &Reach) -> Reach {
+pub(super) fn reach(
+    advertised: Option<&str>,
+    near: &[Vec<SocketAddr>],
+    known: &AdvertisedAddress,
+) -> AdvertisedAddress {
     let all = addresses();
     let ip = advertised
         .and_then(|host| host.parse().ok())
-        .or_else(|| chosen(&all, near, known, speaks_from));
+        .or_else(|| choose_address(&all, near, known, source_address));
     let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
-    Reach { host: advertised.map_or_else(|| ip.clone(), str::to_string), ip }
+    AdvertisedAddress { host: advertised.map_or_else(|| ip.clone(), str::to_string), ip }
 }
 
-fn chosen(
-    all: &[Own],
+fn choose_address(
+    all: &[LocalAddress],
     near: &[Vec<SocketAddr>],
-    known: &Reach,
+    known: &AdvertisedAddress,
     speaks_from: fn(SocketAddr) -> Option<IpAddr>,
 ) -> Option<IpAddr> {
     // Only the latest ones: an earlier address of another node may belong to this node by now.
@@ -62,16 +67,21 @@ fn chosen(
     let known = told.filter(own);
     // Each node counts for the address from which this node would send to it.
     let mut said: BTreeMap<IpAddr, u32> = BTreeMap::new();
-    for other in latest().take(ASKED_MAX) {
+    for other in latest().take(ROUTE_LOOKUPS_MAX) {
         let ip = other.ip().to_canonical();
         if let Some(from) = speaks_from(*other).filter(own) {
-            let on_link = all.iter().any(|own| own.ip == from && own.holds(ip));
+            let on_link = all.iter().any(|own| own.ip == from && own.is_on_link(ip));
             *said.entry(from).or_default() += if on_link { ON_LINK } else { 1 };
         }
     }
     let most = said.values().max().copied().unwrap_or_default();
     let best = |ip: &IpAddr| said.is_empty() || said.get(ip) == Some(&most);
-    let far = || FAR.iter().filter_map(|ip| speaks_from(SocketAddr::new(*ip, PORT))).find(own);
+    let far = || {
+        DEFAULT_ROUTE_PROBES
+            .iter()
+            .filter_map(|ip| speaks_from(SocketAddr::new(*ip, PORT)))
+            .find(own)
+    };
     known
         .filter(best)
         .or_else(|| said.iter().find(|(_, votes)| **votes == most).map(|(ip, _)| *ip))
@@ -82,9 +92,9 @@ fn chosen(
         .or(told)
 }
 
-impl Own {
+impl LocalAddress {
     /// Returns whether an address is in the network of this one.
-    fn holds(&self, other: IpAddr) -> bool {
+    fn is_on_link(&self, other: IpAddr) -> bool {
         match (self.ip, self.mask, other) {
             (IpAddr::V4(ip), IpAddr::V4(mask), IpAddr::V4(other)) => {
                 ip.to_bits() & mask.to_bits() == other.to_bits() & mask.to_bits()
@@ -98,7 +108,7 @@ impl Own {
 }
 
 /// The address from which this node would send to another one.
-fn speaks_from(other: SocketAddr) -> Option<IpAddr> {
+fn source_address(other: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match other {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -119,14 +129,15 @@ fn is_usable(ip: IpAddr) -> bool {
 }
 
 /// The addresses of this node's networks, IPv4 first.
-fn addresses() -> Vec<Own> {
+fn addresses() -> Vec<LocalAddress> {
     let ip = |address: &SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|a| IpAddr::V6(a.ip())))
     };
-    let mut all: Vec<Own> = Vec::new();
+    let mut all: Vec<LocalAddress> = Vec::new();
     for interface in getifaddrs().into_iter().flatten() {
-        let inner = INNER.iter().any(|name| interface.interface_name.starts_with(name));
+        let inner =
+            VIRTUAL_INTERFACES.iter().any(|name| interface.interface_name.starts_with(name));
         let up = interface.flags.contains(InterfaceFlags::IFF_UP);
         let address = interface.address.as_ref().and_then(ip);
         let mask = interface.netmask.as_ref().and_then(ip);
@@ -135,7 +146,7 @@ fn addresses() -> Vec<Own> {
             && !inner
             && is_usable(ip)
         {
-            all.push(Own { ip, mask });
+            all.push(LocalAddress { ip, mask });
         }
     }
     all.sort_by_key(|own| own.ip.is_ipv6());
@@ -147,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_only_this_machine_or_its_cable_knows_is_no_address() {
+    fn loopback_and_link_local_addresses_are_unusable() {
         for (ip, usable) in [
             ("127.0.0.1", false),
             ("::1", false),
@@ -162,17 +173,19 @@ mod tests {
     }
 
     #[test]
-    fn the_owners_word_is_the_last() {
-        let named = reach(Some("pi.example"), &[], &Reach::default());
+    fn the_advertised_address_takes_precedence() {
+        let named = reach(Some("pi.example"), &[], &AdvertisedAddress::default());
         assert_eq!(named.host, "pi.example");
         let ip = reach(Some("192.0.2.7"), &[], &named);
         assert_eq!((ip.host.as_str(), ip.ip.as_str()), ("192.0.2.7", "192.0.2.7"));
     }
 
     #[test]
-    fn what_neighbours_share_is_chosen() {
-        let own =
-            |ip: &str| Own { ip: ip.parse().unwrap(), mask: "255.255.255.0".parse().unwrap() };
+    fn prefers_the_network_shared_with_other_nodes() {
+        let own = |ip: &str| LocalAddress {
+            ip: ip.parse().unwrap(),
+            mask: "255.255.255.0".parse().unwrap(),
+        };
         let at = |ip: &str| SocketAddr::new(ip.parse().unwrap(), 7443);
         // The first interface is a virtual machine's uplink and has the default route.
         let all = [own("10.0.2.15"), own("10.77.0.1")];
@@ -180,7 +193,7 @@ mod tests {
             let near = other.ip().to_string().starts_with("10.77.0.");
             Some(if near { "10.77.0.1" } else { "10.0.2.15" }.parse().unwrap())
         };
-        let known = |ip: &str| Reach { host: ip.into(), ip: ip.into() };
+        let known = |ip: &str| AdvertisedAddress { host: ip.into(), ip: ip.into() };
         let rows: [(&[Vec<SocketAddr>], &str, &str); 7] = [
             (&[], "", "10.0.2.15"),
             (&[vec![at("10.77.0.2")]], "10.0.2.15", "10.77.0.1"),
@@ -192,22 +205,23 @@ mod tests {
             (&[vec![at("127.0.0.1")]], "10.0.2.15", "10.0.2.15"),
         ];
         for (near, before, want) in rows {
-            let found = chosen(&all, near, &known(before), speaks);
+            let found = choose_address(&all, near, &known(before), speaks);
             assert_eq!(found, Some(want.parse().unwrap()), "{near:?}");
         }
-        assert_eq!(chosen(&[], &[], &known("10.77.0.1"), speaks), Some(all[1].ip));
+        assert_eq!(choose_address(&[], &[], &known("10.77.0.1"), speaks), Some(all[1].ip));
         // Two nodes on one node have the same single address.
-        let found = chosen(&all[..1], &[vec![at("10.0.2.15")]], &known("10.0.2.15"), speaks);
+        let found =
+            choose_address(&all[..1], &[vec![at("10.0.2.15")]], &known("10.0.2.15"), speaks);
         assert_eq!(found, Some(all[0].ip));
     }
 
     #[test]
     fn an_address_stays_while_the_machine_has_it() {
         let own = addresses();
-        let gone = Reach { host: "192.0.2.77".into(), ip: "192.0.2.77".into() };
+        let gone = AdvertisedAddress { host: "192.0.2.77".into(), ip: "192.0.2.77".into() };
         assert_eq!(reach(None, &[], &gone) == gone, own.is_empty());
         for ip in own.into_iter().map(|own| own.ip) {
-            let known = Reach { host: ip.to_string(), ip: ip.to_string() };
+            let known = AdvertisedAddress { host: ip.to_string(), ip: ip.to_string() };
             assert_eq!(reach(None, &[], &known), known);
         }
     }

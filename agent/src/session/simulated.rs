@@ -4,7 +4,7 @@ use super::{SessionError, speak};
 use crate::hardware::Hardware;
 use crate::images::Exchange;
 use crate::offers::Withheld;
-use crate::reconciler::Reconciling;
+use crate::reconciler::ReconcilerHandle;
 use bramble_core::model::Agent;
 use bramble_net::Directory;
 use std::sync::Arc;
@@ -16,22 +16,22 @@ use tokio::sync::watch;
 ///
 /// # Errors
 /// The reason why the session ended; it always ends.
-pub async fn converse(
+pub async fn run_session(
     agent: &Agent,
-    reconciling: &Reconciling,
+    reconciling: &ReconcilerHandle,
     directory: &Directory,
     mut send: impl AsyncWrite + Unpin,
     mut receive: impl AsyncRead + Unpin,
     welcomed: impl FnOnce(),
 ) -> Result<(), SessionError> {
     // The simulation does not tell processes of one node apart.
-    speak::greet(agent, (0, false), &mut send, &mut receive).await?;
+    speak::handshake(agent, (0, false), &mut send, &mut receive).await?;
     welcomed();
-    reconciling.led(true).await;
+    reconciling.set_connected(true).await;
     // The simulation has no images.
     let images = Exchange::default();
     let (_, hardware) = watch::channel(Arc::<Hardware>::default());
-    let heard = speak::Heard {
+    let heard = speak::MessageContext {
         reconciling,
         directory,
         images: &images,
@@ -42,5 +42,5 @@ pub async fn converse(
         gateway: None,
         reach: None,
     };
-    speak::speak(agent, heard, send, receive).await
+    speak::exchange_messages(agent, heard, send, receive).await
 }

@@ -1,7 +1,7 @@
 use super::*;
 use crate::offers::Withheld;
 use crate::reconciler::fake::{Agent as FakeAgent, exited, within};
-use crate::reconciler::{Ending, key_of};
+use crate::reconciler::{ContainerExit, key_of};
 use crate::samples::assignment;
 use bramble_core::model::{
     AgentId, Assignment, Offer, Resources, TaskId, TaskState, TaskStatus, VolumeId,
@@ -47,7 +47,7 @@ impl Leader {
             let (receive, send) = split(theirs);
             let directory = Directory::default();
             let (bare, (_, hardware)) = (record(), watch::channel(Arc::default()));
-            let heard = Heard {
+            let heard = MessageContext {
                 reconciling: &reconciling,
                 directory: &directory,
                 images: &images,
@@ -58,30 +58,30 @@ impl Leader {
                 gateway: None,
                 reach: None,
             };
-            speak(&bare, heard, send, receive).await
+            exchange_messages(&bare, heard, send, receive).await
         });
         Leader { send, receive, speaking }
     }
 
-    async fn say(&mut self, what: ToAgent) {
+    async fn send_frame(&mut self, what: ToAgent) {
         write_frame(&mut self.send, &what).await.unwrap();
     }
 
-    async fn hear(&mut self) -> ToMaster {
+    async fn receive_frame(&mut self) -> ToMaster {
         within(read_frame(&mut self.receive)).await.unwrap().unwrap()
     }
 
     /// Reads messages until `find` returns a value.
-    async fn hear_until<T>(&mut self, mut find: impl FnMut(ToMaster) -> Option<T>) -> T {
+    async fn receive_until<T>(&mut self, mut find: impl FnMut(ToMaster) -> Option<T>) -> T {
         loop {
-            if let Some(found) = find(self.hear().await) {
+            if let Some(found) = find(self.receive_frame().await) {
                 return found;
             }
         }
     }
 
     async fn offer_at(&mut self, generation: u64) -> Offer {
-        self.hear_until(|said| match said {
+        self.receive_until(|said| match said {
             ToMaster::Offer(offer) if offer.generation == generation => Some(offer),
             _ => None,
         })
@@ -89,7 +89,7 @@ impl Leader {
     }
 
     async fn status(&mut self, state: TaskState) -> TaskStatus {
-        self.hear_until(|said| match said {
+        self.receive_until(|said| match said {
             ToMaster::Statuses(statuses) => statuses.into_iter().find(|s| s.state == state),
             _ => None,
         })
@@ -102,7 +102,7 @@ fn set(generation: u64, base: Option<u64>, put: Vec<Assignment>) -> ToAgent {
 }
 
 #[tokio::test]
-async fn the_first_word_is_hello_and_the_answer_must_be_welcome() {
+async fn the_handshake_is_hello_then_welcome() {
     let cases = [
         (Some(ToAgent::Welcome), None),
         (Some(ToAgent::Acknowledge(vec![])), Some("the leader sent an unexpected message")),
@@ -122,7 +122,7 @@ async fn the_first_word_is_hello_and_the_answer_must_be_welcome() {
             }
         });
         let (mut receive, mut send) = split(theirs);
-        let greeted = within(greet(&record(), (7, true), &mut send, &mut receive)).await;
+        let greeted = within(handshake(&record(), (7, true), &mut send, &mut receive)).await;
         assert_eq!(greeted.err().map(|error| error.to_string()).as_deref(), expected);
         leader.await.unwrap();
     }
@@ -134,20 +134,20 @@ async fn statuses_are_sent_again_on_every_session_until_acknowledged() {
     let machine = Arc::default();
     let agent = FakeAgent::start(directory.path(), &machine, "boot").await;
     let mut leader = Leader::of(&agent);
-    leader.say(set(1, None, vec![assignment("a", true)])).await;
+    leader.send_frame(set(1, None, vec![assignment("a", true)])).await;
     let running = leader.status(TaskState::Running).await;
     drop(leader);
 
     let mut leader = Leader::of(&agent);
     assert_eq!(leader.status(TaskState::Running).await, running, "sent again");
-    leader.say(ToAgent::Acknowledge(vec![key_of(&running)])).await;
-    machine.exit("a", Ending::Exited(exited(0, false)));
+    leader.send_frame(ToAgent::Acknowledge(vec![key_of(&running)])).await;
+    machine.exit("a", ContainerExit::Exited(exited(0, false)));
     let finished = leader.status(TaskState::Finished).await;
     assert_eq!(finished.sequence, running.sequence + 1);
     drop(leader);
 
     let mut leader = Leader::of(&agent);
-    match leader.hear().await {
+    match leader.receive_frame().await {
         ToMaster::Statuses(statuses) => assert_eq!(statuses, [finished]),
         other => panic!("{other:?}"),
     }
@@ -155,18 +155,18 @@ async fn statuses_are_sent_again_on_every_session_until_acknowledged() {
 }
 
 #[tokio::test]
-async fn offers_follow_what_is_held_and_do_not_chatter() {
+async fn offers_are_sent_only_when_assignments_change() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
     let mut leader = Leader::of(&agent);
     assert_eq!(leader.offer_at(0).await.free.cpus_milli, 1000);
-    leader.say(set(5, None, vec![assignment("a", true)])).await;
+    leader.send_frame(set(5, None, vec![assignment("a", true)])).await;
     assert_eq!(leader.offer_at(5).await.free.cpus_milli, 900);
     // The same set changes nothing, so the next offer comes only after the set that follows.
-    leader.say(set(5, None, vec![assignment("a", true)])).await;
-    leader.say(set(6, Some(5), vec![assignment("b", true)])).await;
+    leader.send_frame(set(5, None, vec![assignment("a", true)])).await;
+    leader.send_frame(set(6, Some(5), vec![assignment("b", true)])).await;
     let offers = leader
-        .hear_until(|said| match said {
+        .receive_until(|said| match said {
             ToMaster::Offer(offer) => Some(offer),
             _ => None,
         })
@@ -176,36 +176,36 @@ async fn offers_follow_what_is_held_and_do_not_chatter() {
 }
 
 #[tokio::test]
-async fn a_gap_is_answered_by_asking_for_everything_and_older_sets_change_nothing() {
+async fn a_gap_triggers_a_resync_and_stale_sets_are_ignored() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
     let mut leader = Leader::of(&agent);
-    leader.say(set(5, None, vec![assignment("a", true)])).await;
-    leader.say(set(4, None, vec![])).await;
-    leader.say(set(9, Some(7), vec![assignment("b", true)])).await;
-    leader.hear_until(|said| (said == ToMaster::Resync).then_some(())).await;
+    leader.send_frame(set(5, None, vec![assignment("a", true)])).await;
+    leader.send_frame(set(4, None, vec![])).await;
+    leader.send_frame(set(9, Some(7), vec![assignment("b", true)])).await;
+    leader.receive_until(|said| (said == ToMaster::Resync).then_some(())).await;
     assert_eq!(agent.handle.held.borrow().generation, 5);
-    leader.say(set(9, None, vec![assignment("b", true)])).await;
+    leader.send_frame(set(9, None, vec![assignment("b", true)])).await;
     leader.offer_at(9).await;
-    let seen = |id| agent.handle.roster.seen(&TaskId::new(id));
+    let seen = |id| agent.handle.roster.state_of(&TaskId::new(id));
     assert!(seen("b").is_some());
     assert!(!leader.speaking.is_finished());
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn that_volumes_are_gone_is_told_on_every_session_that_orders_it() {
+async fn volume_removal_is_confirmed_on_every_session_that_requests_it() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
     let ids = vec![VolumeId::new("v1"), VolumeId::new("v2")];
     for _ in 0..2 {
         let mut leader = Leader::of(&agent);
-        leader.say(ToAgent::RemoveVolumes(ids.clone())).await;
+        leader.send_frame(ToAgent::RemoveVolumes(ids.clone())).await;
         let mut gone = Vec::new();
         while gone != ids {
             gone.extend(
                 leader
-                    .hear_until(|said| match said {
+                    .receive_until(|said| match said {
                         ToMaster::VolumesRemoved(ids) => Some(ids),
                         _ => None,
                     })
@@ -217,31 +217,31 @@ async fn that_volumes_are_gone_is_told_on_every_session_that_orders_it() {
 }
 
 #[tokio::test]
-async fn a_lease_is_asked_for_where_a_task_needs_one_and_lasts_no_longer_than_it_may() {
+async fn a_lease_is_requested_when_needed_and_its_ttl_is_capped() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<crate::reconciler::fake::Machine> = Arc::default();
+    let machine: Arc<crate::reconciler::fake::FakeHost> = Arc::default();
     let agent = FakeAgent::start(directory.path(), &machine, "boot").await;
     let mut leader = Leader::of(&agent);
-    leader.say(set(1, None, vec![assignment("plain", true)])).await;
+    leader.send_frame(set(1, None, vec![assignment("plain", true)])).await;
     leader.status(TaskState::Running).await;
     let mut task = assignment("a", true);
     task.spec.alone.leased = true;
-    leader.say(set(2, Some(1), vec![task])).await;
+    leader.send_frame(set(2, Some(1), vec![task])).await;
     let asked = |said| match said {
         ToMaster::Renew { asked_ms } => Some(asked_ms),
         _ => None,
     };
-    let first = leader.hear_until(asked).await;
+    let first = leader.receive_until(asked).await;
     // The agent repeats the request whether or not it got a response.
-    let second = leader.hear_until(asked).await;
+    let second = leader.receive_until(asked).await;
     assert!(first < second && second <= uptime_ms());
     // A lease starts at the time of the request and never lasts longer than `LEASE_MS`.
-    leader.say(ToAgent::Lease { asked_ms: second, ttl_ms: u64::MAX }).await;
+    leader.send_frame(ToAgent::Lease { asked_ms: second, ttl_ms: u64::MAX }).await;
     leader.status(TaskState::Running).await;
     let until = |id: &str| machine.with(|state| state.leases.get(&TaskId::new(id)).copied());
     assert_eq!((until("a"), until("plain")), (Some(second + LEASE_MS), None));
-    leader.say(ToAgent::Lease { asked_ms: u64::MAX, ttl_ms: LEASE_MS }).await;
-    let renewed = |state: &crate::reconciler::fake::MachineState| {
+    leader.send_frame(ToAgent::Lease { asked_ms: u64::MAX, ttl_ms: LEASE_MS }).await;
+    let renewed = |state: &crate::reconciler::fake::FakeHostState| {
         state.leases.get(&TaskId::new("a")).is_some_and(|until| *until > second + LEASE_MS)
     };
     within(machine.until(renewed)).await;
@@ -249,20 +249,20 @@ async fn a_lease_is_asked_for_where_a_task_needs_one_and_lasts_no_longer_than_it
 }
 
 #[tokio::test]
-async fn images_are_asked_for_on_the_session_and_answers_find_who_asked() {
+async fn image_queries_use_the_session_and_responses_reach_the_caller() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
     let images: Arc<Exchange> = Arc::default();
     let mut leader = Leader::of_images(&agent, Arc::clone(&images));
     leader.offer_at(0).await;
-    let asking = images.who_holds("x:1".into(), None);
+    let asking = images.find_holders("x:1".into(), None);
     let answering = async {
-        let inquiry = leader.hear_until(|said| match said {
+        let inquiry = leader.receive_until(|said| match said {
             ToMaster::WhoHolds { inquiry, reference, .. } if reference == "x:1" => Some(inquiry),
             _ => None,
         });
         let inquiry = inquiry.await;
-        leader.say(ToAgent::Holders { inquiry, holders: vec![] }).await;
+        leader.send_frame(ToAgent::Holders { inquiry, holders: vec![] }).await;
     };
     let (answer, ()) = tokio::join!(asking, answering);
     assert_eq!(answer, Some(vec![]));
@@ -270,7 +270,7 @@ async fn images_are_asked_for_on_the_session_and_answers_find_who_asked() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_stream_is_the_end_of_the_session() {
+async fn closing_the_stream_ends_the_session() {
     let directory = tempfile::tempdir().unwrap();
     let agent = FakeAgent::start(directory.path(), &Arc::default(), "boot").await;
     let Leader { send, receive, speaking } = Leader::of(&agent);

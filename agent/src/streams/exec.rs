@@ -17,7 +17,7 @@ const OUTPUTS_MAX: usize = 8;
 const RESIZES_MAX: usize = 8;
 /// Maximum wait for output after the command's end: a child that still runs may hold its pipes open
 /// forever.
-const LAST_OUTPUT_MAX: Duration = Duration::from_secs(1);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Reader = Pin<Box<dyn AsyncRead + Send>>;
 type Writer = Pin<Box<dyn AsyncWrite + Send>>;
@@ -52,9 +52,9 @@ pub(super) async fn serve(
         };
         if !read {
             // Output that comes later is dropped: it is from a child that outlived the command.
-            let _ = tokio::time::timeout(LAST_OUTPUT_MAX, reading).await;
+            let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
         }
-        if let Some(words) = session.last_words() {
+        if let Some(words) = session.error_output() {
             // Fails only when the stream has ended.
             let _ = outputs.send(ExecOutput::Stderr(format!("{words}\r\n").into_bytes())).await;
         }

@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 /// Interval between reports of how much was read.
-pub(super) const TELL_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Lines of progress that may wait for the reader; more are dropped, except the last one.
-const NOTES_MAX: usize = 64;
+const PROGRESS_LINES_MAX: usize = 64;
 
 pub(super) async fn load(
     images: &Images,
@@ -24,14 +24,14 @@ pub(super) async fn load(
     naming: &Naming,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
-    let (notes, mut lines) = mpsc::channel(NOTES_MAX);
+    let (notes, mut lines) = mpsc::channel(PROGRESS_LINES_MAX);
     let progress = move |line| {
         let _ = notes.try_send(line);
     };
-    let (counted, read) = Counted::new(receive);
+    let (counted, read) = CountingReader::new(receive);
     let loading = images.load(counted, naming, &progress);
     tokio::pin!(loading);
-    let mut ticks = tokio::time::interval(TELL_PAUSE);
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut told = 0;
     let last = loop {
@@ -58,19 +58,19 @@ pub(super) async fn load(
 }
 
 /// Counts the bytes that are read through it.
-pub(super) struct Counted<R> {
+pub(super) struct CountingReader<R> {
     inner: Pin<Box<R>>,
     read: Arc<AtomicU64>,
 }
 
-impl<R> Counted<R> {
+impl<R> CountingReader<R> {
     pub(super) fn new(inner: R) -> (Self, Arc<AtomicU64>) {
         let read = Arc::new(AtomicU64::new(0));
-        (Counted { inner: Box::pin(inner), read: Arc::clone(&read) }, read)
+        (CountingReader { inner: Box::pin(inner), read: Arc::clone(&read) }, read)
     }
 }
 
-impl<R: AsyncRead> AsyncRead for Counted<R> {
+impl<R: AsyncRead> AsyncRead for CountingReader<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -92,7 +92,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     #[tokio::test]
-    async fn a_bad_archive_is_told_in_the_last_frame() {
+    async fn an_invalid_archive_is_reported_in_the_last_frame() {
         let directory = tempfile::tempdir().unwrap();
         let images = Images::open(directory.path(), ImagesConfig::default()).unwrap();
         let (mut archive, receive) = tokio::io::duplex(1024);

@@ -1,9 +1,9 @@
 //! Sends a log to a stream: the present content, then new lines while the task runs.
 
 use super::{LogReader, StreamError};
-use crate::reconciler::Roster;
+use crate::reconciler::TaskStates;
 use crate::sandboxes::Sandboxes;
-use bramble_core::converge::Seen;
+use bramble_core::converge::ObservedState;
 use bramble_core::model::TaskId;
 use bramble_net::write_frame;
 use bramble_protocol::message::StreamReply;
@@ -13,10 +13,10 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 /// Pause between checks of a followed log. Polling instead of inotify: a rotated log is a new file,
 /// inotify watches are limited and shared with the user's programs, and a check costs only two
 /// system calls, and only while somebody follows the log.
-const FOLLOW_PAUSE: Duration = Duration::from_millis(200);
+const FOLLOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A request for a task's log.
-pub(super) struct Wanted {
+pub(super) struct LogRequest {
     pub task_id: TaskId,
     /// `stdout` or `stderr`.
     pub name: &'static str,
@@ -26,8 +26,8 @@ pub(super) struct Wanted {
 
 pub(super) async fn serve(
     sandboxes: &Sandboxes,
-    roster: &Roster,
-    wanted: Wanted,
+    roster: &TaskStates,
+    wanted: LogRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
     let reader = match open(sandboxes, &wanted).await? {
@@ -39,7 +39,7 @@ pub(super) async fn serve(
     loop {
         // Before reading: when a task is known to have exited, its last lines are in the file
         // already.
-        let lives = lives(roster, &wanted.task_id);
+        let lives = is_active(roster, &wanted.task_id);
         let bytes = read(&mut reader).await?;
         if !bytes.is_empty() {
             send.write_all(&bytes).await.map_err(StreamError::Write)?;
@@ -49,14 +49,14 @@ pub(super) async fn serve(
         if !wanted.follow || !lives {
             return Ok(());
         }
-        tokio::time::sleep(FOLLOW_PAUSE).await;
+        tokio::time::sleep(FOLLOW_POLL_INTERVAL).await;
     }
 }
 
 /// Opens the log, or returns the error response to send.
 async fn open(
     sandboxes: &Sandboxes,
-    wanted: &Wanted,
+    wanted: &LogRequest,
 ) -> Result<Result<LogReader, StreamReply>, StreamError> {
     let id = &wanted.task_id;
     let missing = || StreamReply::NotFound(format!("task {id} has no sandbox on this node"));
@@ -88,8 +88,8 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|_| StreamError::Stopped)
 }
 
-fn lives(roster: &Roster, id: &TaskId) -> bool {
-    roster.seen(id).is_some_and(|seen| seen != Seen::Ended)
+fn is_active(roster: &TaskStates, id: &TaskId) -> bool {
+    roster.state_of(id).is_some_and(|seen| seen != ObservedState::Ended)
 }
 
 #[cfg(test)]
@@ -99,24 +99,24 @@ mod tests {
     use std::sync::Arc;
     use tokio::io::AsyncReadExt;
 
-    struct Ground {
+    struct Fixture {
         _data: tempfile::TempDir,
         sandboxes: Sandboxes,
-        roster: Arc<Roster>,
+        roster: Arc<TaskStates>,
     }
 
-    fn ground() -> Ground {
+    fn fixture() -> Fixture {
         let data = tempfile::tempdir().unwrap();
         let sandboxes = Sandboxes::open(data.path(), data.path()).unwrap();
-        Ground { sandboxes, roster: Arc::default(), _data: data }
+        Fixture { sandboxes, roster: Arc::default(), _data: data }
     }
 
-    fn wanted(id: &str, follow: bool, tail_lines: Option<u32>) -> Wanted {
-        Wanted { task_id: TaskId::new(id), name: "stdout", follow, tail_lines }
+    fn wanted(id: &str, follow: bool, tail_lines: Option<u32>) -> LogRequest {
+        LogRequest { task_id: TaskId::new(id), name: "stdout", follow, tail_lines }
     }
 
     /// Serves a log into a pipe; returns the pipe's reading end.
-    fn begin(ground: &Ground, wanted: Wanted) -> tokio::io::DuplexStream {
+    fn begin(ground: &Fixture, wanted: LogRequest) -> tokio::io::DuplexStream {
         let (mut send, receive) = tokio::io::duplex(64);
         let (sandboxes, roster) = (ground.sandboxes.clone(), Arc::clone(&ground.roster));
         tokio::spawn(async move { serve(&sandboxes, &roster, wanted, &mut send).await });
@@ -130,8 +130,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_there_is_served_once() {
-        let ground = ground();
+    async fn serves_existing_content_without_follow() {
+        let ground = fixture();
         let (sandbox, _) = ground.sandboxes.create(&TaskId::new("a")).unwrap();
         std::fs::write(sandbox.join("stdout"), "one\ntwo\n").unwrap();
         for (tail, expected) in [(None, "one\ntwo\n"), (Some(1), "two\n")] {
@@ -144,7 +144,7 @@ mod tests {
 
     #[tokio::test]
     async fn unknown_tasks_and_hostile_ids_are_not_found() {
-        let ground = ground();
+        let ground = fixture();
         for id in ["nobody", "../../etc"] {
             let mut receive = begin(&ground, wanted(id, false, None));
             let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
@@ -154,10 +154,10 @@ mod tests {
 
     #[tokio::test]
     async fn following_ends_with_the_task_and_misses_nothing() {
-        let ground = ground();
+        let ground = fixture();
         let id = TaskId::new("a");
         let (sandbox, _) = ground.sandboxes.create(&id).unwrap();
-        ground.roster.set(&id, Seen::Running);
+        ground.roster.set(&id, ObservedState::Running);
         let mut receive = begin(&ground, wanted("a", true, None));
         let reply: Option<StreamReply> = read_frame(&mut receive).await.unwrap();
         assert_eq!(reply, Some(StreamReply::Ready));
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(&first, b"one\n");
         std::fs::rename(sandbox.join("stdout"), sandbox.join("stdout.1")).unwrap();
         std::fs::write(sandbox.join("stdout"), "two\n").unwrap();
-        ground.roster.set(&id, Seen::Ended);
+        ground.roster.set(&id, ObservedState::Ended);
         assert_eq!(rest(receive).await, "two\n");
     }
 }

@@ -2,7 +2,7 @@
 //! socket to the host's init process, which does the work.
 
 use super::StreamError;
-use super::images::{Counted, TELL_PAUSE};
+use super::images::{CountingReader, PROGRESS_INTERVAL};
 use bramble_image_format::control::{LINE_BYTES_MAX, Reply, Request, Slots};
 use bramble_image_format::layout::{SOCKET, UPDATE_DIR};
 use bramble_net::{Link, read_frame_within, write_frame};
@@ -23,12 +23,12 @@ use tokio::time::{MissedTickBehavior, timeout};
 /// Largest update file that is accepted, in bytes.
 const UPDATE_BYTES_MAX: u64 = 1 << 30;
 /// Timeout for requests that write nothing.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for writing and verifying the spare slot. A slow SD card writes 4 MB per second.
-const WRITE_MAX: Duration = Duration::from_secs(900);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Bytes after which an update file is flushed to the disk: other writes, for example to a master's
 /// log, have to wait for each flush.
-const FLUSH_EVERY: u64 = 2 << 20;
+const FLUSH_BYTES: u64 = 2 << 20;
 const UPDATE_FILE: &str = "update";
 const NO_IMAGE: &str =
     "this node was not booted from a bramble image. Update it the same way it was installed";
@@ -39,14 +39,14 @@ pub fn runs_from_image() -> bool {
 }
 
 /// Client for the host's init process.
-pub struct System {
+pub struct InitClient {
     socket: PathBuf,
     dir: PathBuf,
     /// Allows one update at a time.
     staging: tokio::sync::Mutex<()>,
 }
 
-impl System {
+impl InitClient {
     /// Updates are stored in the data directory first: memory may be too small for one.
     pub fn new(data_dir: &Path) -> Self {
         Self::at(Path::new(SOCKET), data_dir)
@@ -57,21 +57,21 @@ impl System {
     }
 
     /// Sends a request that init responds to immediately.
-    pub(super) async fn ask(&self, request: OsRequest) -> OsReply {
+    pub(super) async fn request(&self, request: OsRequest) -> OsReply {
         let request = match request {
             OsRequest::Slots => Request::Slots,
             OsRequest::Try { alone, drained } => Request::Try { alone, drained },
             OsRequest::Confirm => Request::Confirm,
         };
-        match self.tell(&request, ANSWER_MAX).await {
+        match self.call(&request, REQUEST_TIMEOUT).await {
             Ok(Reply::Done) => OsReply::Done,
-            Ok(Reply::Slots(slots)) => OsReply::Slots(translated(slots)),
+            Ok(Reply::Slots(slots)) => OsReply::Slots(to_os_slots(slots)),
             Ok(Reply::Refused(reason)) => OsReply::Refused(reason),
-            Err(error) => OsReply::Refused(said(&error)),
+            Err(error) => OsReply::Refused(describe_error(&error)),
         }
     }
 
-    async fn tell(&self, request: &Request, most: Duration) -> io::Result<Reply> {
+    async fn call(&self, request: &Request, most: Duration) -> io::Result<Reply> {
         let exchange = async {
             let mut stream = UnixStream::connect(&self.socket).await?;
             let mut line = serde_json::to_vec(request)?;
@@ -86,31 +86,31 @@ impl System {
     }
 
     /// Stores an update file on the disk and has it written to the spare slot.
-    async fn take(&self, file: impl AsyncRead) -> Result<(), String> {
+    async fn install(&self, file: impl AsyncRead) -> Result<(), String> {
         tokio::fs::create_dir_all(&self.dir).await.map_err(|error| error.to_string())?;
-        let path = Passing(self.dir.join(UPDATE_FILE));
+        let path = RemoveOnDrop(self.dir.join(UPDATE_FILE));
         receive(file, &path.0)
             .await
             .map_err(|error| format!("failed to receive the update: {error}"))?;
         let request = Request::Stage { path: path.0.display().to_string() };
-        match self.tell(&request, WRITE_MAX).await {
+        match self.call(&request, WRITE_TIMEOUT).await {
             Ok(Reply::Refused(reason)) => Err(reason),
             Ok(_) => Ok(()),
-            Err(error) => Err(said(&error)),
+            Err(error) => Err(describe_error(&error)),
         }
     }
 }
 
 /// A temporary file that is removed on drop.
-struct Passing(PathBuf);
+struct RemoveOnDrop(PathBuf);
 
-impl Drop for Passing {
+impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-fn said(error: &io::Error) -> String {
+fn describe_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => NO_IMAGE.into(),
         io::ErrorKind::TimedOut => "the node's init process is not responding".into(),
@@ -118,7 +118,7 @@ fn said(error: &io::Error) -> String {
     }
 }
 
-fn translated(slots: Slots) -> OsSlots {
+fn to_os_slots(slots: Slots) -> OsSlots {
     OsSlots {
         board: slots.board,
         version: slots.version,
@@ -135,10 +135,10 @@ async fn receive(file: impl AsyncRead, path: &Path) -> io::Result<()> {
     let mut disk = tokio::fs::File::create(path).await?;
     let mut received = 0;
     while received <= UPDATE_BYTES_MAX {
-        let part = tokio::io::copy(&mut file.as_mut().take(FLUSH_EVERY), &mut disk).await?;
+        let part = tokio::io::copy(&mut file.as_mut().take(FLUSH_BYTES), &mut disk).await?;
         disk.sync_data().await?;
         received += part;
-        if part < FLUSH_EVERY {
+        if part < FLUSH_BYTES {
             return Ok(());
         }
     }
@@ -147,11 +147,11 @@ async fn receive(file: impl AsyncRead, path: &Path) -> io::Result<()> {
 
 /// Serves requests from another master on a node without an agent, until the link closes. The
 /// caller has verified that the peer is a master.
-pub async fn serve_masters(system: Arc<System>, link: Link) {
+pub async fn serve_masters(system: Arc<InitClient>, link: Link) {
     while let Ok((mut send, receive)) = link.connection.accept_bi().await {
         let system = Arc::clone(&system);
         tokio::spawn(async move {
-            if let Err(error) = answer(&system, &mut send, receive).await {
+            if let Err(error) = handle_stream(&system, &mut send, receive).await {
                 let error: &dyn std::error::Error = &error;
                 tracing::debug!(error, "request from another master failed");
             }
@@ -161,33 +161,35 @@ pub async fn serve_masters(system: Arc<System>, link: Link) {
     }
 }
 
-async fn answer(
-    system: &System,
+async fn handle_stream(
+    system: &InitClient,
     send: &mut SendStream,
     mut receive: RecvStream,
 ) -> Result<(), StreamError> {
     let request = read_frame_within(&mut receive, PEER_REQUEST_BYTES_MAX).await?;
     match request.ok_or(StreamError::NoRequest)? {
-        PeerRequest::Machine(StreamRequest::Os(request)) => tell(system, request, send).await,
+        PeerRequest::Machine(StreamRequest::Os(request)) => {
+            handle_request(system, request, send).await
+        }
         PeerRequest::Machine(StreamRequest::StageOs) => stage(system, receive, send).await,
         _ => Ok(write_frame(send, &PeerReply::NotUnderstood).await?),
     }
 }
 
 /// Serves a request that completes immediately.
-pub(super) async fn tell(
-    system: &System,
+pub(super) async fn handle_request(
+    system: &InitClient,
     request: OsRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
-    let answer = system.ask(request).await;
+    let answer = system.request(request).await;
     write_frame(send, &StreamReply::Ready).await?;
     Ok(write_frame(send, &answer).await?)
 }
 
 /// Installs an update: the file comes in, progress goes back.
 pub(super) async fn stage(
-    system: &System,
+    system: &InitClient,
     file: impl AsyncRead,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), StreamError> {
@@ -196,10 +198,10 @@ pub(super) async fn stage(
         let busy = LoadProgress::Failed("another update is being written to this node".into());
         return Ok(write_frame(send, &busy).await?);
     };
-    let (counted, read) = Counted::new(file);
-    let taking = system.take(counted);
+    let (counted, read) = CountingReader::new(file);
+    let taking = system.install(counted);
     tokio::pin!(taking);
-    let mut ticks = tokio::time::interval(TELL_PAUSE);
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut told = 0;
     let last = loop {
@@ -229,7 +231,7 @@ mod tests {
     use tokio::net::UnixListener;
 
     /// A simulated first process that records its requests, and the content of update files.
-    fn first_process(dir: &TempDir) -> tokio::sync::mpsc::UnboundedReceiver<(Request, Vec<u8>)> {
+    fn fake_init(dir: &TempDir) -> tokio::sync::mpsc::UnboundedReceiver<(Request, Vec<u8>)> {
         let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
         let (sender, asked) = tokio::sync::mpsc::unbounded_channel();
         tokio::spawn(async move {
@@ -270,11 +272,11 @@ mod tests {
         }
     }
 
-    fn system(dir: &TempDir) -> System {
-        System::at(&dir.path().join("socket"), dir.path())
+    fn system(dir: &TempDir) -> InitClient {
+        InitClient::at(&dir.path().join("socket"), dir.path())
     }
 
-    async fn staged(system: &System, file: &[u8]) -> LoadProgress {
+    async fn staged(system: &InitClient, file: &[u8]) -> LoadProgress {
         let (mut send, mut frames) = tokio::io::duplex(64 * 1024);
         stage(system, file, &mut send).await.unwrap();
         drop(send);
@@ -287,30 +289,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_an_image_it_says_so() {
+    async fn requests_fail_without_a_node_image() {
         let dir = tempfile::tempdir().unwrap();
-        let answer = system(&dir).ask(OsRequest::Slots).await;
+        let answer = system(&dir).request(OsRequest::Slots).await;
         assert_eq!(answer, OsReply::Refused(NO_IMAGE.into()));
         let last = staged(&system(&dir), b"good").await;
         assert_eq!(last, LoadProgress::Failed(NO_IMAGE.into()));
     }
 
     #[tokio::test]
-    async fn the_first_process_is_asked_and_told() {
+    async fn requests_are_forwarded_to_init() {
         let dir = tempfile::tempdir().unwrap();
-        let mut asked = first_process(&dir);
+        let mut asked = fake_init(&dir);
         let system = system(&dir);
-        let OsReply::Slots(slots) = system.ask(OsRequest::Slots).await else { panic!("slots") };
+        let OsReply::Slots(slots) = system.request(OsRequest::Slots).await else { panic!("slots") };
         assert_eq!((&*slots.slot, &*slots.lasting, slots.trial_seconds_left), ("b", "a", Some(9)));
-        assert_eq!(system.ask(OsRequest::Try { alone: true, drained: true }).await, OsReply::Done);
+        assert_eq!(
+            system.request(OsRequest::Try { alone: true, drained: true }).await,
+            OsReply::Done
+        );
         assert_eq!(asked.recv().await.unwrap().0, Request::Slots);
         assert_eq!(asked.recv().await.unwrap().0, Request::Try { alone: true, drained: true });
     }
 
     #[tokio::test]
-    async fn an_update_reaches_it_whole_and_is_not_kept() {
+    async fn an_update_reaches_init_intact_and_is_then_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let mut asked = first_process(&dir);
+        let mut asked = fake_init(&dir);
         let system = system(&dir);
         let file = [b"good".to_vec(), vec![7; 300_000]].concat();
         assert_eq!(staged(&system, &file).await, LoadProgress::Done(Vec::new()));

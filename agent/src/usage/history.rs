@@ -3,7 +3,7 @@
 
 use bramble_core::model::AppId;
 use bramble_protocol::gateway::AppTraffic;
-use bramble_protocol::usage::{Measured, Span, UsageStep};
+use bramble_protocol::usage::{Span, UsageReport, UsageStep};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of tracked apps. Each takes 5 kB.
@@ -12,14 +12,14 @@ const APPS_MAX: usize = 200;
 /// Usage history of the node and of each app.
 #[derive(Debug, Default)]
 pub struct History {
-    machine: Track,
-    apps: BTreeMap<AppId, Track>,
-    last: Option<Measured>,
+    machine: TimeSeries,
+    apps: BTreeMap<AppId, TimeSeries>,
+    last: Option<UsageReport>,
 }
 
 /// The steps of one app or machine, the latest first.
 #[derive(Debug, Default)]
-struct Track {
+struct TimeSeries {
     hour: VecDeque<UsageStep>,
     day: VecDeque<UsageStep>,
     /// Steps of the hour since the last one of the day.
@@ -28,7 +28,7 @@ struct Track {
 
 impl History {
     /// Records the measurement taken at the end of a step.
-    pub fn note(&mut self, now: Measured) {
+    pub fn record(&mut self, now: UsageReport) {
         let Some(last) = self.last.replace(now.clone()) else { return };
         let step_ms = Span::Hour.step_s() * 1000;
         let busy = |before: u64, now: u64| clamp(now.saturating_sub(before) * 1000 / step_ms);
@@ -56,7 +56,7 @@ impl History {
         self.machine.push(whole);
         for app in apps.keys() {
             if self.apps.len() < APPS_MAX && !self.apps.contains_key(app) {
-                self.apps.insert(app.clone(), Track::default());
+                self.apps.insert(app.clone(), TimeSeries::default());
             }
         }
         self.apps.iter_mut().for_each(|(app, track)| {
@@ -76,7 +76,7 @@ impl History {
     }
 }
 
-impl Track {
+impl TimeSeries {
     fn push(&mut self, step: UsageStep) {
         self.hour.push_front(step);
         self.hour.truncate(Span::Hour.steps());
@@ -121,7 +121,7 @@ fn since(before: Option<&AppTraffic>, now: &AppTraffic) -> UsageStep {
         latency: latency.collect(),
         ..AppTraffic::default()
     };
-    let latency = if fresh.requests == 0 { Some(0) } else { fresh.within_ms(99) };
+    let latency = if fresh.requests == 0 { Some(0) } else { fresh.percentile_ms(99) };
     UsageStep {
         requests: clamp(fresh.requests),
         errors: clamp(fresh.errors),
@@ -138,10 +138,10 @@ fn clamp(value: u64) -> u32 {
 mod tests {
     use super::*;
     use bramble_core::model::TaskId;
-    use bramble_protocol::usage::{MachineUse, TaskUse};
+    use bramble_protocol::usage::{HostUsage, TaskUsage};
 
-    fn measured(busy_ms: u64, requests: u64) -> Measured {
-        let task = |id: &str, share| TaskUse {
+    fn measured(busy_ms: u64, requests: u64) -> UsageReport {
+        let task = |id: &str, share| TaskUsage {
             id: TaskId::new(id),
             app: AppId::new("/web"),
             busy_ms: busy_ms / share,
@@ -153,11 +153,11 @@ mod tests {
             latency: vec![0, requests, 0],
             ..AppTraffic::default()
         };
-        Measured {
-            machine: MachineUse { busy_ms, memory_bytes: 3 << 10, ..MachineUse::default() },
+        UsageReport {
+            machine: HostUsage { busy_ms, memory_bytes: 3 << 10, ..HostUsage::default() },
             tasks: vec![task("a", 2), task("b", 2)],
             traffic: [(AppId::new("/web"), traffic)].into(),
-            ..Measured::default()
+            ..UsageReport::default()
         }
     }
 
@@ -165,7 +165,7 @@ mod tests {
     fn steps_become_coarser_with_age_and_idle_apps_are_forgotten() {
         let (mut history, web) = (History::default(), AppId::new("/web"));
         for step in 0..=200 {
-            history.note(measured(step * 15_000, step * 100));
+            history.record(measured(step * 15_000, step * 100));
         }
         let hour = history.steps(Some(&web), Span::Hour);
         let expected = UsageStep {
@@ -182,10 +182,10 @@ mod tests {
         let machine = history.steps(None, Span::Hour)[0];
         assert_eq!((machine.cpu_milli, machine.memory_kib, machine.requests), (500, 3, 100));
         // The gateway was replaced and counts anew, then everything is gone.
-        history.note(measured(201 * 15_000, 7));
+        history.record(measured(201 * 15_000, 7));
         assert_eq!(history.steps(Some(&web), Span::Hour)[0].requests, 7);
         let steps = Span::Day.steps() * 20 + 20;
-        (0..steps).for_each(|_| history.note(Measured::default()));
+        (0..steps).for_each(|_| history.record(UsageReport::default()));
         assert!(history.steps(Some(&web), Span::Day).is_empty() && history.apps.is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! Reads host-wide resource usage from the kernel.
 
 use crate::hardware::written_bytes;
-use bramble_protocol::usage::MachineUse;
+use bramble_protocol::usage::HostUsage;
 use std::fs::read_to_string;
 use std::path::Path;
 
@@ -10,11 +10,11 @@ const TICK_MS: u64 = 10;
 
 /// Measures the host's usage. Unreadable values are 0. `data` is a directory on the disk to
 /// measure.
-pub fn measure(data: &Path, sysfs: &Path) -> MachineUse {
+pub fn measure(data: &Path, sysfs: &Path) -> HostUsage {
     let (cpus, busy_ms) = processors(&read_to_string("/proc/stat").unwrap_or_default());
     let memory = read_to_string("/proc/meminfo").unwrap_or_default();
     let (disk_bytes, disk_free_bytes) = disk(data).unwrap_or_default();
-    MachineUse {
+    HostUsage {
         cpus,
         busy_ms,
         memory_bytes: kib(&memory, "MemTotal:") << 10,

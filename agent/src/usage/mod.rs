@@ -6,12 +6,12 @@ mod machine;
 pub use machine::measure as measure_machine;
 
 use crate::hardware::Hardware;
-use crate::reconciler::Reconciling;
+use crate::reconciler::ReconcilerHandle;
 use crate::runtime::Runtime;
 use bramble_core::model::AppId;
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::gateway::{AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway};
-use bramble_protocol::usage::{MachineUse, Measured, Span, TaskUse, UsageStep};
+use bramble_protocol::usage::{HostUsage, Span, TaskUsage, UsageReport, UsageStep};
 use history::History;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,32 +22,33 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Maximum wait for the gateway's numbers.
-const GATEWAY_MAX: Duration = Duration::from_secs(1);
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects usage measurements and their history. Cheap to clone.
 #[derive(Clone)]
-pub struct Meter {
+pub struct UsageMeter {
     pub(crate) runtime: Runtime,
-    pub(crate) reconciling: Reconciling,
+    pub(crate) reconciling: ReconcilerHandle,
     pub(crate) data_dir: PathBuf,
     pub(crate) sysfs: PathBuf,
     pub(crate) run_dir: PathBuf,
     pub(crate) hardware: watch::Receiver<Arc<Hardware>>,
     pub(crate) history: Arc<Mutex<History>>,
-    pub(crate) ended: Arc<Mutex<Ended>>,
+    pub(crate) ended: Arc<Mutex<ExitedUsage>>,
 }
 
 /// CPU time of exited tasks, retained so that an app's total never decreases.
 #[derive(Default)]
-pub(crate) struct Ended {
-    last: Vec<TaskUse>,
+pub(crate) struct ExitedUsage {
+    last: Vec<TaskUsage>,
     busy_ms: BTreeMap<AppId, u64>,
 }
 
-impl Meter {
+impl UsageMeter {
     /// Returns the cumulative usage so far.
-    pub async fn measure(&self) -> Measured {
-        let traffic = timeout(GATEWAY_MAX, self.traffic()).await.ok().flatten().unwrap_or_default();
+    pub async fn measure(&self) -> UsageReport {
+        let traffic =
+            timeout(GATEWAY_TIMEOUT, self.traffic()).await.ok().flatten().unwrap_or_default();
         let tasks = self.reconciling.tasks().await.unwrap_or_default();
         let meter = self.clone();
         let read = move || {
@@ -61,19 +62,19 @@ impl Meter {
                 ids.into_iter().map(move |id| (id, app.clone()))
             });
             let used = ids.filter_map(|(id, app)| {
-                let used = meter.runtime.used(id.as_str())?;
-                Some(TaskUse { id, app, busy_ms: used.busy_ms, memory_bytes: used.memory_bytes })
+                let used = meter.runtime.usage(id.as_str())?;
+                Some(TaskUsage { id, app, busy_ms: used.busy_ms, memory_bytes: used.memory_bytes })
             });
             (measure_machine(&meter.data_dir, &meter.sysfs), used.collect())
         };
-        let (machine, tasks): (MachineUse, Vec<TaskUse>) =
+        let (machine, tasks): (HostUsage, Vec<TaskUsage>) =
             tokio::task::spawn_blocking(read).await.unwrap_or_default();
         let vitals = self.hardware.borrow().vitals.clone();
         let ended_busy_ms = self.ended(&tasks);
-        Measured { machine, tasks, ended_busy_ms, vitals, traffic }
+        UsageReport { machine, tasks, ended_busy_ms, vitals, traffic }
     }
 
-    fn ended(&self, now: &[TaskUse]) -> BTreeMap<AppId, u64> {
+    fn ended(&self, now: &[TaskUsage]) -> BTreeMap<AppId, u64> {
         let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
         for task in std::mem::replace(&mut ended.last, now.to_vec()) {
             if !now.iter().any(|one| one.id == task.id) {
@@ -89,14 +90,14 @@ impl Meter {
     }
 
     /// Fills the history as long as the agent runs.
-    pub(crate) async fn keep(self) {
+    pub(crate) async fn record_history(self) {
         let mut steps = interval(Duration::from_secs(Span::Hour.step_s()));
         // Each measurement stands for one step.
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
             let now = self.measure().await;
-            self.history.lock().unwrap_or_else(PoisonError::into_inner).note(now);
+            self.history.lock().unwrap_or_else(PoisonError::into_inner).record(now);
         }
     }
 

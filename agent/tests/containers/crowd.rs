@@ -1,20 +1,20 @@
 //! Starts and stops many containers concurrently. Timings are printed but not asserted.
 
 use crate::Case;
-use crate::ground::{Ground, Outcome, expect, text};
+use crate::ground::{Fixture, Outcome, expect, text};
 use std::time::Instant;
 
 pub const CASES: &[Case] = &[Case { name: "a_crowd_starts_and_leaves", run: crowd }];
 
 /// Number of containers, unless [`VARIABLE`] overrides it. An emulated host needs minutes for this
 /// many.
-const CROWD: usize = 40;
+const CONTAINERS: usize = 40;
 const VARIABLE: &str = "BRAMBLE_TEST_CROWD";
 
-fn crowd(ground: Ground) -> Outcome {
+fn crowd(ground: Fixture) -> Outcome {
     let crowd = match std::env::var(VARIABLE) {
         Ok(count) => count.parse().map_err(|_| format!("{VARIABLE} is not a number: {count:?}"))?,
-        Err(_) => CROWD,
+        Err(_) => CONTAINERS,
     };
     let alone = Instant::now();
     let mut first = ground.start(ground.command("first", "sleep 1000; true"))?;

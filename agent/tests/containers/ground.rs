@@ -2,7 +2,7 @@
 //! a leak check after the test.
 
 use bramble_agent::runtime::{
-    Ended, Launch, LaunchImage, PodPlace, Runtime, RuntimeConfig, TaskHandle, process,
+    ExecutorExit, Launch, LaunchImage, PodContext, Runtime, RuntimeConfig, TaskHandle, process,
 };
 use bramble_core::model::{
     AppId, Assignment, InstanceId, Resources, TaskCommand, TaskId, TaskImage, TaskNetwork,
@@ -22,7 +22,7 @@ pub type Outcome<T = ()> = Result<T, String>;
 
 /// Longest wait before a test fails. Forty containers take half a minute on an emulated host with
 /// busy cores.
-pub const LIMIT: Duration = Duration::from_secs(180);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 pub const BUSYBOX: &str = "/bin/busybox";
 pub const MIB: u64 = 1024 * 1024;
 
@@ -32,7 +32,7 @@ pub fn is_usable() -> bool {
         && Path::new(BUSYBOX).is_file()
 }
 
-pub struct Ground {
+pub struct Fixture {
     pub dir: tempfile::TempDir,
     pub runtime: Runtime,
     pub parent: String,
@@ -48,7 +48,7 @@ pub fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-impl Ground {
+impl Fixture {
     pub fn new(name: &str) -> Outcome<Self> {
         let dir = tempfile::tempdir().map_err(text)?;
         let parent = format!("/bramble-test-{}-{name}", std::process::id());
@@ -62,7 +62,7 @@ impl Ground {
     }
 
     pub fn block<T>(&self, future: impl Future<Output = T>) -> Outcome<T> {
-        let bounded = async { tokio::time::timeout(LIMIT, future).await };
+        let bounded = async { tokio::time::timeout(TEST_TIMEOUT, future).await };
         self.tokio.block_on(bounded).map_err(|_| "timed out".to_string())
     }
 
@@ -103,7 +103,7 @@ impl Ground {
             digests: vec![],
         });
         Launch {
-            pod: PodPlace::default(),
+            pod: PodContext::default(),
             assignment: assignment(id, command, task_image),
             image,
             sandbox,
@@ -141,8 +141,8 @@ impl Ground {
 
     pub fn exited(&self, handle: &mut TaskHandle) -> Outcome<ExitRecord> {
         match self.block(handle.wait())? {
-            Ended::Exited(record) => Ok(record),
-            Ended::ExecutorDied => Err("the executor died".into()),
+            ExecutorExit::Exited(record) => Ok(record),
+            ExecutorExit::ExecutorDied => Err("the executor died".into()),
         }
     }
 
@@ -161,14 +161,14 @@ impl Ground {
         bramble_protocol::codec::from_bytes(&bytes).map_err(text)
     }
 
-    pub fn watch(&self) -> Watch {
-        Watch { parent: self.parent.clone(), dir: self.dir.path().to_path_buf() }
+    pub fn watch(&self) -> LeakCheck {
+        LeakCheck { parent: self.parent.clone(), dir: self.dir.path().to_path_buf() }
     }
 }
 
-/// Polls a condition until it holds. Fails after `LIMIT`.
+/// Polls a condition until it holds. Fails after `TEST_TIMEOUT`.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Outcome {
-    let end = Instant::now() + LIMIT;
+    let end = Instant::now() + TEST_TIMEOUT;
     while !holds() {
         if Instant::now() > end {
             return Err(format!("timed out waiting for {what}"));
@@ -179,7 +179,10 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Outcome {
 }
 
 pub fn wait_dead(key: bramble_protocol::executor::ProcessKey) -> Outcome {
-    expect(process::wait_gone(key, LIMIT), format!("process {} is still running", key.pid))
+    expect(
+        process::wait_for_exit(key, TEST_TIMEOUT),
+        format!("process {} is still running", key.pid),
+    )
 }
 
 /// Returns `BRAMBLE_BIN`, or else this test binary (see `main`).
@@ -253,13 +256,13 @@ fn make_busybox(layer: &Path) -> std::io::Result<()> {
 }
 
 /// Checks that a test leaves no cgroups or mounts behind.
-pub struct Watch {
+pub struct LeakCheck {
     parent: String,
     dir: PathBuf,
 }
 
-impl Watch {
-    pub fn nothing_is_left(&self) -> Outcome {
+impl LeakCheck {
+    pub fn assert_no_leaks(&self) -> Outcome {
         let hierarchies = bramble_agent::runtime::cgroup::Hierarchies::detect().map_err(text)?;
         let mounts = hierarchies.v1.iter().map(|m| &m.mount).chain(&hierarchies.unified);
         let mut left = Vec::new();

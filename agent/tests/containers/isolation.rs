@@ -1,7 +1,7 @@
 //! What a container can see and do.
 
 use crate::Case;
-use crate::ground::{Ground, Outcome, expect, text};
+use crate::ground::{Fixture, Outcome, expect, text};
 use bramble_agent::runtime::{ExecRequest, ExecStreams, exec::read_all};
 use bramble_core::model::{TaskCommand, TaskNetwork, Volume, VolumeMode};
 use std::fs;
@@ -26,7 +26,7 @@ fn shell(line: &str) -> TaskCommand {
     TaskCommand::Shell(line.to_string())
 }
 
-fn an_image_runs_as_docker_would(ground: Ground) -> Outcome {
+fn an_image_runs_as_docker_would(ground: Fixture) -> Outcome {
     let mut launch = ground.image("t", TaskCommand::Args(vec!["b".into(), "c".into()]))?;
     let image = launch.image.as_mut().ok_or("an image task")?;
     image.entrypoint = vec!["/bin/sh".into(), "-c".into(), "echo $0 $1 $FROM_IMAGE $PWD".into()];
@@ -53,7 +53,7 @@ fn an_image_runs_as_docker_would(ground: Ground) -> Outcome {
     expect(!ground.dir.path().join("layer/written").exists(), "the layer stays as it was")
 }
 
-fn users_are_the_images(ground: Ground) -> Outcome {
+fn users_are_the_images(ground: Fixture) -> Outcome {
     let line = "id; touch /mnt/mesos/sandbox/mine && echo mine; echo $HOME; \
                 cat /proc/self/status | grep -E 'CapEff|NoNewPrivs'; echo again > /dev/stdout";
     let mut launch = ground.image("t", shell(line))?;
@@ -75,7 +75,7 @@ fn users_are_the_images(ground: Ground) -> Outcome {
     expect(out == "0\nCapEff:\t00000000a00425fb\n", out)
 }
 
-fn command_tasks_see_little(ground: Ground) -> Outcome {
+fn command_tasks_see_little(ground: Fixture) -> Outcome {
     let secret = ground.dir.path().join("secret");
     fs::write(&secret, "key").map_err(text)?;
     let line = format!(
@@ -106,7 +106,7 @@ fn command_tasks_see_little(ground: Ground) -> Outcome {
     expect(refused.is_err(), "a data directory that tasks can read is refused")
 }
 
-fn an_absent_volume_is_named(ground: Ground) -> Outcome {
+fn an_absent_volume_is_named(ground: Fixture) -> Outcome {
     let mut launch = ground.command("t", "true");
     launch.assignment.spec.volumes = vec![Volume::Host {
         container_path: "/data".into(),
@@ -119,7 +119,7 @@ fn an_absent_volume_is_named(ground: Ground) -> Outcome {
     }
 }
 
-fn command_tasks_take_host_users(ground: Ground) -> Outcome {
+fn command_tasks_take_host_users(ground: Fixture) -> Outcome {
     let mut launch = ground.command("t", "id -un; pwd; touch mine && echo mine");
     launch.assignment.spec.user = Some("nobody".into());
     ground.run(launch)?;
@@ -130,7 +130,7 @@ fn command_tasks_take_host_users(ground: Ground) -> Outcome {
     )
 }
 
-fn devices_are_out_of_reach(ground: Ground) -> Outcome {
+fn devices_are_out_of_reach(ground: Fixture) -> Outcome {
     // 254:0 and 8:0 are disks, 4:0 a console, 1:1 memory; 1:3 is /dev/null, refused as a node.
     let line = "for d in 'b 254 0' 'b 8 0' 'c 4 0' 'c 1 1' 'c 1 3' 'c 10 200'; do \
                 for dir in /tmp /dev /mnt/mesos/sandbox; do \
@@ -158,7 +158,7 @@ fn devices_are_out_of_reach(ground: Ground) -> Outcome {
     expect(ground.log("v", "stdout") == "done\n", ground.log("v", "stdout"))
 }
 
-fn seccomp_confines(ground: Ground) -> Outcome {
+fn seccomp_confines(ground: Fixture) -> Outcome {
     // perl, which every Debian has, makes system calls by number; busybox covers mount.
     let line = "mount -t tmpfs none /tmp 2>/dev/null && echo MOUNTED; \
                 unshare -m true 2>/dev/null && echo UNSHARED; \
@@ -182,7 +182,7 @@ fn seccomp_confines(ground: Ground) -> Outcome {
     expect(out == want, format!("{out}{}", ground.log("u", "stderr")))
 }
 
-fn own_network(ground: Ground) -> Outcome {
+fn own_network(ground: Fixture) -> Outcome {
     let line = "ls /sys/class/net; cat /proc/net/dev | grep -c :";
     let mut launch = ground.image("t", shell(line))?;
     launch.assignment.spec.network = TaskNetwork::Bridge(Vec::new());
@@ -191,7 +191,7 @@ fn own_network(ground: Ground) -> Outcome {
     expect(out.starts_with("lo\n"), format!("{out}{}", ground.log("t", "stderr")))
 }
 
-fn host_volumes_follow_their_mode(ground: Ground) -> Outcome {
+fn host_volumes_follow_their_mode(ground: Fixture) -> Outcome {
     let shared = ground.dir.path().join("shared");
     fs::create_dir(&shared).map_err(text)?;
     fs::write(shared.join("file"), "from the host\n").map_err(text)?;
@@ -219,7 +219,7 @@ fn request(command: &[&str], tty: bool) -> ExecRequest {
     ExecRequest { command, tty, rows: 33, columns: 77 }
 }
 
-fn exec_sees_the_inside(ground: Ground) -> Outcome {
+fn exec_sees_the_inside(ground: Fixture) -> Outcome {
     let mut launch = ground.image("t", shell("echo up; sleep 1000; true"))?;
     launch.assignment.spec.user = Some("web".into());
     let mut handle = ground.start(launch)?;
@@ -264,7 +264,7 @@ fn exec_sees_the_inside(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn exec_on_a_terminal(ground: Ground) -> Outcome {
+fn exec_on_a_terminal(ground: Fixture) -> Outcome {
     let mut handle = ground.start(ground.image("t", shell("echo up; sleep 1000; true"))?)?;
     ground.wait_log("t", "up")?;
     let (code, out) = ground.block(async {
@@ -287,7 +287,7 @@ fn exec_on_a_terminal(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn a_task_with_a_terminal(ground: Ground) -> Outcome {
+fn a_task_with_a_terminal(ground: Fixture) -> Outcome {
     let mut launch = ground.image("t", shell("tty; echo out; echo err >&2; exit 6"))?;
     launch.assignment.spec.tty = true;
     let record = ground.run(launch)?;

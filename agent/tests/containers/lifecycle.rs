@@ -1,8 +1,8 @@
 //! Task start and exit, and what happens to a task when its executor or agent dies.
 
 use crate::Case;
-use crate::ground::{Ground, Outcome, expect, text, until, wait_dead};
-use bramble_agent::runtime::{Adopted, Ended, Phase, RuntimeError, process};
+use crate::ground::{Fixture, Outcome, expect, text, until, wait_dead};
+use bramble_agent::runtime::{Adopted, ExecutorExit, Phase, RuntimeError, process};
 use bramble_core::model::TaskCommand;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub const CASES: &[Case] = &[
     Case { name: "long_task_ids", run: long_task_ids },
 ];
 
-fn exit_codes_and_output(ground: Ground) -> Outcome {
+fn exit_codes_and_output(ground: Fixture) -> Outcome {
     let line = "echo $GREETING from $PWD; echo oops >&2; exit 7";
     let record = ground.run(ground.command("t", line))?;
     expect(record.code == 7 && !record.oom && !record.stopped, format!("{record:?}"))?;
@@ -35,7 +35,7 @@ fn exit_codes_and_output(ground: Ground) -> Outcome {
     expect(ground.runtime.list().map_err(text)?.is_empty(), "nothing is listed")
 }
 
-fn creation_fails_cleanly(ground: Ground) -> Outcome {
+fn creation_fails_cleanly(ground: Fixture) -> Outcome {
     let args = TaskCommand::Args(vec!["no-such-program".into()]);
     let launch = ground.image("t", args)?;
     let failed = ground.block(ground.runtime.create(launch))?;
@@ -49,7 +49,7 @@ fn creation_fails_cleanly(ground: Ground) -> Outcome {
     expect(ground.runtime.list().map_err(text)?.is_empty(), "run directories are gone")
 }
 
-fn stop_kills_an_init_that_ignores(ground: Ground) -> Outcome {
+fn stop_kills_an_init_that_ignores(ground: Fixture) -> Outcome {
     let mut handle = ground.start(ground.command("t", "sleep 1000; true"))?;
     let before = std::time::Instant::now();
     ground.block(handle.stop(600_000))?.map_err(text)?;
@@ -59,7 +59,7 @@ fn stop_kills_an_init_that_ignores(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn stop_lets_a_handler_finish(ground: Ground) -> Outcome {
+fn stop_lets_a_handler_finish(ground: Fixture) -> Outcome {
     let line = "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.05; done";
     for (id, launch) in [
         ("t", ground.command("t", line)),
@@ -76,7 +76,7 @@ fn stop_lets_a_handler_finish(ground: Ground) -> Outcome {
     Ok(())
 }
 
-fn stop_ends_the_grace(ground: Ground) -> Outcome {
+fn stop_ends_the_grace(ground: Fixture) -> Outcome {
     let line = "trap 'echo no' TERM; echo ready; while :; do sleep 0.05; done";
     let mut handle = ground.start(ground.command("t", line))?;
     ground.wait_log("t", "ready")?;
@@ -90,7 +90,7 @@ fn stop_ends_the_grace(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn stop_reaches_every_process(ground: Ground) -> Outcome {
+fn stop_reaches_every_process(ground: Fixture) -> Outcome {
     // Init does not handle SIGTERM. Its child does, and gets the grace period.
     let child = "trap \"echo child ends; exit 0\" TERM; echo ready; while :; do sleep 0.05; done";
     let line = format!("sh -c '{child}' & wait; sleep 1000; true");
@@ -103,7 +103,7 @@ fn stop_reaches_every_process(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn stop_before_start(ground: Ground) -> Outcome {
+fn stop_before_start(ground: Fixture) -> Outcome {
     let launch = ground.command("t", "echo ran");
     let mut handle = ground.block(ground.runtime.create(launch))?.map_err(text)?;
     expect(handle.phase() == Some(Phase::Created), "created")?;
@@ -113,7 +113,7 @@ fn stop_before_start(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn executor_death_takes_the_container(ground: Ground) -> Outcome {
+fn executor_death_takes_the_container(ground: Fixture) -> Outcome {
     let image = ground.image("u", TaskCommand::Shell("echo up; sleep 1000 & wait".into()))?;
     for (id, launch) in [("t", ground.command("t", "echo up; sleep 1000; true")), ("u", image)] {
         let handle = ground.start(launch)?;
@@ -121,7 +121,7 @@ fn executor_death_takes_the_container(ground: Ground) -> Outcome {
         let init = handle.init();
         process::kill(ground.executor_of(id)?).map_err(text)?;
         let ended = ground.block(handle.wait())?;
-        expect(ended == Ended::ExecutorDied, format!("{ended:?}"))?;
+        expect(ended == ExecutorExit::ExecutorDied, format!("{ended:?}"))?;
         wait_dead(init)?;
         let adopted = ground.block(ground.runtime.adopt(id))?.map_err(text)?;
         expect(matches!(adopted, Adopted::Dead), format!("{adopted:?}"))?;
@@ -133,7 +133,7 @@ fn executor_death_takes_the_container(ground: Ground) -> Outcome {
     expect(left == 0, format!("{left} overlay directories are left"))
 }
 
-fn container_death_is_an_exit(ground: Ground) -> Outcome {
+fn container_death_is_an_exit(ground: Fixture) -> Outcome {
     let mut handle = ground.start(ground.command("t", "sleep 1000; true"))?;
     process::kill(handle.init()).map_err(text)?;
     let record = ground.exited(&mut handle)?;
@@ -141,7 +141,7 @@ fn container_death_is_an_exit(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn a_new_agent_adopts(ground: Ground) -> Outcome {
+fn a_new_agent_adopts(ground: Fixture) -> Outcome {
     let line = "trap 'exit 5' TERM; echo up; while :; do sleep 0.05; done";
     let first = ground.start(ground.command("t", line))?;
     ground.wait_log("t", "up")?;
@@ -168,7 +168,7 @@ fn a_new_agent_adopts(ground: Ground) -> Outcome {
     expect(matches!(never, Adopted::Dead), format!("{never:?}"))
 }
 
-fn long_task_ids(ground: Ground) -> Outcome {
+fn long_task_ids(ground: Fixture) -> Outcome {
     let id = format!("{}.instance-1._app.1", "long_name_".repeat(40));
     let mut launch = ground.command("t", "echo ok");
     launch.assignment.task_id.0 = id.clone();

@@ -1,7 +1,7 @@
 //! Whether limits are enforced: memory, processes, CPU, log size.
 
 use crate::Case;
-use crate::ground::{Ground, MIB, Outcome, expect, text, until};
+use crate::ground::{Fixture, MIB, Outcome, expect, text, until};
 use bramble_core::model::TaskCommand;
 use std::fs;
 
@@ -19,7 +19,13 @@ pub const CASES: &[Case] = &[
     Case { name: "an_executor_stays_small", run: an_executor_stays_small },
 ];
 
-fn cgroup_file(ground: &Ground, id: &str, controller: &str, v1: &str, v2: &str) -> Outcome<String> {
+fn cgroup_file(
+    ground: &Fixture,
+    id: &str,
+    controller: &str,
+    v1: &str,
+    v2: &str,
+) -> Outcome<String> {
     let path = ground.runtime.cgroup_of(id).map_err(text)?;
     let path = path.trim_start_matches('/');
     let hierarchies = ground.runtime.hierarchies();
@@ -32,7 +38,7 @@ fn cgroup_file(ground: &Ground, id: &str, controller: &str, v1: &str, v2: &str) 
         .map_err(|e| format!("{}: {e}", file.display()))
 }
 
-fn two_mib_are_enough_for_hello(ground: Ground) -> Outcome {
+fn two_mib_are_enough_for_hello(ground: Fixture) -> Outcome {
     if !ground.runtime.limits_memory() {
         return Err("this host has no memory cgroup, so limits cannot be tested".into());
     }
@@ -55,7 +61,7 @@ fn two_mib_are_enough_for_hello(ground: Ground) -> Outcome {
     Ok(())
 }
 
-fn out_of_memory_is_named(ground: Ground) -> Outcome {
+fn out_of_memory_is_named(ground: Fixture) -> Outcome {
     let line = "x=$(head -c 100000000 /dev/zero | tr '\\0' x); echo survived";
     let mut launch = ground.command("t", line);
     launch.assignment.spec.mem_limit_bytes = Some(16 * MIB);
@@ -64,7 +70,7 @@ fn out_of_memory_is_named(ground: Ground) -> Outcome {
     expect(!record.stopped && record.failure.is_none(), format!("{record:?}"))
 }
 
-fn processes_are_limited(ground: Ground) -> Outcome {
+fn processes_are_limited(ground: Fixture) -> Outcome {
     let mut launch = ground.image(
         "t",
         TaskCommand::Shell("for i in 1 2 3 4 5 6 7 8 9; do sleep 1000 & done; echo all".into()),
@@ -82,12 +88,12 @@ fn processes_are_limited(ground: Ground) -> Outcome {
     ground.clean("u")
 }
 
-fn cpu_is_limited_after_the_start(ground: Ground) -> Outcome {
+fn cpu_is_limited_after_the_start(ground: Fixture) -> Outcome {
     let mut launch = ground.command("t", "sleep 1000; true");
     launch.assignment.spec.cpu_limit_milli = Some(500);
     launch.assignment.spec.resources.cpus_milli = 250;
     let mut handle = ground.block(ground.runtime.create(launch))?.map_err(text)?;
-    let quota = |ground: &Ground| cgroup_file(ground, "t", "cpu", "cpu.cfs_quota_us", "cpu.max");
+    let quota = |ground: &Fixture| cgroup_file(ground, "t", "cpu", "cpu.cfs_quota_us", "cpu.max");
     let before = quota(&ground)?;
     expect(before == "-1" || before.starts_with("max"), before)?;
     let shares = cgroup_file(&ground, "t", "cpu", "cpu.shares", "cpu.weight")?;
@@ -105,7 +111,7 @@ fn cpu_is_limited_after_the_start(ground: Ground) -> Outcome {
 }
 
 /// All limits of a running container can be raised, lowered and removed; its processes continue.
-fn limits_change(ground: Ground) -> Outcome {
+fn limits_change(ground: Fixture) -> Outcome {
     let launch = ground.command("t", "sleep 1000; true");
     let mut spec = launch.assignment.spec.clone();
     let mut handle = ground.start(launch)?;
@@ -159,7 +165,7 @@ fn limits_change(ground: Ground) -> Outcome {
 }
 
 /// A limit below the current usage is rejected, and the process keeps running with the old limit.
-fn memory_in_use(ground: Ground) -> Outcome {
+fn memory_in_use(ground: Fixture) -> Outcome {
     let line = "x=$(head -c 16000000 /dev/zero | tr '\\0' x); echo full; sleep 1000; echo ${#x}";
     let launch = ground.command("t", line);
     let mut spec = launch.assignment.spec.clone();
@@ -185,7 +191,7 @@ fn memory_in_use(ground: Ground) -> Outcome {
     ground.clean("t")
 }
 
-fn swap_is_no_way_out(ground: Ground) -> Outcome {
+fn swap_is_no_way_out(ground: Fixture) -> Outcome {
     let hierarchies = ground.runtime.hierarchies();
     let counted_v1 = hierarchies
         .v1_mount("memory")
@@ -211,7 +217,7 @@ fn swap_is_no_way_out(ground: Ground) -> Outcome {
 }
 
 /// Limits are enforced again after the parent cgroup was removed while the agent ran.
-fn a_removed_parent_is_made_anew(ground: Ground) -> Outcome {
+fn a_removed_parent_is_made_anew(ground: Fixture) -> Outcome {
     for id in ["t", "u"] {
         let parent = ground.runtime.hierarchies().task(&ground.parent);
         parent.remove().map_err(text)?;
@@ -228,7 +234,7 @@ fn a_removed_parent_is_made_anew(ground: Ground) -> Outcome {
 
 /// On cgroup v2, a cgroup that contains processes cannot enable controllers for its children, so
 /// tasks run without limits.
-fn undelegated_controllers(ground: Ground) -> Outcome {
+fn undelegated_controllers(ground: Fixture) -> Outcome {
     let Some(mount) = ground.runtime.hierarchies().unified.clone() else { return Ok(()) };
     let is_unified = ground.runtime.hierarchies().is_unified();
     let outer = format!("{}/occupied", ground.parent);
@@ -244,7 +250,7 @@ fn undelegated_controllers(ground: Ground) -> Outcome {
     outcome.and(group.kill_all().and_then(|()| group.remove()).map_err(text))
 }
 
-fn below_an_occupied_level(ground: &Ground, outer: &str, is_unified: bool) -> Outcome {
+fn below_an_occupied_level(ground: &Fixture, outer: &str, is_unified: bool) -> Outcome {
     let runtime = ground.runtime_below(&format!("{outer}/inner"))?;
     let limited = ground.runtime.limits_memory() && !is_unified;
     expect(runtime.limits_memory() == limited, format!("limits: {}", runtime.limits_memory()))?;
@@ -261,7 +267,7 @@ fn below_an_occupied_level(ground: &Ground, outer: &str, is_unified: bool) -> Ou
     expect(record.code == 5 && out == "ran\n", format!("{record:?} {out}"))
 }
 
-fn logs_are_rotated(ground: Ground) -> Outcome {
+fn logs_are_rotated(ground: Fixture) -> Outcome {
     let line = "i=0; while [ $i -lt 4000 ]; do i=$((i+1)); echo line $i of a long log; done";
     let record = ground.run(ground.command("t", &format!("{line}; echo the end")))?;
     expect(record.code == 0, format!("{record:?}"))?;
@@ -280,7 +286,7 @@ fn logs_are_rotated(ground: Ground) -> Outcome {
     expect(record.code == 4, format!("{record:?}"))
 }
 
-fn an_executor_stays_small(ground: Ground) -> Outcome {
+fn an_executor_stays_small(ground: Fixture) -> Outcome {
     let mut handle = ground.start(ground.command("t", "echo up; sleep 1000; true"))?;
     ground.wait_log("t", "up")?;
     let executor = ground.executor_of("t")?;

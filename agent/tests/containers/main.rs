@@ -9,14 +9,14 @@ mod lifecycle;
 mod limits;
 mod pods;
 
-use ground::{Ground, Outcome};
+use ground::{Fixture, Outcome};
 use std::path::Path;
 use std::process::ExitCode;
 
-/// One test: its name, and a function that gets a new `Ground`.
+/// One test: its name, and a function that gets a new `Fixture`.
 pub struct Case {
     pub name: &'static str,
-    pub run: fn(Ground) -> Outcome,
+    pub run: fn(Fixture) -> Outcome,
 }
 
 fn cases() -> impl Iterator<Item = &'static Case> {
@@ -28,10 +28,12 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     // Before anything that could start a thread.
     match (args.first().map(String::as_str), args.get(1)) {
-        (Some("executor"), Some(dir)) => leave(bramble_agent::executor::main(Path::new(dir))),
-        (Some("exec-in"), Some(dir)) => leave(bramble_agent::executor::exec_main(Path::new(dir))),
+        (Some("executor"), Some(dir)) => exit_with(bramble_agent::executor::main(Path::new(dir))),
+        (Some("exec-in"), Some(dir)) => {
+            exit_with(bramble_agent::executor::exec_main(Path::new(dir)))
+        }
         (Some("bind-dev"), Some(dir)) => {
-            leave(bramble_agent::executor::devices_main(Path::new(dir)))
+            exit_with(bramble_agent::executor::devices_main(Path::new(dir)))
         }
         _ => {}
     }
@@ -58,7 +60,7 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn leave(code: i32) -> ! {
+fn exit_with(code: i32) -> ! {
     std::process::exit(code)
 }
 
@@ -74,10 +76,10 @@ fn skip() -> ExitCode {
 
 fn passes(case: &Case) -> bool {
     let before = std::time::Instant::now();
-    let outcome = Ground::new(case.name).and_then(|ground| {
+    let outcome = Fixture::new(case.name).and_then(|ground| {
         let watch = ground.watch();
         let outcome = (case.run)(ground);
-        outcome.and(watch.nothing_is_left())
+        outcome.and(watch.assert_no_leaks())
     });
     match outcome {
         Ok(()) => {

@@ -2,7 +2,7 @@
 //! exits.
 
 use crate::Case;
-use crate::ground::{Ground, Outcome, expect, text, wait_dead};
+use crate::ground::{Fixture, Outcome, expect, text, wait_dead};
 use bramble_agent::runtime::{
     Adopted, ExecRequest, ExecStreams, Launch, Phase, RuntimeError, SharedDirectory, TaskHandle,
     exec::read_all, process,
@@ -18,7 +18,7 @@ pub const CASES: &[Case] = &[
     Case { name: "directories_are_shared_by_users_and_modes", run: directories_are_shared },
 ];
 
-fn networked(ground: &Ground, id: &str, line: &str, of: Option<ProcessKey>) -> Outcome<Launch> {
+fn networked(ground: &Fixture, id: &str, line: &str, of: Option<ProcessKey>) -> Outcome<Launch> {
     let mut launch = ground.image(id, TaskCommand::Shell(line.into()))?;
     launch.assignment.spec.network = TaskNetwork::Bridge(Vec::new());
     launch.pod.network_of = of;
@@ -30,7 +30,7 @@ fn network_of(pid: i32) -> Outcome<String> {
     Ok(link.display().to_string())
 }
 
-fn exec(ground: &Ground, id: &str, line: &str) -> Outcome<String> {
+fn exec(ground: &Fixture, id: &str, line: &str) -> Outcome<String> {
     let command = ["sh", "-c", line].map(str::to_string).to_vec();
     let request = ExecRequest { command, tty: false, rows: 0, columns: 0 };
     ground.block(async {
@@ -45,13 +45,13 @@ fn exec(ground: &Ground, id: &str, line: &str) -> Outcome<String> {
     })?
 }
 
-fn end(ground: &Ground, id: &str, handle: &mut TaskHandle) -> Outcome {
+fn end(ground: &Fixture, id: &str, handle: &mut TaskHandle) -> Outcome {
     ground.block(handle.stop(0))?.map_err(text)?;
     ground.exited(handle)?;
     ground.clean(id)
 }
 
-fn a_network_is_shared(ground: Ground) -> Outcome {
+fn a_network_is_shared(ground: Fixture) -> Outcome {
     let wait = "echo up; while [ ! -f /mnt/mesos/sandbox/go ]; do sleep 0.05; done";
     let mut first = ground.start(networked(&ground, "first", wait, None)?)?;
     let of = Some(first.init());
@@ -78,7 +78,7 @@ fn a_network_is_shared(ground: Ground) -> Outcome {
     end(&ground, "third", &mut third)
 }
 
-fn a_network_that_is_gone(ground: Ground) -> Outcome {
+fn a_network_that_is_gone(ground: Fixture) -> Outcome {
     let mut first = ground.start(networked(&ground, "first", "sleep 1000; true", None)?)?;
     let key = first.init();
     let other = ProcessKey { start_ticks: key.start_ticks + 1, ..key };
@@ -98,7 +98,7 @@ fn a_network_that_is_gone(ground: Ground) -> Outcome {
     expect(ground.runtime.list().map_err(text)?.is_empty(), "nothing is left")
 }
 
-fn waiting_containers(ground: Ground) -> Outcome {
+fn waiting_containers(ground: Fixture) -> Outcome {
     let line = "echo ran; sleep 1000; true";
     let create = |launch| ground.block(ground.runtime.create(launch))?.map_err(text);
     let first = create(networked(&ground, "first", line, None)?)?;
@@ -128,7 +128,7 @@ fn waiting_containers(ground: Ground) -> Outcome {
     end(&ground, "second", &mut adopted[1])
 }
 
-fn directories_are_shared(ground: Ground) -> Outcome {
+fn directories_are_shared(ground: Fixture) -> Outcome {
     let host_path = ground.dir.path().join("shared");
     fs::create_dir(&host_path).map_err(text)?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o777);

@@ -1,6 +1,6 @@
 //! A scripted leader that accepts sessions, sends assignments, reads statuses and opens streams.
 
-use super::parts::{Outcome, Parts, text};
+use super::parts::{Fixture, Outcome, text};
 use bramble_core::model::{Assignment, TaskId, TaskState, TaskStatus};
 use bramble_net::{Endpoint, Link, read_frame, write_frame};
 use bramble_protocol::message::{
@@ -13,8 +13,8 @@ use std::time::Duration;
 /// Largest log that is read.
 const LOG_BYTES_MAX: usize = 1 << 20;
 /// Number of attempts to read an empty log, and the delay between them.
-const LOOKS_MAX: usize = 500;
-const LOOK: Duration = Duration::from_millis(20);
+const POLLS_MAX: usize = 500;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Leader {
     endpoint: Endpoint,
@@ -22,7 +22,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    pub fn new(parts: &Parts) -> Outcome<Leader> {
+    pub fn new(parts: &Fixture) -> Outcome<Leader> {
         let local = ([127, 0, 0, 1], 0).into();
         let endpoint = Endpoint::bind(local, Some(parts.master.clone())).map_err(text)?;
         let address = endpoint.local_addr().map_err(text)?;
@@ -35,13 +35,19 @@ impl Leader {
 
     /// Accepts the next session and completes the handshake. Skips connections that the agent has
     /// already closed, whose messages can still be read but not responded to.
-    pub async fn welcome(&self) -> Outcome<Standing> {
+    pub async fn welcome(&self) -> Outcome<LeaderSession> {
         loop {
             let link = self.endpoint.accept().await.ok_or("the endpoint is closed")?;
             let greeted = greet(&link).await;
             match greeted {
                 Ok((send, receive)) => {
-                    return Ok(Standing { link, send, receive, generation: 0, heard: Vec::new() });
+                    return Ok(LeaderSession {
+                        link,
+                        send,
+                        receive,
+                        generation: 0,
+                        statuses: Vec::new(),
+                    });
                 }
                 Err(_) if link.connection.close_reason().is_some() => {}
                 Err(reason) => return Err(reason),
@@ -61,17 +67,17 @@ async fn greet(link: &Link) -> Outcome<(SendStream, RecvStream)> {
 }
 
 /// An established session.
-pub struct Standing {
+pub struct LeaderSession {
     link: Link,
     send: SendStream,
     receive: RecvStream,
     /// Generation of the last set sent; a later session continues from it.
     pub generation: u64,
     /// Statuses received and not acknowledged yet.
-    pub heard: Vec<TaskStatus>,
+    pub statuses: Vec<TaskStatus>,
 }
 
-impl Standing {
+impl LeaderSession {
     /// Sends a set and waits for the offer that shows that the agent has applied it.
     pub async fn assign(&mut self, base: Option<u64>, put: Vec<Assignment>) -> Outcome {
         // Higher than any generation of an earlier session.
@@ -80,7 +86,7 @@ impl Standing {
         let set = AssignmentSet { generation, base, put, ..<_>::default() };
         let frame = ToAgent::Assignments(set);
         write_frame(&mut self.send, &frame).await.map_err(text)?;
-        while self.hear().await? < Some(generation) {}
+        while self.receive_frame().await? < Some(generation) {}
         Ok(())
     }
 
@@ -97,20 +103,20 @@ impl Standing {
     ) -> Outcome<TaskStatus> {
         loop {
             let of_task = |s: &&TaskStatus| s.task_id.as_str().starts_with(name);
-            let last = self.heard.iter().rev().find(of_task);
-            if let Some(found) = self.heard.iter().filter(of_task).find(|s| wanted(s)) {
+            let last = self.statuses.iter().rev().find(of_task);
+            if let Some(found) = self.statuses.iter().filter(of_task).find(|s| wanted(s)) {
                 return Ok(found.clone());
             }
             if let Some(last) = last.filter(|last| last.state.is_terminal()) {
                 return Err(format!("{name} ended: {last:?}"));
             }
-            self.hear().await?;
+            self.receive_frame().await?;
         }
     }
 
     pub async fn acknowledge_all(&mut self) -> Outcome {
         let key = |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
-        let keys = self.heard.drain(..).map(|s| key(&s)).collect();
+        let keys = self.statuses.drain(..).map(|s| key(&s)).collect();
         write_frame(&mut self.send, &ToAgent::Acknowledge(keys)).await.map_err(text)?;
         // Once the agent has applied this extra set, it has also handled the acknowledgement.
         let generation = self.generation + 1;
@@ -119,15 +125,15 @@ impl Standing {
         self.generation = generation;
         let frame = ToAgent::Assignments(set);
         write_frame(&mut self.send, &frame).await.map_err(text)?;
-        while self.hear().await? < Some(generation) {}
+        while self.receive_frame().await? < Some(generation) {}
         Ok(())
     }
 
     /// Reads one frame. Returns the generation if it is an offer.
-    async fn hear(&mut self) -> Outcome<Option<u64>> {
+    async fn receive_frame(&mut self) -> Outcome<Option<u64>> {
         match read_frame(&mut self.receive).await.map_err(text)? {
             Some(ToMaster::Statuses(statuses)) => {
-                self.heard.extend(statuses);
+                self.statuses.extend(statuses);
                 Ok(None)
             }
             Some(ToMaster::Images(_)) => Ok(None),
@@ -161,12 +167,12 @@ impl Standing {
 
     /// Reads a task's log once it is non-empty. A running task may not have written anything yet.
     pub async fn read_first_log(&self, task_id: &TaskId) -> Outcome<String> {
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             let logs = self.read_log(task_id).await?;
             if !logs.is_empty() {
                 return Ok(logs);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err("the task produced no output".into())
     }

@@ -11,8 +11,8 @@ use bramble_agent::Agent;
 use bramble_core::model::{TaskState, TaskStatus};
 use bramble_net::{Directory, Endpoint, Links, read_frame};
 use bramble_protocol::message::{ExecOutput, LoadProgress, StreamRequest};
-use leader::{Leader, Standing};
-use parts::{Outcome, Parts, bridge_task, command_task, text};
+use leader::{Leader, LeaderSession};
+use parts::{Fixture, Outcome, bridge_task, command_task, text};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
@@ -23,16 +23,18 @@ use tokio_util::sync::CancellationToken;
 
 const NAMES: [&str; 2] = ["an_agent_serves_survives_and_goes_down", pods::NAME];
 /// Longest wait before a test fails.
-const LIMIT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     // Before anything that could start a thread.
     match (args.first().map(String::as_str), args.get(1)) {
-        (Some("executor"), Some(dir)) => leave(bramble_agent::executor::main(Path::new(dir))),
-        (Some("exec-in"), Some(dir)) => leave(bramble_agent::executor::exec_main(Path::new(dir))),
+        (Some("executor"), Some(dir)) => exit_with(bramble_agent::executor::main(Path::new(dir))),
+        (Some("exec-in"), Some(dir)) => {
+            exit_with(bramble_agent::executor::exec_main(Path::new(dir)))
+        }
         (Some("bind-dev"), Some(dir)) => {
-            leave(bramble_agent::executor::devices_main(Path::new(dir)))
+            exit_with(bramble_agent::executor::devices_main(Path::new(dir)))
         }
         _ => {}
     }
@@ -59,7 +61,7 @@ fn main() -> ExitCode {
 }
 
 fn passes(name: &str) -> bool {
-    let outcome = Parts::new().and_then(|parts| {
+    let outcome = Fixture::new().and_then(|parts| {
         let tokio = tokio::runtime::Runtime::new().map_err(text)?;
         let run = async {
             match name == pods::NAME {
@@ -67,9 +69,9 @@ fn passes(name: &str) -> bool {
                 false => scenario(&parts).await,
             }
         };
-        let bounded = async { tokio::time::timeout(LIMIT, run).await };
+        let bounded = async { tokio::time::timeout(TEST_TIMEOUT, run).await };
         let outcome = tokio.block_on(bounded).unwrap_or_else(|_| Err("timed out".into()));
-        outcome.and(parts.nothing_is_left())
+        outcome.and(parts.assert_no_leaks())
     });
     match &outcome {
         Ok(()) => println!("test {name} ... ok"),
@@ -78,19 +80,19 @@ fn passes(name: &str) -> bool {
     outcome.is_ok()
 }
 
-fn leave(code: i32) -> ! {
+fn exit_with(code: i32) -> ! {
     std::process::exit(code)
 }
 
 /// A running agent and its shutdown token.
-struct Serving {
+struct RunningAgent {
     handle: bramble_agent::AgentHandle,
     leave: CancellationToken,
     task: tokio::task::JoinHandle<()>,
 }
 
-impl Serving {
-    async fn begin(parts: &Parts, at: SocketAddr) -> Outcome<Serving> {
+impl RunningAgent {
+    async fn begin(parts: &Fixture, at: SocketAddr) -> Outcome<RunningAgent> {
         let local = ([127, 0, 0, 1], 0).into();
         let endpoint = Endpoint::bind(local, Some(parts.agent.clone())).map_err(text)?;
         let agent = Agent::open(parts.config(), &parts.agent.key).await.map_err(text)?;
@@ -100,7 +102,7 @@ impl Serving {
         directory.seed(at);
         let links = Arc::new(Links::new(Arc::clone(&endpoint), directory));
         let task = tokio::spawn(agent.serve(endpoint, links, leave.clone()));
-        Ok(Serving { handle, leave, task })
+        Ok(RunningAgent { handle, leave, task })
     }
 
     /// Stops the agent like Ctrl-C does: containers keep running.
@@ -110,9 +112,9 @@ impl Serving {
     }
 }
 
-async fn scenario(parts: &Parts) -> Outcome {
+async fn scenario(parts: &Fixture) -> Outcome {
     let leader = Leader::new(parts)?;
-    let serving = Serving::begin(parts, leader.at()?).await?;
+    let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     load_image(parts, &session).await?;
     let tasks = vec![
@@ -131,13 +133,16 @@ async fn scenario(parts: &Parts) -> Outcome {
     serving.leave().await?;
 
     parts::get("127.0.0.1:31080").await.map_err(|e| format!("without an agent: {e}"))?;
-    let serving = Serving::begin(parts, leader.at()?).await?;
+    let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.assign(None, tasks).await?;
     let after = logs_and_exec(&session, &command).await?;
     expect(before == after, format!("the same process keeps running: {before:?} {after:?}"))?;
     parts::get("127.0.0.1:31080").await.map_err(|e| format!("adopted: {e}"))?;
-    expect(session.heard.is_empty(), format!("nothing new is reported: {:?}", session.heard))?;
+    expect(
+        session.statuses.is_empty(),
+        format!("nothing new is reported: {:?}", session.statuses),
+    )?;
 
     serving.handle.stop_all().await.map_err(text)?;
     for name in ["cmd", "web"] {
@@ -153,7 +158,7 @@ async fn scenario(parts: &Parts) -> Outcome {
 }
 
 /// Returns a task's log and the output of a command executed in its container.
-async fn logs_and_exec(session: &Standing, status: &TaskStatus) -> Outcome<(String, String)> {
+async fn logs_and_exec(session: &LeaderSession, status: &TaskStatus) -> Outcome<(String, String)> {
     let logs = session.read_first_log(&status.task_id).await?;
     expect(logs.starts_with("to be heard\n"), format!("logs: {logs:?}"))?;
     let command =
@@ -178,7 +183,7 @@ async fn logs_and_exec(session: &Standing, status: &TaskStatus) -> Outcome<(Stri
     Ok((logs, said))
 }
 
-async fn load_image(parts: &Parts, session: &Standing) -> Outcome {
+async fn load_image(parts: &Fixture, session: &LeaderSession) -> Outcome {
     let archive = parts.archive()?;
     let (mut send, mut receive) = session.open(StreamRequest::LoadImage).await?;
     send.write_all(&archive).await.map_err(text)?;

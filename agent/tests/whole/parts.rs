@@ -43,22 +43,22 @@ pub fn own_network() -> Outcome {
     if up.success() { Ok(()) } else { Err("failed to bring up lo".into()) }
 }
 
-pub struct Parts {
+pub struct Fixture {
     pub dir: tempfile::TempDir,
     parent: String,
     pub master: Identity,
     pub agent: Identity,
 }
 
-impl Parts {
-    pub fn new() -> Outcome<Parts> {
-        let ca = ClusterCa::mint("test").map_err(text)?;
+impl Fixture {
+    pub fn new() -> Outcome<Fixture> {
+        let ca = ClusterCa::generate("test").map_err(text)?;
         let identity = |role| {
             let key = NodeKey::generate().map_err(text)?;
             let issued = ca.issue(key.public_key(), &key.node_id(), role).map_err(text)?;
             Identity::new(key, issued, ca.certificate().to_vec()).map_err(text)
         };
-        Ok(Parts {
+        Ok(Fixture {
             dir: tempfile::tempdir().map_err(text)?,
             parent: format!("/bramble-test-{}-whole", std::process::id()),
             master: identity(NodeRole::Master)?,
@@ -85,8 +85,8 @@ impl Parts {
             docker_config: None,
             // A missing directory, so that the host's hardware cannot affect the test.
             sysfs: self.dir.path().join("sys"),
-            names: bramble_agent::NamesFor::Nobody,
-            service_ports: bramble_core::services::OpenTo::Nobody,
+            names: bramble_agent::DnsAccess::Off,
+            service_ports: bramble_core::services::PortExposure::Nobody,
             log_bytes_max: 1 << 20,
         }
     }
@@ -125,7 +125,7 @@ impl Parts {
     }
 
     /// Returns the run directories and cgroups that tasks have left behind.
-    pub fn traces(&self) -> Outcome<Vec<String>> {
+    pub fn leftovers(&self) -> Outcome<Vec<String>> {
         let hierarchies = Hierarchies::detect().map_err(text)?;
         let mounts = hierarchies.v1.iter().map(|m| &m.mount).chain(&hierarchies.unified);
         let cgroups = mounts.map(|mount| mount.join(self.parent.trim_start_matches('/')));
@@ -138,7 +138,7 @@ impl Parts {
         Ok(traces)
     }
 
-    pub fn nothing_is_left(&self) -> Outcome {
+    pub fn assert_no_leaks(&self) -> Outcome {
         let hierarchies = Hierarchies::detect().map_err(text)?;
         let group = hierarchies.task(&self.parent);
         group.kill_all().and_then(|()| group.remove()).map_err(text)?;

@@ -1,8 +1,8 @@
 //! End-to-end pod tests: several containers with a shared network and shared directories.
 
-use crate::leader::{Leader, Standing};
-use crate::parts::{self, IMAGE, Outcome, Parts, command_task, text};
-use crate::{Serving, expect, load_image};
+use crate::leader::{Leader, LeaderSession};
+use crate::parts::{self, Fixture, IMAGE, Outcome, command_task, text};
+use crate::{RunningAgent, expect, load_image};
 use bramble_agent::runtime::process;
 use bramble_core::model::{
     Assignment, ContainerStatus, HealthCheck, HealthCheckKind, PodTask, PublishedPort, SharedMount,
@@ -17,7 +17,7 @@ use std::time::Duration;
 pub const NAME: &str = "pods_share_live_and_end_as_one";
 
 /// Delay between polls.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn container(pod: &str, name: &str, line: &str) -> PodTask {
     let id = format!("{pod}.{name}.1");
@@ -84,9 +84,9 @@ fn website(port: u16) -> Assignment {
     pod
 }
 
-pub async fn scenario(parts: &Parts) -> Outcome {
+pub async fn scenario(parts: &Fixture) -> Outcome {
     let leader = Leader::new(parts)?;
-    let serving = Serving::begin(parts, leader.at()?).await?;
+    let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     load_image(parts, &session).await?;
     let pod = website(31_081);
@@ -95,20 +95,23 @@ pub async fn scenario(parts: &Parts) -> Outcome {
         |s: &TaskStatus| s.healthy == Some(true) && is(s, "once", TaskState::Finished);
     let status = session.until_where("site", one_is_done).await?;
     expect(status.state == TaskState::Running && status.ip.is_some(), format!("{status:?}"))?;
-    let before = look_inside(&session, &pod).await?;
+    let before = inspect_containers(&session, &pod).await?;
     parts::get("127.0.0.1:31081").await?;
     session.acknowledge_all().await?;
     drop(session);
     serving.leave().await?;
 
     parts::get("127.0.0.1:31081").await.map_err(|e| format!("without an agent: {e}"))?;
-    let serving = Serving::begin(parts, leader.at()?).await?;
+    let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.assign(None, vec![pod.clone()]).await?;
-    let after = look_inside(&session, &pod).await?;
+    let after = inspect_containers(&session, &pod).await?;
     expect(before == after, format!("the same processes: {before:?} {after:?}"))?;
     parts::get("127.0.0.1:31081").await.map_err(|e| format!("adopted: {e}"))?;
-    expect(session.heard.is_empty(), format!("nothing new is reported: {:?}", session.heard))?;
+    expect(
+        session.statuses.is_empty(),
+        format!("nothing new is reported: {:?}", session.statuses),
+    )?;
 
     process::kill(executor_of(parts, id_of(&pod, 2))?).map_err(text)?;
     let failed = session.until("site", TaskState::Failed).await?;
@@ -120,7 +123,7 @@ pub async fn scenario(parts: &Parts) -> Outcome {
     nothing_runs(parts).await?;
 
     starts_that_fail(parts, &mut session).await?;
-    half_ended(parts, &leader, serving, session).await
+    partially_exited_pod(parts, &leader, serving, session).await
 }
 
 fn is(status: &TaskStatus, name: &str, state: TaskState) -> bool {
@@ -128,7 +131,7 @@ fn is(status: &TaskStatus, name: &str, state: TaskState) -> bool {
 }
 
 /// Executes commands in `web` and `writer` to check their namespaces and the shared files.
-async fn look_inside(session: &Standing, pod: &Assignment) -> Outcome<[String; 2]> {
+async fn inspect_containers(session: &LeaderSession, pod: &Assignment) -> Outcome<[String; 2]> {
     let web = "readlink /proc/1/ns/pid; readlink /proc/1/ns/net; cat /html/index.html; \
                touch /html/x 2> /dev/null || echo read-only";
     let writer = "readlink /proc/1/ns/pid; readlink /proc/1/ns/net; cat html/index.html; \
@@ -147,7 +150,7 @@ async fn look_inside(session: &Standing, pod: &Assignment) -> Outcome<[String; 2
     Ok([web, writer])
 }
 
-async fn run(session: &Standing, task_id: &TaskId, command: &[&str]) -> Outcome<String> {
+async fn run(session: &LeaderSession, task_id: &TaskId, command: &[&str]) -> Outcome<String> {
     let request = StreamRequest::Exec {
         task_id: task_id.clone(),
         command: command.iter().map(|word| word.to_string()).collect(),
@@ -166,16 +169,16 @@ async fn run(session: &Standing, task_id: &TaskId, command: &[&str]) -> Outcome<
     }
 }
 
-fn executor_of(parts: &Parts, task_id: &TaskId) -> Outcome<ProcessKey> {
+fn executor_of(parts: &Fixture, task_id: &TaskId) -> Outcome<ProcessKey> {
     let path = parts.dir.path().join("run/tasks").join(task_id.as_str()).join("pid");
     codec::from_bytes(&std::fs::read(path).map_err(text)?).map_err(text)
 }
 
 /// Waits for cleanup, which happens after the exit is reported. Only the overall test timeout
 /// applies.
-async fn nothing_runs(parts: &Parts) -> Outcome {
-    while !parts.traces()?.is_empty() {
-        tokio::time::sleep(LOOK).await;
+async fn nothing_runs(parts: &Fixture) -> Outcome {
+    while !parts.leftovers()?.is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let work = parts.dir.path().join("data/work");
     let left = std::fs::read_dir(work).map_err(text)?.count();
@@ -183,7 +186,7 @@ async fn nothing_runs(parts: &Parts) -> Outcome {
 }
 
 /// A missing image and a missing program: the error names them, and no other container is left.
-async fn starts_that_fail(parts: &Parts, session: &mut Standing) -> Outcome {
+async fn starts_that_fail(parts: &Fixture, session: &mut LeaderSession) -> Outcome {
     let mut absent = container("noimage.instance-2", "absent", "");
     absent.spec.image = Some(TaskImage {
         reference: "127.0.0.1:1/nothing:here".into(),
@@ -214,11 +217,11 @@ async fn starts_that_fail(parts: &Parts, session: &mut Standing) -> Outcome {
 }
 
 /// One container exits while no agent is running. The other uses its grace period when stopped.
-async fn half_ended(
-    parts: &Parts,
+async fn partially_exited_pod(
+    parts: &Fixture,
     leader: &Leader,
-    serving: Serving,
-    mut session: Standing,
+    serving: RunningAgent,
+    mut session: LeaderSession,
 ) -> Outcome {
     let instance = "half.instance-4";
     let gone = "while [ ! -f go ]; do sleep 0.05; done";
@@ -229,7 +232,7 @@ async fn half_ended(
     session.assign(None, vec![pod.clone()]).await?;
     session.until("half", TaskState::Running).await?;
     while session.read_log(id_of(&pod, 1)).await? != "ready\n" {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     session.acknowledge_all().await?;
     let generation = session.generation;
@@ -239,10 +242,10 @@ async fn half_ended(
     let sandbox = parts.dir.path().join("data/sandboxes").join(id_of(&pod, 0).as_str());
     std::fs::write(sandbox.join("go"), "").map_err(text)?;
     while process::is_alive(executor) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
-    let serving = Serving::begin(parts, leader.at()?).await?;
+    let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.generation = generation;
     session.assign(None, vec![pod.clone()]).await?;

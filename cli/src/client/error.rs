@@ -14,7 +14,7 @@ const EXIT_UNREACHABLE: u8 = 3;
 /// `--wait` timed out.
 const EXIT_TIMED_OUT: u8 = 4;
 /// `--wait` stopped at a deployment that requires manual promotion.
-const EXIT_WAITS: u8 = 5;
+const EXIT_NEEDS_PROMOTION: u8 = 5;
 
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -33,7 +33,7 @@ pub enum ClientError {
         "the CA of {address} has changed since you logged in. If the cluster's CA was \
          replaced, log in again with `bramble login https://{address}`"
     )]
-    OtherAuthority {
+    CaMismatch {
         address: String,
         #[source]
         source: std::io::Error,
@@ -42,7 +42,7 @@ pub enum ClientError {
         "the CA of {address} does not match {variable}. Run `bramble ca --fingerprint` on a \
          node to get the fingerprint"
     )]
-    OtherFingerprint {
+    FingerprintMismatch {
         address: String,
         variable: &'static str,
         #[source]
@@ -54,7 +54,7 @@ pub enum ClientError {
     )]
     TokenRefused { target: String, variable: &'static str },
     #[error("your session on {target} has expired. Log in again with `bramble login {target}`")]
-    LoginOver { target: String },
+    SessionExpired { target: String },
     #[error("connection lost")]
     Http(#[source] hyper::Error),
     #[error("failed to build the request")]
@@ -64,7 +64,7 @@ pub enum ClientError {
     #[error("timed out after {seconds} s: {message}")]
     TimedOut { seconds: u64, message: String },
     #[error("not finished: {0}")]
-    Waits(String),
+    NeedsPromotion(String),
 }
 
 impl ClientError {
@@ -103,7 +103,7 @@ impl ClientError {
         match self {
             ClientError::Unreachable { .. } => EXIT_UNREACHABLE,
             ClientError::TimedOut { .. } => EXIT_TIMED_OUT,
-            ClientError::Waits(_) => EXIT_WAITS,
+            ClientError::NeedsPromotion(_) => EXIT_NEEDS_PROMOTION,
             _ => EXIT_REFUSED,
         }
     }

@@ -22,17 +22,17 @@ fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Erro
 ///
 /// # Errors
 /// The certificate is signed by another CA, or the handshake fails.
-pub async fn begin(stream: TcpStream, authority: &str) -> io::Result<TlsStream<TcpStream>> {
+pub async fn handshake(stream: TcpStream, authority: &str) -> io::Result<TlsStream<TcpStream>> {
     let certificate = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(other)?;
     connect(stream, Arc::new(signed_by(certificate)?)).await
 }
 
-fn signed_by(authority: CertificateDer<'_>) -> io::Result<AnyName> {
+fn signed_by(authority: CertificateDer<'_>) -> io::Result<AnyNameVerifier> {
     let mut roots = RootCertStore::empty();
     roots.add(authority.into_owned()).map_err(other)?;
     let provider = Arc::new(default_provider());
     let chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
-    Ok(AnyName(chain.map_err(other)?))
+    Ok(AnyNameVerifier(chain.map_err(other)?))
 }
 
 /// Returns the cluster's new CA (PEM), if the known CA cross-signed it.
@@ -50,8 +50,8 @@ pub fn successor(stream: &TlsStream<TcpStream>, known: &str) -> Option<String> {
 ///
 /// # Errors
 /// The fingerprint differs, or the handshake fails.
-pub async fn authority_with(stream: TcpStream, wanted: &str) -> io::Result<String> {
-    let authority = authority_of(stream).await?;
+pub async fn fetch_pinned_ca(stream: TcpStream, wanted: &str) -> io::Result<String> {
+    let authority = fetch_unverified_ca(stream).await?;
     match is_fingerprint(&authority, wanted) {
         true => Ok(certificate_pem(&authority)),
         false => Err(other(format!("the CA's fingerprint is {}", fingerprint(&authority)))),
@@ -70,7 +70,7 @@ pub fn is_fingerprint(certificate: &[u8], wanted: &str) -> bool {
 ///
 /// # Errors
 /// The TLS handshake fails.
-pub async fn authority_of(stream: TcpStream) -> io::Result<CertificateDer<'static>> {
+pub async fn fetch_unverified_ca(stream: TcpStream) -> io::Result<CertificateDer<'static>> {
     let stream = connect(stream, Arc::new(AnyCertificate(default_provider().into()))).await?;
     let last = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
     last.map(|last| last.clone().into_owned())
@@ -94,9 +94,9 @@ async fn connect(
 /// Accepts any certificate signed by the CA, because nodes may be reached by names that are not in
 /// their certificates.
 #[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
+struct AnyNameVerifier(Arc<WebPkiServerVerifier>);
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

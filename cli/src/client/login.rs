@@ -62,7 +62,7 @@ impl Logins {
     ///
     /// # Errors
     /// The file cannot be read or written.
-    pub fn follow(address: &str, authority: String) -> Result<()> {
+    pub fn update_ca(address: &str, authority: String) -> Result<()> {
         let mut logins = Self::read()?;
         if let Some(login) = logins.logins.iter_mut().find(|login| login.address == address) {
             login.authority = authority;

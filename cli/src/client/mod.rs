@@ -6,7 +6,7 @@ mod login;
 mod validation;
 
 pub use error::{ClientError, EXIT_REFUSED};
-pub use https::{authority_of, is_fingerprint};
+pub use https::{fetch_unverified_ca, is_fingerprint};
 pub use login::{Login, Logins, fingerprint};
 
 use anyhow::Result;
@@ -30,8 +30,8 @@ const TOKEN_VARIABLE: &str = "BRAMBLE_TOKEN";
 const FINGERPRINT_VARIABLE: &str = "BRAMBLE_FINGERPRINT";
 
 /// How long to retry an interrupted stream.
-const AGAIN_MAX: Duration = Duration::from_secs(60);
-const AGAIN_EVERY: Duration = Duration::from_millis(500);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The body of a request: in memory, or streamed from a file.
 pub type Body = BoxBody<Bytes, std::io::Error>;
@@ -133,17 +133,17 @@ pub fn address(url: &str) -> Result<(bool, String), ClientError> {
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub async fn again<T, F: Future<Output = Result<T, ClientError>>>(
+pub async fn with_retries<T, F: Future<Output = Result<T, ClientError>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, ClientError> {
     let since = Instant::now();
     loop {
         match ask().await {
             Err(error)
-                if since.elapsed() < AGAIN_MAX
+                if since.elapsed() < RETRY_TIMEOUT
                     && error.status().is_none_or(|status| status.is_server_error()) =>
             {
-                tokio::time::sleep(AGAIN_EVERY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             answer => return answer,
         }
@@ -196,26 +196,27 @@ impl Client {
             Target::Https(login) => {
                 let stream = bramble_net::connect(&login.address).await.map_err(unreachable)?;
                 keep_alive(&stream);
-                let stream = https::begin(stream, &login.authority).await.map_err(|source| {
-                    ClientError::OtherAuthority { address: login.address.clone(), source }
-                })?;
+                let stream =
+                    https::handshake(stream, &login.authority).await.map_err(|source| {
+                        ClientError::CaMismatch { address: login.address.clone(), source }
+                    })?;
                 if let Some(next) = https::successor(&stream, &login.authority) {
                     // If saving fails, the previous CA still cross-signs the new CA next time.
-                    let _unwritten = Logins::follow(&login.address, next);
+                    let _unwritten = Logins::update_ca(&login.address, next);
                 }
                 self.handshake(TokioIo::new(stream)).await
             }
             Target::Fingerprint { address, fingerprint } => {
-                let wrong = |source| ClientError::OtherFingerprint {
+                let wrong = |source| ClientError::FingerprintMismatch {
                     address: address.clone(),
                     variable: FINGERPRINT_VARIABLE,
                     source,
                 };
                 let stream = bramble_net::connect(address).await.map_err(unreachable)?;
-                let authority = https::authority_with(stream, fingerprint).await.map_err(wrong)?;
+                let authority = https::fetch_pinned_ca(stream, fingerprint).await.map_err(wrong)?;
                 let stream = bramble_net::connect(address).await.map_err(unreachable)?;
                 keep_alive(&stream);
-                let stream = https::begin(stream, &authority).await.map_err(wrong)?;
+                let stream = https::handshake(stream, &authority).await.map_err(wrong)?;
                 self.handshake(TokioIo::new(stream)).await
             }
         }
@@ -284,7 +285,7 @@ impl Client {
         kind: &str,
         body: &[u8],
     ) -> Result<Value, ClientError> {
-        self.whole_answer(method, path, kind, body).await.map(|(_, value)| value)
+        self.request_json(method, path, kind, body).await.map(|(_, value)| value)
     }
 
     /// Sends JSON and returns the response headers and JSON body.
@@ -297,10 +298,10 @@ impl Client {
         path: &str,
         body: &[u8],
     ) -> Result<(HeaderMap, Value), ClientError> {
-        self.whole_answer(method, path, "application/json", body).await
+        self.request_json(method, path, "application/json", body).await
     }
 
-    async fn whole_answer(
+    async fn request_json(
         &self,
         method: Method,
         path: &str,
@@ -308,7 +309,7 @@ impl Client {
         body: &[u8],
     ) -> Result<(HeaderMap, Value), ClientError> {
         let headers = [("Content-Type", kind), ("Accept", "application/json")];
-        let answer = self.open(method, path, &headers, whole(body)).await?;
+        let answer = self.open(method, path, &headers, full_body(body)).await?;
         let (status, head) = (answer.status(), answer.headers().clone());
         let bytes = answer.into_body().collect().await.map_err(ClientError::Http)?.to_bytes();
         let value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
@@ -319,7 +320,7 @@ impl Client {
             let target = self.target.name();
             Err(match variable(TOKEN_VARIABLE) {
                 Some(_) => ClientError::TokenRefused { target, variable: TOKEN_VARIABLE },
-                None => ClientError::LoginOver { target },
+                None => ClientError::SessionExpired { target },
             })
         } else {
             Err(ClientError::refused(status, value, &bytes))
@@ -332,12 +333,12 @@ impl Client {
 }
 
 /// A body from bytes in memory.
-pub fn whole(bytes: &[u8]) -> Body {
+pub fn full_body(bytes: &[u8]) -> Body {
     Full::new(Bytes::copy_from_slice(bytes)).map_err(|never| match never {}).boxed()
 }
 
 /// Converts an error response to a streaming request into an error.
-pub async fn refusal(answer: Response<Incoming>) -> ClientError {
+pub async fn response_error(answer: Response<Incoming>) -> ClientError {
     let status: StatusCode = answer.status();
     match answer.into_body().collect().await {
         Ok(body) => {
@@ -354,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_read_or_explained() {
+    fn parses_urls_and_reports_invalid_ones() {
         for (url, expected) in [
             ("http://pi:8080", Some("pi:8080")),
             ("pi", Some("pi:8080")),

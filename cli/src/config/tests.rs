@@ -32,7 +32,7 @@ fn flag_beats_variable_beats_file_beats_default() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn errors_name_the_invalid_setting() {
     let args = NodeArgs::default();
     let error = resolve(&args, &[], "colour = 1").err().expect("unknown key").to_string();
     assert!(error.contains("colour"), "{error}");
@@ -64,7 +64,7 @@ fn a_token_is_checked_and_never_shown() {
 }
 
 #[test]
-fn an_empty_token_is_no_leave_to_found() {
+fn an_empty_token_does_not_bootstrap_a_cluster() {
     let flag = |token: &str| NodeArgs { token: Some(token.into()), ..NodeArgs::default() };
     for (args, env, file, origin) in [
         (flag(""), vec![], "", "flag"),
@@ -83,12 +83,12 @@ fn an_empty_token_is_no_leave_to_found() {
 }
 
 #[test]
-fn waits_have_a_unit_and_a_range_that_is_named() {
+fn durations_need_a_unit_and_errors_name_the_range() {
     for (text, seconds) in [("1s", 1), ("90s", 90), ("5m", 300), ("10080m", 604_800)] {
-        assert_eq!(parse_wait(text), Ok(Duration::from_secs(seconds)), "{text}");
+        assert_eq!(parse_timeout(text), Ok(Duration::from_secs(seconds)), "{text}");
     }
     for bad in ["0s", "0m", "1ms", "-1s", "1.5s", "90", "", "604801s", "10081m", "1h"] {
-        let error = parse_wait(bad).expect_err(bad);
+        let error = parse_timeout(bad).expect_err(bad);
         assert!(error.contains("1s to 10080m"), "{bad}: {error}");
     }
 }
@@ -101,9 +101,9 @@ fn every_data_dir_has_its_own_cgroups() {
 }
 
 #[test]
-fn only_what_places_a_node_is_shown_to_verbs_that_do_not_run_it() {
+fn commands_that_do_not_run_a_node_show_only_location_flags() {
     let shown: Vec<String> = NodeArgs::augment_args(clap::Command::new("down"))
-        .mut_args(hide_running)
+        .mut_args(hide_runtime_flags)
         .get_arguments()
         .filter(|arg| !arg.is_hide_set())
         .map(|arg| arg.get_id().to_string())

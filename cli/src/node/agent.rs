@@ -2,7 +2,7 @@
 
 use super::place;
 use crate::config::{NodeConfig, short_name};
-use crate::output::tell;
+use crate::output::print_best_effort;
 use anyhow::Result;
 use bramble_agent::config::LOG_BYTES_MAX;
 use bramble_agent::{Agent, AgentConfig, AgentHandle};
@@ -17,13 +17,13 @@ const BRIDGE: &str = "bramble0";
 const CGROUP_PARENT: &str = "/bramble";
 
 /// A running agent.
-pub struct AgentPart {
+pub struct RunningAgent {
     handle: AgentHandle,
-    leave: CancellationToken,
+    shutdown: CancellationToken,
     serving: JoinHandle<()>,
 }
 
-impl AgentPart {
+impl RunningAgent {
     /// Adopts this host's tasks and starts the agent.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ impl AgentPart {
         let leave = CancellationToken::new();
         let handle = opened.handle();
         let serving = tokio::spawn(opened.serve(endpoint, links, leave.clone()));
-        Ok(Self { handle, leave, serving })
+        Ok(Self { handle, shutdown: leave, serving })
     }
 
     /// A handle for requests to the running agent.
@@ -48,12 +48,12 @@ impl AgentPart {
 
     /// Stop the agent. Apps continue, unless `bramble down` has asked to stop them too.
     pub async fn stop(self, config: &NodeConfig) {
-        let down = place::take_down_order(&config.run_dir);
+        let down = place::take_down_marker(&config.run_dir);
         if down && let Err(error) = self.handle.stop_all().await {
             tracing::error!(%error, "failed to stop some apps");
         }
         let (tasks, leases) = (self.handle.running(), self.handle.has_leases());
-        self.leave.cancel();
+        self.shutdown.cancel();
         if let Err(error) = self.serving.await {
             tracing::error!(%error, "agent panicked");
         }
@@ -61,9 +61,9 @@ impl AgentPart {
             self.handle.stop_gateway().await;
         }
         if !down {
-            tell(&super::banner::left_running(tasks));
+            print_best_effort(&super::banner::left_running(tasks));
             if leases {
-                tell(&super::banner::left_leased());
+                print_best_effort(&super::banner::lease_warning());
             }
         }
     }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_with_cgroups_of_their_own_have_bridges_of_their_own() {
+    fn different_cgroup_parents_get_different_bridges() {
         assert_eq!(bridge_name("/bramble"), "bramble0");
         assert_eq!(bridge_name("/bramble-0123abcd"), "bramble0123abcd");
         let (one, other) = (bridge_name("/lab/one"), bridge_name("/lab/other"));

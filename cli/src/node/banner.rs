@@ -19,7 +19,7 @@ pub fn up(
     if role == NodeRole::Agent {
         return agent(config, http);
     }
-    let url = format!("http://{}", shown(http));
+    let url = format!("http://{}", display_address(http));
     let open = if config.open_api {
         "API    unauthenticated (--open-api): anyone who can reach it can run code as root"
     } else {
@@ -46,13 +46,13 @@ fn agent(config: &NodeConfig, http: SocketAddr) -> String {
         "bramble agent {name} is up; check it with `bramble status`\nAPI    http://{url} \
          (proxied to the masters)\nsocket {socket} (root only)\n",
         name = config.name,
-        url = shown(http),
+        url = display_address(http),
         socket = config.run_dir.join("bramble.sock").display(),
     )
 }
 
 /// A bound address in the form in which users type it.
-fn shown(http: SocketAddr) -> String {
+fn display_address(http: SocketAddr) -> String {
     if http.ip().is_unspecified() { format!("localhost:{}", http.port()) } else { http.to_string() }
 }
 
@@ -71,8 +71,8 @@ pub fn left_running(tasks: usize) -> String {
 }
 
 /// Returns the additional warning for tasks that must not run without a master.
-pub fn left_leased() -> String {
-    let seconds = bramble_core::lease::SURELY_RUNS_MS / 1000;
+pub fn lease_warning() -> String {
+    let seconds = bramble_core::lease::GUARANTEED_RUNTIME_MS / 1000;
     format!(
         "tasks that hold a lease (MARATHON_SINGLE_INSTANCE_APP) stop in {seconds} s unless \
          bramble restarts and reaches a master\n"

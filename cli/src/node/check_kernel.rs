@@ -49,7 +49,7 @@ pub async fn run(as_json: bool) -> Result<u8> {
     record("bridge, veth and NAT", done(bramble_agent::network::self_test().await));
     record("nftables rules for service ports", done(bramble_gateway::self_test().await));
     record("nftables netlink", done(bramble_net::has_table("inet check")));
-    record("conntrack netlink", done(bramble_net::forget_flows(Ipv4Addr::UNSPECIFIED)));
+    record("conntrack netlink", done(bramble_net::delete_flows(Ipv4Addr::UNSPECIFIED)));
     record("socket diagnostics netlink", done(bramble_net::check_socket_diagnostics()));
     record("eBPF device filter", done(device_filter::load(&[])));
     report(&checks, as_json)?;

@@ -1,7 +1,7 @@
 //! `bramble down`: stops this node's apps, whether or not bramble runs.
 
 use super::agent::stop_tasks;
-use super::place::{Claim, leave_down_order, try_claim};
+use super::place::{DataDirLock, try_claim, write_down_marker};
 use crate::config::NodeConfig;
 use crate::output::print;
 use anyhow::{Context, Result, bail};
@@ -10,8 +10,8 @@ use nix::unistd::Pid;
 use std::time::{Duration, Instant};
 
 /// How long to wait for a node to exit: its apps' longest grace period plus its own shutdown.
-const END_MAX: Duration = Duration::from_secs(600);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub async fn run(config: NodeConfig) -> Result<u8> {
     if !config.data_dir.exists() {
@@ -31,7 +31,7 @@ pub async fn run(config: NodeConfig) -> Result<u8> {
 /// systems. Unlike `down`, this leaves the tasks assigned, so they start again at boot.
 pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
     if config.data_dir.exists() {
-        let _claim = end(&config, false).await?;
+        let _claim = stop_node(&config, false).await?;
         let count = bramble_agent::runtime::stop_for_shutdown(&config.run_dir).await;
         print(&format!("stopped {count} containers for shutdown\n"))?;
     }
@@ -43,8 +43,8 @@ pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
 ///
 /// # Errors
 /// The node does not exit, or a task cannot be stopped.
-pub(super) async fn stop(config: &NodeConfig) -> Result<(Claim, usize)> {
-    let claim = end(config, true).await?;
+pub(super) async fn stop(config: &NodeConfig) -> Result<(DataDirLock, usize)> {
+    let claim = stop_node(config, true).await?;
     // Tasks that remain because the node was killed, or could not stop them, are stopped here.
     let stopped = stop_tasks(config).await?;
     Ok((claim, stopped))
@@ -54,30 +54,30 @@ pub(super) async fn stop(config: &NodeConfig) -> Result<(Claim, usize)> {
 ///
 /// # Errors
 /// The node does not exit.
-pub(super) async fn end(config: &NodeConfig, apps: bool) -> Result<Claim> {
+pub(super) async fn stop_node(config: &NodeConfig, apps: bool) -> Result<DataDirLock> {
     match try_claim(&config.data_dir)? {
         Ok(claim) => Ok(claim),
         Err(pid) if pid > 0 => {
             if apps {
-                leave_down_order(&config.run_dir)?;
+                write_down_marker(&config.run_dir)?;
             }
             kill(Pid::from_raw(pid), Signal::SIGTERM)
                 .with_context(|| format!("failed to send SIGTERM to bramble (pid {pid})"))?;
-            wait_for_end(config).await
+            wait_for_exit(config).await
         }
         Err(_) => bail!("{} is locked by an unknown process", config.data_dir.display()),
     }
 }
 
-async fn wait_for_end(config: &NodeConfig) -> Result<Claim> {
+async fn wait_for_exit(config: &NodeConfig) -> Result<DataDirLock> {
     let start = Instant::now();
     loop {
         match try_claim(&config.data_dir)? {
             Ok(claim) => return Ok(claim),
-            Err(pid) if start.elapsed() > END_MAX => {
-                bail!("bramble (pid {pid}) is still stopping after {} s", END_MAX.as_secs())
+            Err(pid) if start.elapsed() > STOP_TIMEOUT => {
+                bail!("bramble (pid {pid}) is still stopping after {} s", STOP_TIMEOUT.as_secs())
             }
-            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

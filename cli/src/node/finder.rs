@@ -6,7 +6,7 @@
 use super::agent::is_container_link;
 use anyhow::{Context, Result};
 use bramble_net::{
-    Announced, Announcement, Browse, Directory, Discovery, resolve_address, split_address,
+    Announcement, AnnouncementGuard, Browse, Directory, Discovery, resolve_address, split_address,
 };
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,25 +23,25 @@ const RESOLVE_RETRY: Duration = Duration::from_secs(3);
 const RESOLVE_REFRESH: Duration = Duration::from_secs(60);
 
 /// Keeps the directory up to date until this is dropped.
-pub struct Finder {
+pub struct PeerFinder {
     directory: Arc<Directory>,
     /// Set once this node belongs to a cluster: nodes of other clusters are then ignored.
     cluster: Arc<OnceLock<String>>,
     discovery: Option<Discovery>,
     tasks: Vec<JoinHandle<()>>,
-    asked: watch::Sender<Asked>,
+    probes: watch::Sender<ProbeResults>,
 }
 
 /// The results of contacting possible nodes of the cluster.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Asked {
+pub struct ProbeResults {
     /// How often all known addresses were tried.
     pub rounds: u64,
     /// Whether a node has proven that it belongs to the cluster.
-    pub met: bool,
+    pub found_cluster: bool,
 }
 
-impl Finder {
+impl PeerFinder {
     /// Start with `seed` (`HOST:PORT`) and the addresses in `seen_file`, and look for more: only
     /// for nodes of `cluster`, if that is known already.
     ///
@@ -71,7 +71,8 @@ impl Finder {
             }
         }
         let cluster = Arc::new(cluster.map_or_else(OnceLock::new, OnceLock::from));
-        let writing = write_down(directory.clone(), directory.changes(), seen_file.to_path_buf());
+        let writing =
+            persist_addresses(directory.clone(), directory.changes(), seen_file.to_path_buf());
         tasks.push(tokio::spawn(writing));
         let discovery = match Discovery::start(quic, is_container_link).await {
             Ok(discovery) => Some(discovery),
@@ -89,7 +90,7 @@ impl Finder {
             }
         }
         let asked = watch::Sender::default();
-        Ok(Self { directory, cluster, discovery, tasks, asked })
+        Ok(Self { directory, cluster, discovery, tasks, probes: asked })
     }
 
     /// Whether more nodes can still be found.
@@ -103,27 +104,27 @@ impl Finder {
     }
 
     /// Sends an mDNS query now, because a long-running browse backs off.
-    pub async fn look_again(&self) {
+    pub async fn requery(&self) {
         if let Some(discovery) = &self.discovery
-            && let Err(error) = discovery.look_again().await
+            && let Err(error) = discovery.query_now().await
         {
             tracing::debug!(%error, "failed to repeat mDNS query");
         }
     }
 
     /// The results so far.
-    pub fn asked(&self) -> Asked {
-        *self.asked.borrow()
+    pub fn probe_results(&self) -> ProbeResults {
+        *self.probes.borrow()
     }
 
     /// Record that a node has proven to be of the cluster, although it could not admit this node.
-    pub fn met(&self) {
-        self.asked.send_modify(|asked| asked.met = true);
+    pub fn record_cluster_found(&self) {
+        self.probes.send_modify(|asked| asked.found_cluster = true);
     }
 
     /// Record that all known addresses have been tried.
-    pub fn asked_all(&self) {
-        self.asked.send_modify(|asked| asked.rounds += 1);
+    pub fn record_round(&self) {
+        self.probes.send_modify(|asked| asked.rounds += 1);
     }
 
     pub fn directory(&self) -> &Arc<Directory> {
@@ -132,7 +133,7 @@ impl Finder {
 
     /// Announce this node, and from now on ignore nodes of other clusters. Without multicast, the
     /// node still runs.
-    pub async fn announce(&self, own: Announcement) -> Option<Announced> {
+    pub async fn announce(&self, own: Announcement) -> Option<AnnouncementGuard> {
         // A node never changes its cluster.
         let _ = self.cluster.set(own.cluster.clone());
         match self.discovery.as_ref()?.announce(own).await {
@@ -145,11 +146,11 @@ impl Finder {
     }
 
     /// Announces `NAME.local` so that users can open the web UI.
-    pub async fn announce_page(&self, name: &str, http: SocketAddr) -> Option<Announced> {
+    pub async fn announce_web_ui(&self, name: &str, http: SocketAddr) -> Option<AnnouncementGuard> {
         if http.ip().is_loopback() {
             return None;
         }
-        match self.discovery.as_ref()?.announce_page(name, http.port()).await {
+        match self.discovery.as_ref()?.announce_web_ui(name, http.port()).await {
             Ok(announced) => Some(announced),
             Err(error) => {
                 tracing::warn!(%error, name, "failed to announce hostname over mDNS");
@@ -159,7 +160,7 @@ impl Finder {
     }
 }
 
-impl Drop for Finder {
+impl Drop for PeerFinder {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
@@ -191,13 +192,17 @@ async fn follow(mut browse: Browse, directory: Arc<Directory>, cluster: Arc<Once
         }
         // `found` has the best address first; the address recorded last is tried first.
         for address in found.addresses.iter().rev() {
-            directory.note(&found.node_id, found.role, *address);
+            directory.record(&found.node_id, found.role, *address);
         }
     }
 }
 
 /// Write the masters' addresses to a file whenever they change.
-async fn write_down(directory: Arc<Directory>, mut changes: watch::Receiver<u64>, file: PathBuf) {
+async fn persist_addresses(
+    directory: Arc<Directory>,
+    mut changes: watch::Receiver<u64>,
+    file: PathBuf,
+) {
     let mut written = String::new();
     while changes.changed().await.is_ok() {
         let masters = directory.masters().into_iter().take(ADDRESSES_MAX);

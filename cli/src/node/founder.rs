@@ -9,19 +9,20 @@
 mod file;
 mod silence;
 
-pub use file::use_up;
+pub use file::consume;
 
-use super::finder::Finder;
+use super::finder::PeerFinder;
 use super::joining;
 use crate::config::NodeConfig;
-use crate::signals::EndSignals;
+use crate::signals::ShutdownSignals;
 use anyhow::{Result, bail};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_master::membership::founding::{self, Keys};
 use bramble_master::membership::provisional::Provisional;
 use bramble_master::server::Master;
 use bramble_net::{
-    Announced, FoundingCandidate, FoundingFile, Identity, JoinToken, NodeKey, cluster_id_of,
+    AnnouncementGuard, BootstrapCandidate, BootstrapFile, Identity, JoinToken, NodeKey,
+    cluster_id_of,
 };
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -29,22 +30,22 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Interval between checks whether the bootstrap can still be abandoned.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between searches for a cluster that a network outage may have hidden.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const REQUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bootstraps or joins the cluster of a bootstrap file.
-pub struct Founder {
+pub struct Bootstrapper {
     /// `None`: the data directory has everything from the file that is still needed.
-    file: Option<FoundingFile>,
+    file: Option<BootstrapFile>,
     token: JoinToken,
     cluster_id: Option<String>,
     key: NodeKey,
     provisional: Provisional,
     /// Whether this node has already bootstrapped the cluster, possibly unnoticed by other nodes.
-    founded: bool,
+    bootstrapped: bool,
     /// False once this node has started to abandon its bootstrap.
-    can_found: bool,
+    can_bootstrap: bool,
 }
 
 /// Prepares to bootstrap or join. Returns `None` if the node is already a member or has no
@@ -52,18 +53,18 @@ pub struct Founder {
 ///
 /// # Errors
 /// The file is invalid, or conflicts with other settings or the data directory.
-pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Founder>> {
+pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrapper>> {
     let provisional = Provisional::of(&config.data_dir);
     let directory = founding::identity_dir(&config.data_dir);
     let known = Identity::load(&directory)?;
-    if known.is_some() && !provisional.stands() {
+    if known.is_some() && !provisional.is_active() {
         return Ok(None);
     }
     if let Some(known) = &known {
         joining::check_role(config, known, role)?;
     }
     let key_path = Identity::key_path(&directory);
-    if !provisional.stands() {
+    if !provisional.is_active() {
         let Some(file) = file::read(config, role)? else { return Ok(None) };
         let key = NodeKey::load_or_create(&key_path)?;
         if provisional.authority(&key)?.is_some() {
@@ -73,33 +74,56 @@ pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Founder>> {
                 config.data_dir.display()
             );
         }
-        return Ok(Some(Founder::of(file, key, provisional)));
+        return Ok(Some(Bootstrapper::of(file, key, provisional)));
     }
     let key = NodeKey::load_or_create(&key_path)?;
     if let (Some(ca), Some(token)) = (provisional.authority(&key)?, provisional.token()?) {
         let (cluster_id, founded) = (Some(ca.cluster_id()?), known.is_some());
-        let founder =
-            Founder { file: None, token, cluster_id, key, provisional, founded, can_found: true };
+        let founder = Bootstrapper {
+            file: None,
+            token,
+            cluster_id,
+            key,
+            provisional,
+            bootstrapped: founded,
+            can_bootstrap: true,
+        };
         return Ok(Some(founder));
     }
     // An earlier process was interrupted while bootstrapping or abandoning its bootstrap.
     if let Some(file) = file::read(config, role)? {
-        return Ok(Some(Founder::of(file, key, provisional)));
+        return Ok(Some(Bootstrapper::of(file, key, provisional)));
     }
     let Some(token) = provisional.token()? else {
-        provisional.settle()?;
+        provisional.finalize()?;
         return Ok(None);
     };
     let cluster_id = known.map(|known| cluster_id_of(&known.ca)).transpose()?;
     let (founded, can_found) = (false, false);
-    Ok(Some(Founder { file: None, token, cluster_id, key, provisional, founded, can_found }))
+    Ok(Some(Bootstrapper {
+        file: None,
+        token,
+        cluster_id,
+        key,
+        provisional,
+        bootstrapped: founded,
+        can_bootstrap: can_found,
+    }))
 }
 
-impl Founder {
-    fn of(file: FoundingFile, key: NodeKey, provisional: Provisional) -> Founder {
+impl Bootstrapper {
+    fn of(file: BootstrapFile, key: NodeKey, provisional: Provisional) -> Bootstrapper {
         let (token, cluster_id) = (file.token.clone(), Some(file.cluster_id.clone()));
         let (founded, can_found) = (false, true);
-        Founder { file: Some(file), token, cluster_id, key, provisional, founded, can_found }
+        Bootstrapper {
+            file: Some(file),
+            token,
+            cluster_id,
+            key,
+            provisional,
+            bootstrapped: founded,
+            can_bootstrap: can_found,
+        }
     }
 
     /// The id of the cluster, if it is known.
@@ -116,31 +140,31 @@ impl Founder {
         self,
         config: &NodeConfig,
         role: NodeRole,
-        finder: &Finder,
+        finder: &PeerFinder,
         port: u16,
-        signals: &mut EndSignals,
-    ) -> Result<(Keys, Option<Announced>)> {
-        let own = FoundingCandidate {
+        signals: &mut ShutdownSignals,
+    ) -> Result<(Keys, Option<AnnouncementGuard>)> {
+        let own = BootstrapCandidate {
             cluster: self.cluster_id.clone().unwrap_or_default(),
             node_id: self.key.node_id(),
-            founded: self.founded,
+            bootstrapped: self.bootstrapped,
         };
         let nobody_else = async {
-            match self.can_found {
-                true => silence::heard(finder, &own, port).await,
+            match self.can_bootstrap {
+                true => silence::wait_until_quiet(finder, &own, port).await,
                 false => std::future::pending().await,
             }
         };
-        let (token, key, may) = (&self.token, self.key.clone(), self.can_found);
+        let (token, key, may) = (&self.token, self.key.clone(), self.can_bootstrap);
         tokio::select! {
-            joined = joining::admitted(config, role, finder, token, key, signals, may) => {
+            joined = joining::request_admission(config, role, finder, token, key, signals, may) => {
                 let (identity, name) = joined?;
-                joining::keep_name(config, &name)?;
-                if self.founded {
+                joining::save_name(config, &name)?;
+                if self.bootstrapped {
                     tracing::warn!("cluster already exists; abandoning this node's bootstrap, which no \
                          node had joined");
                 }
-                self.give_up(config, &identity)?;
+                self.abandon(config, &identity)?;
                 Ok((Keys::joined(identity)?, None))
             }
             standing = nobody_else => {
@@ -149,14 +173,14 @@ impl Founder {
                         "no existing cluster found, bootstrapping");
                     self.provisional.begin(file, &self.key)?;
                 }
-                Ok((Keys::load_or_make(&config.data_dir, role)?, standing))
+                Ok((Keys::load_or_create(&config.data_dir, role)?, standing))
             }
         }
     }
 
-    fn give_up(&self, config: &NodeConfig, joined: &Identity) -> Result<()> {
-        if self.provisional.stands() {
-            return Ok(self.provisional.give_up(joined)?);
+    fn abandon(&self, config: &NodeConfig, joined: &Identity) -> Result<()> {
+        if self.provisional.is_active() {
+            return Ok(self.provisional.abandon(joined)?);
         }
         Ok(joined.save(&founding::identity_dir(&config.data_dir))?)
     }
@@ -164,22 +188,22 @@ impl Founder {
 
 /// Resolves when a node of the same cluster is found that has not joined this node, as long as the
 /// bootstrap can still be abandoned.
-pub async fn outvoted(master: &Master, finder: &Finder, own: &NodeId) -> NodeId {
+pub async fn superseded(master: &Master, finder: &PeerFinder, own: &NodeId) -> NodeId {
     let directory = finder.directory();
     let mut changes = directory.changes();
     let mut asked = Instant::now();
-    while master.provisional().stands() {
+    while master.provisional().is_active() {
         changes.mark_unchanged();
-        if asked.elapsed() >= ASK_AGAIN {
+        if asked.elapsed() >= REQUERY_INTERVAL {
             asked = Instant::now();
-            finder.look_again().await;
+            finder.requery().await;
         }
-        let seen = directory.sightings().into_iter().map(|sighting| sighting.node_id);
+        let seen = directory.observations().into_iter().map(|sighting| sighting.node_id);
         if let Some(stranger) = seen.into_iter().find(|id| id != own && !master.knows(id)) {
             return stranger;
         }
         // The timeout is needed because `changes` does not report that the bootstrap became final.
-        let _ = tokio::time::timeout(LOOK_AGAIN, changes.changed()).await;
+        let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
     }
     std::future::pending().await
 }
@@ -188,7 +212,7 @@ pub async fn outvoted(master: &Master, finder: &Finder, own: &NodeId) -> NodeId 
 ///
 /// Removes `seen_file`: it lists this node and possibly another node that abandoned its bootstrap,
 /// and trying those addresses would delay the next bootstrap.
-pub fn begin_anew(seen_file: &Path) -> anyhow::Error {
+pub fn reexec(seen_file: &Path) -> anyhow::Error {
     let _ = std::fs::remove_file(seen_file);
     let arguments = std::env::args_os().skip(1);
     let failed = Command::new("/proc/self/exe").args(arguments).exec();
@@ -196,10 +220,10 @@ pub fn begin_anew(seen_file: &Path) -> anyhow::Error {
 }
 
 /// Keep the candidacy until all other candidates have had time to find the cluster.
-pub fn retire(standing: Option<Announced>) {
+pub fn retire(standing: Option<AnnouncementGuard>) {
     let Some(standing) = standing else { return };
     tokio::spawn(async move {
-        tokio::time::sleep(silence::LISTEN).await;
+        tokio::time::sleep(silence::QUIET_PERIOD).await;
         drop(standing);
     });
 }

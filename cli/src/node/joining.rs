@@ -1,14 +1,14 @@
 //! Obtains a node's identity: loads it from disk, joins with a token, or bootstraps a cluster.
 
-use super::finder::Finder;
-use super::waiting::Waiting;
+use super::finder::PeerFinder;
+use super::waiting::JoinProgress;
 use crate::config::NodeConfig;
-use crate::signals::EndSignals;
+use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::NodeRole;
 use bramble_master::membership::founding::{self, Keys};
 use bramble_net::{
-    Applicant, Identity, JoinError, JoinToken, NodeKey, cluster_id_of, join, peer_of, short_ca,
+    Identity, JoinError, JoinToken, JoiningNode, NodeKey, cluster_id_of, join, peer_of, short_ca,
     write_private,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -16,9 +16,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Pause before all addresses are tried again.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay between starting attempts, so that an unresponsive address does not block the others.
-const NEXT_AFTER: Duration = Duration::from_millis(200);
+const ATTEMPT_STAGGER: Duration = Duration::from_millis(200);
 
 /// File beside the identity with the name that the cluster chose.
 const NAME_FILE: &str = "name";
@@ -30,18 +30,18 @@ const NAME_FILE: &str = "name";
 pub async fn keys(
     config: &NodeConfig,
     role: NodeRole,
-    finder: &Finder,
-    signals: &mut EndSignals,
+    finder: &PeerFinder,
+    signals: &mut ShutdownSignals,
 ) -> Result<Keys> {
     let directory = founding::identity_dir(&config.data_dir);
     if let Some(known) = Identity::load(&directory)? {
         check_role(config, &known, role)?;
         if let Some(token) = &config.token {
-            say_not_needed(&known, token, config)?;
+            log_unused_token(&known, token, config)?;
         }
         return Ok(match role {
             NodeRole::Agent => Keys::joined(known)?,
-            NodeRole::Full | NodeRole::Master => Keys::load_or_make(&config.data_dir, role)?,
+            NodeRole::Full | NodeRole::Master => Keys::load_or_create(&config.data_dir, role)?,
         });
     }
     let Some(token) = &config.token else {
@@ -58,11 +58,12 @@ pub async fn keys(
                  new cluster"
             );
         }
-        return Ok(Keys::load_or_make(&config.data_dir, role)?);
+        return Ok(Keys::load_or_create(&config.data_dir, role)?);
     };
     let key = NodeKey::load_or_create(&Identity::key_path(&directory))?;
-    let (identity, name) = admitted(config, role, finder, token, key, signals, false).await?;
-    keep_name(config, &name)?;
+    let (identity, name) =
+        request_admission(config, role, finder, token, key, signals, false).await?;
+    save_name(config, &name)?;
     identity.save(&directory)?;
     Ok(Keys::joined(identity)?)
 }
@@ -73,8 +74,8 @@ pub async fn keys(
 /// the CAs also differ for an older token of this cluster, or for one that is newer than this
 /// node's certificate. An error here would stop nodes whose settings still have the token with
 /// which they joined.
-fn say_not_needed(known: &Identity, token: &JoinToken, config: &NodeConfig) -> Result<()> {
-    if token.names_ca(&known.ca) {
+fn log_unused_token(known: &Identity, token: &JoinToken, config: &NodeConfig) -> Result<()> {
+    if token.matches_ca(&known.ca) {
         tracing::info!("node is already a cluster member, ignoring token");
         return Ok(());
     }
@@ -102,7 +103,7 @@ pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Resu
             "{} belongs to a node created by `bramble {}`. Use that command or another \
              --data-dir",
             config.data_dir.display(),
-            verb(own)
+            command_for(own)
         );
     }
     Ok(())
@@ -110,7 +111,7 @@ pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Resu
 
 /// Store the name that the cluster gave this node. Before the certificate, because that marks the
 /// node as admitted.
-pub fn keep_name(config: &NodeConfig, name: &str) -> Result<()> {
+pub fn save_name(config: &NodeConfig, name: &str) -> Result<()> {
     if name != config.name {
         let path = founding::identity_dir(&config.data_dir).join(NAME_FILE);
         write_private(&path, name.as_bytes()).context("failed to save the node name")?;
@@ -125,7 +126,7 @@ pub fn given_name(data_dir: &Path) -> Option<String> {
 }
 
 /// Returns the command that runs a node in this role.
-fn verb(role: NodeRole) -> &'static str {
+fn command_for(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Full => "up",
         NodeRole::Master => "master",
@@ -134,24 +135,24 @@ fn verb(role: NodeRole) -> &'static str {
 }
 
 /// Try all known masters until the cluster has admitted or refused this node.
-pub async fn admitted(
+pub async fn request_admission(
     config: &NodeConfig,
     role: NodeRole,
-    finder: &Finder,
+    finder: &PeerFinder,
     token: &JoinToken,
     key: NodeKey,
-    signals: &mut EndSignals,
+    signals: &mut ShutdownSignals,
     may_found: bool,
 ) -> Result<(Identity, String)> {
     let mut changes = finder.directory().changes();
-    let mut waiting = Waiting::begin();
+    let mut waiting = JoinProgress::begin();
     let default_name = config.default_name;
-    let applicant = Applicant { key: &key, name: &config.name, default_name, role };
+    let applicant = JoiningNode { key: &key, name: &config.name, default_name, role };
     loop {
         changes.mark_unchanged();
         let known = finder.directory().masters();
         let ask = async |place: u32, address| {
-            tokio::time::sleep(NEXT_AFTER * place).await;
+            tokio::time::sleep(ATTEMPT_STAGGER * place).await;
             (address, join(address, token, applicant).await)
         };
         let asked = (0..).zip(&known).map(|(place, (_, address))| ask(place, *address));
@@ -174,29 +175,29 @@ pub async fn admitted(
                     bail!("the cluster rejected this node: {reason}")
                 }
                 Err(error) => {
-                    if matches!(error, JoinError::NotNow { .. }) {
-                        finder.met();
+                    if matches!(error, JoinError::Unavailable { .. }) {
+                        finder.record_cluster_found();
                         met = true;
                     }
-                    strangers |= error.is_of_another_ca();
+                    strangers |= error.is_ca_mismatch();
                     let error: &dyn std::error::Error = &error;
                     tracing::info!(%address, error, "join attempt failed");
                 }
             }
         }
-        finder.asked_all();
+        finder.record_round();
         // A bootstrap candidate does not have to join, and logs its own progress.
         if !may_found {
             if known.is_empty() && !finder.listens() && config.join.is_none() {
                 bail!("no master is known and mDNS is unavailable. Use --join HOST:PORT");
             }
-            waiting.say(known.is_empty(), strangers && !met);
+            waiting.log(known.is_empty(), strangers && !met);
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() {
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             },
-            () = tokio::time::sleep(ASK_AGAIN) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
             () = signals.received() => bail!("interrupted before joining a cluster"),
         }
     }

@@ -56,7 +56,7 @@ impl<'w> FormatFields<'w> for EscapedFields {
 
 impl Levels {
     /// Start to log to standard error.
-    pub fn begin() -> Result<Arc<Levels>> {
+    pub fn init() -> Result<Arc<Levels>> {
         let wanted = std::env::var("BRAMBLE_LOG").unwrap_or_else(|_| LOG_DEFAULT.into());
         let targets: Targets =
             wanted.parse().with_context(|| format!("invalid BRAMBLE_LOG {wanted:?}"))?;
@@ -131,7 +131,7 @@ impl LogLevels for Levels {
         all
     }
 
-    fn most(&self) -> LogLevel {
+    fn max_level(&self) -> LogLevel {
         level(tracing::level_filters::STATIC_MAX_LEVEL)
     }
 
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn levels_change_for_good_or_for_a_while() {
+    async fn levels_change_permanently_or_temporarily() {
         let (levels, filter) = levels("info,a=warn");
         let second = Duration::from_secs(1);
         assert_eq!(shown(&levels), "ROOT=info a=warn");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn loggers_are_counted() {
+    async fn number_of_loggers_is_limited() {
         let (levels, _filter) = levels("info");
         for number in 0..LOGGERS_MAX {
             levels.set(&format!("l{number}"), LogLevel::Warn, None).unwrap();

@@ -20,17 +20,17 @@ pub use check_kernel::run as check_kernel;
 pub use down::{run as down, stop_for_shutdown};
 pub use offline::{Restore, recover, restore};
 pub use renewal::{ResetArgs, run as reset_identity};
-pub use uninstall::{Uninstall, run as uninstall};
+pub use uninstall::{UninstallOptions, run as uninstall};
 
 use crate::config::NodeConfig;
-use crate::signals::EndSignals;
-use agent::AgentPart;
+use crate::signals::ShutdownSignals;
+use agent::RunningAgent;
 use anyhow::{Context, Result};
 use bramble_agent::{AgentHandle, streams};
 use bramble_core::model::NodeRole;
-use bramble_master::api::{self, ApiConfig, Locals};
+use bramble_master::api::{self, ApiConfig, LocalAccess};
 use bramble_master::artifacts::Artifacts;
-use bramble_master::masters::Distant;
+use bramble_master::masters::RemoteMasters;
 use bramble_master::membership::founding;
 use bramble_master::relay::{Relay, RelayConfig};
 use bramble_master::server::{Master, MasterConfig};
@@ -38,8 +38,8 @@ use bramble_net::{
     Alpn, Announcement, Directory, Dismissal, Endpoint, EndpointOptions, Identity, Link, Links,
     NodeKey, Port,
 };
-use finder::Finder;
-use founder::Founder;
+use finder::PeerFinder;
+use founder::Bootstrapper;
 use log_levels::Levels;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -55,7 +55,7 @@ where
     F: Future<Output = Result<u8>>,
 {
     share_heap();
-    let levels = Levels::begin()?;
+    let levels = Levels::init()?;
     crate::priority::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
@@ -81,7 +81,7 @@ fn share_heap() {
 
 /// Run a node in `role` until it has to stop.
 pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) -> Result<u8> {
-    let mut signals = EndSignals::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
     let _claim = place::claim(&config)?;
     renewal::check(&config.data_dir)?;
     key_files::repair(&config.data_dir);
@@ -90,7 +90,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let mut api = api_config(&config, agents.clone())?;
     let listeners = api::bind(&api).await?;
     let http = listeners.http();
-    let port = Port::take(config.quic)?;
+    let port = Port::bind(config.quic)?;
     let key = node_key(&config.data_dir)?;
     if role != NodeRole::Master {
         // Checked before the cluster gets to know a node that will not run.
@@ -101,18 +101,18 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let directory = Arc::new(Directory::default());
     let seen_file = config.data_dir.join("masters-seen");
     let founder = founder::prepare(&config, role)?;
-    let cluster = founder.as_ref().and_then(Founder::cluster_id);
+    let cluster = founder.as_ref().and_then(Bootstrapper::cluster_id);
     let seed = config.join.as_deref();
-    let finder = Finder::start(seed, &seen_file, directory.clone(), cluster, quic).await?;
+    let finder = PeerFinder::start(seed, &seen_file, directory.clone(), cluster, quic).await?;
     let admission = async {
         match founder {
             Some(founder) => founder.keys(&config, role, &finder, quic.port(), &mut signals).await,
             None => Ok((joining::keys(&config, role, &finder, &mut signals).await?, None)),
         }
     };
-    const WAITS: &str =
+    const WAITING_MESSAGE: &str =
         "this node is waiting to join or bootstrap a cluster; see its log for details";
-    let (keys, standing) = api::while_waiting(&listeners, WAITS, admission).await?;
+    let (keys, standing) = api::while_waiting(&listeners, WAITING_MESSAGE, admission).await?;
     if config.default_name
         && let Some(given) = joining::given_name(&config.data_dir)
     {
@@ -122,7 +122,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     key_files::save(&config.data_dir);
     let identity = keys.identity.clone();
     endpoint.set_identity(identity.clone())?;
-    endpoint.keep_in(&founding::identity_dir(&config.data_dir))?;
+    endpoint.persist_in(&founding::identity_dir(&config.data_dir))?;
     let own = identity.key.node_id();
     let announcement = Announcement {
         cluster: keys.cluster_id.clone(),
@@ -133,9 +133,9 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
     let moves = links.clone();
-    let following = tokio::spawn(async move { moves.follow_moves().await });
+    let following = tokio::spawn(async move { moves.close_stale_links().await });
     let own_state = own::own_state(agents.clone(), own.agent(), config.name.clone());
-    directory.note(&own, role, reachable(quic));
+    directory.record(&own, role, reachable(quic));
     // The component that serves the API takes the listeners.
     let mut door = Some((api, listeners));
     let master = match door.take_if(|_| role != NodeRole::Agent) {
@@ -163,14 +163,14 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     // If there is an agent, it serves these requests itself.
     let system =
-        (role == NodeRole::Master).then(|| Arc::new(streams::System::new(&config.data_dir)));
-    let parts = Parts { master: master.clone(), agent: agents.clone(), system };
-    let answering = tokio::spawn(answer(endpoint.clone(), directory.clone(), parts));
+        (role == NodeRole::Master).then(|| Arc::new(streams::InitClient::new(&config.data_dir)));
+    let parts = Components { master: master.clone(), agent: agents.clone(), system };
+    let answering = tokio::spawn(accept_links(endpoint.clone(), directory.clone(), parts));
     let agent = match role {
         NodeRole::Master => None,
         NodeRole::Full | NodeRole::Agent => {
             let agent =
-                AgentPart::start(&config, &identity, endpoint.clone(), links.clone()).await?;
+                RunningAgent::start(&config, &identity, endpoint.clone(), links.clone()).await?;
             // Set only once, here.
             let _ = agents.set(agent.handle());
             Some(agent)
@@ -181,24 +181,24 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             api,
             listeners,
             key: &identity.key,
-            masters: Arc::new(Distant::new(endpoint.clone(), links.clone())),
+            masters: Arc::new(RemoteMasters::new(endpoint.clone(), links.clone())),
             links,
             own: own_state,
             levels,
-            verdict: endpoint.verdict(),
+            verdict: endpoint.dismissal(),
             tls: own::https(agents.clone()),
         })),
         _ => None,
     };
-    founder::use_up(&config, &announcement.cluster);
+    founder::consume(&config, &announcement.cluster);
     let announced = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
     let page = match streams::runs_from_image() {
-        true => finder.announce_page(&config.name, http).await,
+        true => finder.announce_web_ui(&config.name, http).await,
         false => None,
     };
     founder::retire(standing);
-    crate::output::tell(&banner::up(&config, role, http, master.as_deref()));
+    crate::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
 
     let failed = async {
         match &master {
@@ -208,7 +208,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     let outvoted = async {
         match &master {
-            Some(master) => founder::outvoted(master, &finder, &own).await,
+            Some(master) => founder::superseded(master, &finder, &own).await,
             None => std::future::pending().await,
         }
     };
@@ -238,7 +238,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     }
     endpoint.close().await;
     if anew {
-        return Err(founder::begin_anew(&seen_file));
+        return Err(founder::reexec(&seen_file));
     }
     ended.map(|()| 0)
 }
@@ -255,33 +255,33 @@ fn node_key(data_dir: &Path) -> Result<NodeKey> {
 fn endpoint(port: Port, key: &NodeKey) -> Result<Endpoint> {
     let options =
         EndpointOptions { link_seed: Some(key.link_seed()), ..EndpointOptions::default() };
-    Ok(Endpoint::at(port, None, options)?)
+    Ok(Endpoint::from_port(port, None, options)?)
 }
 
 /// Resolves when the cluster has reported that another machine runs with this node's key.
 async fn cloned(endpoint: &Endpoint) {
-    let mut verdict = endpoint.verdict();
+    let mut verdict = endpoint.dismissal();
     if verdict.wait_for(|said| *said == Some(Dismissal::Cloned)).await.is_err() {
         std::future::pending().await
     }
 }
 
 fn is_removed(directory: &Directory, link: &Link) -> bool {
-    link.peer.as_ref().is_some_and(|peer| directory.refuses(&peer.node_id))
+    link.peer.as_ref().is_some_and(|peer| directory.is_removed(&peer.node_id))
 }
 
 /// The components that serve requests from other nodes.
-struct Parts {
+struct Components {
     master: Option<Arc<Master>>,
     /// Set later than the others, because the agent first takes over its tasks.
     agent: Arc<OnceLock<AgentHandle>>,
     /// Only on a node without an agent.
-    system: Option<Arc<streams::System>>,
+    system: Option<Arc<streams::InitClient>>,
 }
 
 /// Accepts links from other nodes and dispatches each to its component.
-async fn answer(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts: Parts) {
-    let Parts { master, agent, system } = parts;
+async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts: Components) {
+    let Components { master, agent, system } = parts;
     while let Some(link) = endpoint.accept().await {
         match (&master, link.alpn) {
             (_, Alpn::Peer) if is_removed(&directory, &link) => {
@@ -296,7 +296,7 @@ async fn answer(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts: Parts
                 });
             }
             (Some(master), Alpn::Peer) if master.is_master(&link) && system.is_some() => {
-                let system = system.clone().filter(|_| master.lets_in(&link));
+                let system = system.clone().filter(|_| master.authorize(&link));
                 tokio::spawn(async move {
                     if let Some(system) = system {
                         streams::serve_masters(system, link).await;
@@ -304,7 +304,7 @@ async fn answer(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts: Parts
                 });
             }
             (Some(master), Alpn::Agent | Alpn::Raft | Alpn::Join | Alpn::Api) => {
-                master.answer(link).await;
+                master.handle_link(link).await;
             }
             _ => link.connection.close(1u32.into(), b"this node does not answer that"),
         }
@@ -318,8 +318,8 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         chronos: config.chronos,
         socket: config.run_dir.join("bramble.sock"),
         open_api: config.open_api,
-        open_to_far: !config.default_http,
-        locals: Locals {
+        open_to_external: !config.default_http,
+        locals: LocalAccess {
             // Only sudo sets this variable, and a user who started a node by sudo may become root
             // anyway.
             owner: std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok()),

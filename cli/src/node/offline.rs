@@ -1,7 +1,7 @@
 //! `bramble restore` and `bramble recover`, which modify the data of a stopped node.
 
 use super::down;
-use super::place::{self, Claim};
+use super::place::{self, DataDirLock};
 use crate::client::{Client, Target};
 use crate::config::NodeConfig;
 use crate::output::{print, print_json};
@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 
 const LOCK_FILE: &str = "lock";
 /// Maximum time that masters with a quorum need to elect a leader, even under load.
-const ELECTION_MAX: Duration = Duration::from_secs(15);
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The arguments of `restore`.
 pub struct Restore {
@@ -80,9 +80,9 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
         restored.name, restored.cluster_id, restored.apps, restored.secrets
     );
     if !restored.agents.is_empty() {
-        text.push_str(&returning(&restored.agents));
+        text.push_str(&agents_notice(&restored.agents));
     }
-    text.push_str(&gone(&restored.removed));
+    text.push_str(&removed_masters_notice(&restored.removed));
     text.push_str(&how_to_start(ran, data_dir));
     print(&text)?;
     Ok(0)
@@ -167,7 +167,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
         "this node is now the only master, with all changes up to {last_change} (index \
          {})\n{}{}",
         recovered.last_index,
-        gone(&recovered.removed),
+        removed_masters_notice(&recovered.removed),
         how_to_start(ran, data_dir)
     ))?;
     Ok(0)
@@ -176,7 +176,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
 /// Locks a master's data directory and returns whether the master was running. A running master
 /// without a leader is stopped here, while its apps continue; otherwise systemd could restart it
 /// before the data is changed.
-async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(Claim, bool)> {
+async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirLock, bool)> {
     let claimed = place::claim_data(&config.data_dir);
     let (Err(_), Some(target)) = (&claimed, Target::socket(&config.run_dir)) else {
         return Ok((claimed?, false));
@@ -196,16 +196,16 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(Claim, b
         if let Some(leader) = status["leader"].as_str() {
             bail!("nothing to recover: {leader} is the cluster's leader");
         }
-        if begun.elapsed() >= ELECTION_MAX {
-            return Ok((down::end(config, false).await?, true));
+        if begun.elapsed() >= ELECTION_TIMEOUT {
+            return Ok((down::stop_node(config, false).await?, true));
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Which agents can return. They trust the CA of their last certificate; if that was replaced after
 /// the backup was made, the backup has an older one and cannot know of this.
-fn returning(agents: &[String]) -> String {
+fn agents_notice(agents: &[String]) -> String {
     format!(
         "agents that can reconnect automatically: {}\nif a master was removed (rm-node) \
          after the backup was taken, the CA was rotated: run `bramble reset-identity --yes` \
@@ -215,7 +215,7 @@ fn returning(agents: &[String]) -> String {
 }
 
 /// Returns instructions for the removed masters.
-fn gone(removed: &[(NodeId, String)]) -> String {
+fn removed_masters_notice(removed: &[(NodeId, String)]) -> String {
     if removed.is_empty() {
         return String::new();
     }

@@ -2,21 +2,22 @@
 //! reachable.
 
 use bramble_agent::usage::measure_machine;
-use bramble_agent::{AgentHandle, OwnTask};
+use bramble_agent::{AgentHandle, LocalTask};
 use bramble_core::model::{
-    AgentId, App, AppRecord, Instance, Pod, Reach, State, Task, TaskContainer, TaskState, Time,
+    AdvertisedAddress, AgentId, App, AppRecord, Instance, Pod, State, Task, TaskContainer,
+    TaskState, Time,
 };
-use bramble_master::api::{MeasureSource, OwnState, TlsSource};
+use bramble_master::api::{LocalStateSource, MeasureSource, TlsSource};
 use bramble_net::web_server_with;
 use bramble_protocol::secret::Secret;
-use bramble_protocol::usage::Measured;
+use bramble_protocol::usage::UsageReport;
 use rustls::ServerConfig;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Asks the agent at each call, once it has started.
-pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -> OwnState {
+pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -> LocalStateSource {
     Arc::new(move || {
         let (agent, id, host) = (agent.get().cloned(), id.clone(), host.clone());
         Box::pin(async move {
@@ -35,7 +36,10 @@ pub fn measured(agent: Arc<OnceLock<AgentHandle>>, data: PathBuf, sysfs: PathBuf
         Box::pin(async move {
             match agent {
                 Some(agent) => agent.measure().await,
-                None => Measured { machine: measure_machine(&data, &sysfs), ..Measured::default() },
+                None => UsageReport {
+                    machine: measure_machine(&data, &sysfs),
+                    ..UsageReport::default()
+                },
             }
         })
     })
@@ -61,7 +65,12 @@ fn now() -> Time {
     Time(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn state(tasks: &[OwnTask], agent: &AgentId, host: (&str, &Reach), now: Time) -> State {
+fn state(
+    tasks: &[LocalTask],
+    agent: &AgentId,
+    host: (&str, &AdvertisedAddress),
+    now: Time,
+) -> State {
     let mut state = State { now, ..State::default() };
     for own in tasks {
         let assignment = &own.assignment;
@@ -88,7 +97,12 @@ fn state(tasks: &[OwnTask], agent: &AgentId, host: (&str, &Reach), now: Time) ->
     state
 }
 
-fn task(own: &OwnTask, agent: &AgentId, (host, reach): (&str, &Reach), now: Time) -> Task {
+fn task(
+    own: &LocalTask,
+    agent: &AgentId,
+    (host, reach): (&str, &AdvertisedAddress),
+    now: Time,
+) -> Task {
     let assignment = &own.assignment;
     let running_for = own.running_for.map(|time| u64::try_from(time.as_millis()).unwrap_or(0));
     let started_at = running_for.map(|time| Time(now.0.saturating_sub(time)));

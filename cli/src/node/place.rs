@@ -10,11 +10,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Exclusive lock on the data directory.
-pub struct Claim {
+pub struct DataDirLock {
     file: Flock<File>,
 }
 
-impl Drop for Claim {
+impl Drop for DataDirLock {
     fn drop(&mut self) {
         // The pid in the file is only for messages; the lock itself ends with the process.
         let _ = write_pid(&self.file, 0);
@@ -30,11 +30,11 @@ fn write_pid(file: &File, pid: u32) -> std::io::Result<()> {
 ///
 /// # Errors
 /// Another bramble process has claimed it, or a directory cannot be created.
-pub fn claim(config: &NodeConfig) -> Result<Claim> {
+pub fn claim(config: &NodeConfig) -> Result<DataDirLock> {
     make(&config.run_dir)?;
     // A shared directory (`--run-dir /tmp`) keeps its mode: bramble's own files in it are private.
     if is_empty(&config.run_dir)? {
-        close(&config.run_dir)?;
+        restrict_permissions(&config.run_dir)?;
     }
     claim_data(&config.data_dir)
 }
@@ -43,9 +43,9 @@ pub fn claim(config: &NodeConfig) -> Result<Claim> {
 ///
 /// # Errors
 /// As [`claim`].
-pub fn claim_data(data_dir: &Path) -> Result<Claim> {
+pub fn claim_data(data_dir: &Path) -> Result<DataDirLock> {
     make(data_dir)?;
-    close(data_dir)?;
+    restrict_permissions(data_dir)?;
     match try_claim(data_dir)? {
         Ok(claim) => Ok(claim),
         Err(pid) => bail!(
@@ -61,7 +61,7 @@ fn make(dir: &Path) -> Result<()> {
 }
 
 /// Give only root access to a directory.
-fn close(dir: &Path) -> Result<()> {
+fn restrict_permissions(dir: &Path) -> Result<()> {
     std::fs::set_permissions(dir, Permissions::from_mode(0o700))
         .with_context(|| format!("failed to set permissions on {}", dir.display()))
 }
@@ -77,7 +77,7 @@ fn lock_path(data_dir: &Path) -> PathBuf {
 }
 
 /// Locks the directory, or returns the pid of the lock holder.
-pub fn try_claim(data_dir: &Path) -> Result<Result<Claim, i32>> {
+pub fn try_claim(data_dir: &Path) -> Result<Result<DataDirLock, i32>> {
     let path = lock_path(data_dir);
     let file = OpenOptions::new()
         .create(true)
@@ -89,7 +89,7 @@ pub fn try_claim(data_dir: &Path) -> Result<Result<Claim, i32>> {
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(file) => {
             write_pid(&file, std::process::id()).context("failed to write the lock file")?;
-            Ok(Ok(Claim { file }))
+            Ok(Ok(DataDirLock { file }))
         }
         Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
             let mut text = String::new();
@@ -101,17 +101,17 @@ pub fn try_claim(data_dir: &Path) -> Result<Result<Claim, i32>> {
 }
 
 /// Returns whether `bramble down` asked the node to stop its apps. Read once, at shutdown.
-pub fn take_down_order(run_dir: &Path) -> bool {
-    std::fs::remove_file(down_order(run_dir)).is_ok()
+pub fn take_down_marker(run_dir: &Path) -> bool {
+    std::fs::remove_file(down_marker_path(run_dir)).is_ok()
 }
 
 /// Asks the running node to stop its apps when it shuts down.
-pub fn leave_down_order(run_dir: &Path) -> Result<()> {
-    let path = down_order(run_dir);
+pub fn write_down_marker(run_dir: &Path) -> Result<()> {
+    let path = down_marker_path(run_dir);
     std::fs::write(&path, b"").with_context(|| format!("failed to write {}", path.display()))
 }
 
-fn down_order(run_dir: &Path) -> PathBuf {
+fn down_marker_path(run_dir: &Path) -> PathBuf {
     run_dir.join("down")
 }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const CLONED_FILE: &str = "cloned";
 /// The directories that belong to one node of one cluster. Images, fetched files and volumes are
 /// kept.
-const FORGOTTEN: [&str; 3] = ["identity", "master", "agent"];
+const IDENTITY_DIRS: [&str; 3] = ["identity", "master", "agent"];
 
 #[derive(Args, Debug)]
 pub struct ResetArgs {
@@ -27,11 +27,11 @@ pub struct ResetArgs {
 
 /// Records that another node uses this node's key, and returns the error to exit with.
 pub fn mark_cloned(data_dir: &Path) -> Error {
-    let path = mark(data_dir);
+    let path = marker_path(data_dir);
     if let Err(error) = std::fs::write(&path, b"") {
         tracing::error!(%error, path = %path.display(), "failed to write clone marker");
     }
-    refusal(&path)
+    cloned_error(&path)
 }
 
 /// Refuse to run with a key that another machine uses: a copied log must never vote.
@@ -39,15 +39,15 @@ pub fn mark_cloned(data_dir: &Path) -> Error {
 /// # Errors
 /// The file exists.
 pub fn check(data_dir: &Path) -> Result<()> {
-    let path = mark(data_dir);
-    if path.exists() { Err(refusal(&path)) } else { Ok(()) }
+    let path = marker_path(data_dir);
+    if path.exists() { Err(cloned_error(&path)) } else { Ok(()) }
 }
 
-fn mark(data_dir: &Path) -> PathBuf {
+fn marker_path(data_dir: &Path) -> PathBuf {
     founding::identity_dir(data_dir).join(CLONED_FILE)
 }
 
-fn refusal(mark: &Path) -> Error {
+fn cloned_error(mark: &Path) -> Error {
     anyhow!(
         "another node is using this node's key (cloned disk?). Run `bramble reset-identity` \
          here, then join with a token. To keep this node instead, shut down the other one \
@@ -77,7 +77,7 @@ pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
         );
     }
     let stopped = stop_tasks(&config).await?;
-    for name in FORGOTTEN {
+    for name in IDENTITY_DIRS {
         let path = config.data_dir.join(name);
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_that_was_told_so_does_not_run_again() {
+    fn marked_clone_refuses_to_start() {
         let dir = std::env::temp_dir().join(format!("bramble-clone-{}", std::process::id()));
         std::fs::create_dir_all(founding::identity_dir(&dir)).expect("made");
         check(&dir).expect("no mark yet");

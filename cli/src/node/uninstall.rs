@@ -26,14 +26,14 @@ const DATA_MARKS: [&str; 4] = ["lock", "identity", "agent", "master"];
 /// A node's run directory contains at least one of these.
 const RUN_MARKS: [&str; 3] = ["node", "tasks", "bramble.sock"];
 /// Directories that are never removed, whatever the settings say.
-const NEVER: [&str; 12] = [
+const PROTECTED_DIRS: [&str; 12] = [
     "/", "/bin", "/boot", "/dev", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/var",
     "/var/lib",
 ];
 
 /// The arguments.
 #[derive(Clone, Copy, Debug)]
-pub struct Uninstall {
+pub struct UninstallOptions {
     pub yes: bool,
     pub keep_data: bool,
 }
@@ -45,7 +45,7 @@ struct Report {
     kept: Vec<String>,
 }
 
-pub async fn run(config: NodeConfig, asked: Uninstall, as_json: bool) -> Result<u8> {
+pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> Result<u8> {
     let mut directories = vec![(config.run_dir.clone(), &RUN_MARKS[..])];
     if !asked.keep_data {
         directories.push((config.data_dir.clone(), &DATA_MARKS[..]));
@@ -53,7 +53,7 @@ pub async fn run(config: NodeConfig, asked: Uninstall, as_json: bool) -> Result<
     for (directory, marks) in &directories {
         check(directory, marks)?;
     }
-    if !asked.yes && !agreed(&config, asked).await? {
+    if !asked.yes && !confirm(&config, asked).await? {
         bail!("nothing was removed");
     }
     let mut report = Report::default();
@@ -86,8 +86,8 @@ pub async fn run(config: NodeConfig, asked: Uninstall, as_json: bool) -> Result<
     if managed {
         remove_unit(asked.keep_data, &mut report)?;
     }
-    remains(&mut report);
-    tell(&report, as_json)?;
+    list_leftovers(&mut report);
+    print_report(&report, as_json)?;
     Ok(0)
 }
 
@@ -103,7 +103,7 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
         std::fs::read_dir(&real).with_context(|| format!("failed to list {shown}"))?;
     let empty = entries.next().is_none();
     let ours = marks.iter().any(|mark| real.join(mark).exists());
-    if NEVER.iter().any(|never| real == Path::new(never)) || !(empty || ours) {
+    if PROTECTED_DIRS.iter().any(|never| real == Path::new(never)) || !(empty || ours) {
         bail!("{shown} is not a bramble directory; nothing was removed");
     }
     let mounts =
@@ -130,7 +130,7 @@ fn mounted_below(mounts: &str, directory: &Path) -> Option<String> {
 }
 
 /// Prompts the user for confirmation.
-async fn agreed(config: &NodeConfig, asked: Uninstall) -> Result<bool> {
+async fn confirm(config: &NodeConfig, asked: UninstallOptions) -> Result<bool> {
     let data = match asked.keep_data {
         true => format!(
             "{} is preserved, so `bramble up` restarts the same node.",
@@ -258,7 +258,7 @@ fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
 }
 
 /// Lists the files that are not removed: the binary and the administrator's configuration.
-fn remains(report: &mut Report) {
+fn list_leftovers(report: &mut Report) {
     if let Ok(program) = std::env::current_exe() {
         report.kept.push(program.display().to_string());
     }
@@ -267,7 +267,7 @@ fn remains(report: &mut Report) {
     }
 }
 
-fn tell(report: &Report, as_json: bool) -> Result<()> {
+fn print_report(report: &Report, as_json: bool) -> Result<()> {
     if as_json {
         return print_json(&json!({ "removed": report.removed, "kept": report.kept }));
     }
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_nodes_is_refused() {
+    fn refuses_unrelated_directories() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path();
         check(path, &DATA_MARKS).expect("an empty one holds nothing");
@@ -302,7 +302,7 @@ mod tests {
         assert!(refused.contains("not a bramble directory"), "{refused}");
         std::fs::write(path.join("lock"), "").expect("written");
         check(path, &DATA_MARKS).expect("a node's");
-        for never in NEVER.iter().filter(|path| Path::new(path).exists()) {
+        for never in PROTECTED_DIRS.iter().filter(|path| Path::new(path).exists()) {
             assert!(check(Path::new(never), &DATA_MARKS).is_err(), "{never}");
         }
     }

@@ -3,33 +3,33 @@
 use std::time::{Duration, Instant};
 
 /// Delay before the first hint, and the interval between repeats.
-const PATIENCE: Duration = Duration::from_secs(30);
-const SAY_AGAIN: Duration = Duration::from_secs(600);
+const FIRST_HINT_DELAY: Duration = Duration::from_secs(30);
+const HINT_INTERVAL: Duration = Duration::from_secs(600);
 
-const ALONE: &str = "a node with only a token never bootstraps a cluster. Start another node of the \
+const NO_NODE_HINT: &str = "a node with only a token never bootstraps a cluster. Start another node of the \
      cluster; for a new cluster, start the node that has the bootstrap file. If its disk was \
      lost before any node joined, use a copy of the file on another node, or create a new \
      cluster with `bramble cluster new`";
-const STRANGERS: &str = "the responding nodes do not belong to this token's cluster. If they should, the token \
+const OTHER_CLUSTER_HINT: &str = "the responding nodes do not belong to this token's cluster. If they should, the token \
      is out of date, for example because a master was removed. Run `bramble token` on one of \
      them to get the current token";
 
 /// Rate-limits the progress messages.
-pub struct Waiting {
+pub struct JoinProgress {
     next: Instant,
     said: bool,
     /// The last warning.
     warned: Option<&'static str>,
 }
 
-impl Waiting {
-    pub fn begin() -> Waiting {
-        Waiting { next: Instant::now() + PATIENCE, said: false, warned: None }
+impl JoinProgress {
+    pub fn begin() -> JoinProgress {
+        JoinProgress { next: Instant::now() + FIRST_HINT_DELAY, said: false, warned: None }
     }
 
     /// Logs why the node is waiting. `nobody`: no address is known. `strangers`: the responding
     /// nodes have a different CA than the token.
-    pub fn say(&mut self, nobody: bool, strangers: bool) {
+    pub fn log(&mut self, nobody: bool, strangers: bool) {
         if nobody && !self.said {
             self.said = true;
             tracing::info!(
@@ -37,11 +37,11 @@ impl Waiting {
                  specify one"
             );
         }
-        let why = if strangers { STRANGERS } else { ALONE };
+        let why = if strangers { OTHER_CLUSTER_HINT } else { NO_NODE_HINT };
         // After a power cut, nodes may answer only after the first warning.
-        let news = strangers && self.warned == Some(ALONE);
+        let news = strangers && self.warned == Some(NO_NODE_HINT);
         if news || self.next <= Instant::now() {
-            self.next = Instant::now() + SAY_AGAIN;
+            self.next = Instant::now() + HINT_INTERVAL;
             self.warned = Some(why);
             tracing::warn!("still waiting: {why}");
         }

@@ -1,7 +1,7 @@
 //! `agents`: lists agents, and sets their attributes (for constraints) and roles (which apps may
 //! use them).
 
-use super::{Common, encode};
+use super::{GlobalArgs, encode};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -14,11 +14,11 @@ use serde_json::Value;
 #[derive(Args, Debug)]
 pub struct AgentsArgs {
     #[command(subcommand)]
-    verb: Option<AgentsVerb>,
+    verb: Option<AgentsCommand>,
 }
 
 #[derive(Subcommand, Debug)]
-enum AgentsVerb {
+enum AgentsCommand {
     /// Set an agent's attributes and roles
     ///
     /// Example: `bramble agents set pi-1 rack=r1 --role gpu`
@@ -73,16 +73,16 @@ fn attribute(text: &str) -> Result<(String, String), String> {
     }
 }
 
-pub async fn run(client: &Client, common: &Common, args: AgentsArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: AgentsArgs) -> Result<u8> {
     let (agent, patch) = match args.verb {
         None => return list(client, common).await,
-        Some(AgentsVerb::Devices(args)) => return devices(client, common, args.agent).await,
-        Some(AgentsVerb::Set(args)) => {
+        Some(AgentsCommand::Devices(args)) => return devices(client, common, args.agent).await,
+        Some(AgentsCommand::Set(args)) => {
             let attributes = args.attributes.into_iter().map(|(name, value)| (name, Some(value)));
             let roles = (!args.roles.is_empty()).then_some(args.roles);
             (args.agent, AgentPatch { attributes: attributes.collect(), roles })
         }
-        Some(AgentsVerb::Unset(args)) => {
+        Some(AgentsCommand::Unset(args)) => {
             let attributes = args.attributes.into_iter().map(|name| (name, None));
             let roles = args.roles.then(Vec::new);
             (args.agent, AgentPatch { attributes: attributes.collect(), roles })
@@ -97,11 +97,11 @@ pub async fn run(client: &Client, common: &Common, args: AgentsArgs) -> Result<u
     show(common, Value::Array(vec![answer]))
 }
 
-async fn list(client: &Client, common: &Common) -> Result<u8> {
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     show(common, client.get("/v1/bramble/agents").await?)
 }
 
-async fn devices(client: &Client, common: &Common, agent: Option<String>) -> Result<u8> {
+async fn devices(client: &Client, common: &GlobalArgs, agent: Option<String>) -> Result<u8> {
     let answer = match agent {
         None => client.get("/v1/bramble/agents").await?,
         Some(agent) => {
@@ -126,18 +126,18 @@ async fn devices(client: &Client, common: &Common, agent: Option<String>) -> Res
     Ok(0)
 }
 
-fn show(common: &Common, answer: Value) -> Result<u8> {
+fn show(common: &GlobalArgs, answer: Value) -> Result<u8> {
     if common.json {
         print_json(&answer)?;
         return Ok(0);
     }
     let agents: Vec<AgentView> =
         serde_json::from_value(answer).context("failed to parse the response")?;
-    print(&told(&agents))?;
+    print(&render(&agents))?;
     Ok(0)
 }
 
-fn told(agents: &[AgentView]) -> String {
+fn render(agents: &[AgentView]) -> String {
     let head = [
         "AGENT",
         "ID",
@@ -163,14 +163,14 @@ fn told(agents: &[AgentView]) -> String {
             used(agent.used.disk, agent.total.disk),
             agent.tasks.to_string(),
             agent.roles.join(","),
-            heat(agent),
+            temperature(agent),
             attributes.join(" "),
         ]);
     }
     table.sorted().render()
 }
 
-fn heat(agent: &AgentView) -> String {
+fn temperature(agent: &AgentView) -> String {
     let degrees = agent.hardware.as_ref().and_then(|hardware| hardware.temperature);
     degrees.map_or_else(|| "-".into(), |degrees| format!("{degrees}C"))
 }
@@ -230,7 +230,7 @@ mod tests {
             let drain = drain.map(str::to_string);
             assert_eq!(state(&AgentView { connected, drain, ..agent.clone() }), expected);
         }
-        let text = told(&[agent]);
+        let text = render(&[agent]);
         let row = text.lines().nth(1).expect("a row");
         let cells: Vec<&str> = row.split_whitespace().collect();
         let rest = ["0.1/4", "0/1000", "0/0", "1", "gpu", "61C", "a=1", "rack=r1"];

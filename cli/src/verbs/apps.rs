@@ -1,7 +1,7 @@
 //! `apps`, `scale`, `restart`, `rm`: they work with pods too, or [`pods`] explains why not.
 
 use super::deploy::{self, WaitArgs};
-use super::{Common, app_path, encode, list as items, number, pods, text, volumes};
+use super::{GlobalArgs, app_path, encode, list as items, number, pods, text, volumes};
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -79,7 +79,7 @@ fn parse_scale(text: &str) -> Result<Scale, String> {
     Ok(Scale { app: app.into(), instances })
 }
 
-pub async fn list(client: &Client, common: &Common) -> Result<u8> {
+pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer = client.get("/v2/apps").await?;
     if common.json {
         print_json(&answer)?;
@@ -128,7 +128,7 @@ fn service_ports(app: &Value) -> String {
     mapped.chain(defined).map(Value::to_string).collect::<Vec<_>>().join(",")
 }
 
-pub async fn scale(client: &Client, common: &Common, args: ScaleArgs) -> Result<u8> {
+pub async fn scale(client: &Client, common: &GlobalArgs, args: ScaleArgs) -> Result<u8> {
     let body = json!({ "instances": args.app.instances }).to_string();
     let app = match client.get(&app_path(&args.app.app)).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
@@ -146,12 +146,12 @@ pub async fn scale(client: &Client, common: &Common, args: ScaleArgs) -> Result<
     deploy::report(client, common, &answer, &[&args.app.app], &args.wait).await
 }
 
-pub async fn stop(client: &Client, common: &Common, args: AppArgs) -> Result<u8> {
+pub async fn stop(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
     scale(client, common, args.scaled_to(0)).await
 }
 
 /// Scales an app or pod to the instance count of its newest version that had any.
-pub async fn start(client: &Client, common: &Common, args: AppArgs) -> Result<u8> {
+pub async fn start(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
     let mut path = format!("{}/versions", app_path(&args.app));
     let (mut versions, count) = match client.get(&path).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {
@@ -171,13 +171,13 @@ pub async fn start(client: &Client, common: &Common, args: AppArgs) -> Result<u8
     scale(client, common, args.scaled_to(1)).await
 }
 
-pub async fn restart(client: &Client, common: &Common, args: AppArgs) -> Result<u8> {
+pub async fn restart(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
     let path = with_force(format!("{}/restart", app_path(&args.app)), args.force);
     let answer = client.call(Method::POST, &path, None).await?;
     deploy::report(client, common, &answer, &[&args.app], &args.wait).await
 }
 
-pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Result<u8> {
+pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let RemoveArgs { app: AppArgs { app, wait, .. }, volumes, group } = args;
     // The same default as in Marathon: users often remove an app because its deployment hangs.
     let query = format!("?force=true&wipe={volumes}");
@@ -204,7 +204,7 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
         answer => deploy::report(client, common, &answer?, &[], &wait).await?,
     };
     if !common.json && !volumes && !group {
-        match volumes::left_by(client, &app).await {
+        match volumes::retention_notice(client, &app).await {
             Ok(left) => print(&left)?,
             // A user who may remove the app may lack permission to list volumes.
             Err(error) if is_forbidden(&error) => {}

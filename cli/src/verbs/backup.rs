@@ -1,7 +1,7 @@
 //! `backup`: writes everything that defines this cluster into one encrypted file.
 
-use super::{Common, passphrase};
-use crate::client::{Client, refusal, whole};
+use super::{GlobalArgs, passphrase};
+use crate::client::{Client, full_body, response_error};
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_master::backup::{BACKUP_BYTES_MAX, Header, is_sealed, seal};
@@ -24,7 +24,7 @@ pub struct BackupArgs {
     unencrypted: bool,
 }
 
-pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: BackupArgs) -> Result<u8> {
     let beside = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
     if let Some(dir) = beside.filter(|dir| !dir.is_dir()) {
         bail!("{} is not a directory. Create it or choose another path", dir.display());
@@ -41,9 +41,9 @@ pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u
         };
         Some(given)
     };
-    let answer = client.open(Method::GET, "/v1/bramble/backup", &[], whole(b"")).await?;
+    let answer = client.open(Method::GET, "/v1/bramble/backup", &[], full_body(b"")).await?;
     if !answer.status().is_success() {
-        return Err(refusal(answer).await.into());
+        return Err(response_error(answer).await.into());
     }
     let limit = usize::try_from(BACKUP_BYTES_MAX).unwrap_or(usize::MAX);
     let body = Limited::new(answer.into_body(), limit).collect().await;
@@ -56,12 +56,12 @@ pub async fn run(client: &Client, common: &Common, args: BackupArgs) -> Result<u
     let (header, sealed) = is_sealed(&bytes)?;
     write_private(&args.file, &bytes)
         .with_context(|| format!("failed to write {}", args.file.display()))?;
-    told(common, &args, &header, sealed, bytes.len())?;
+    print_summary(common, &args, &header, sealed, bytes.len())?;
     Ok(0)
 }
 
-fn told(
-    common: &Common,
+fn print_summary(
+    common: &GlobalArgs,
     args: &BackupArgs,
     header: &Header,
     sealed: bool,

@@ -1,6 +1,6 @@
 //! `ca`: prints the CA certificate that clients must trust for HTTPS to apps.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::{Client, fingerprint};
 use crate::output::{print, print_json};
 use anyhow::{Context, Result};
@@ -17,7 +17,7 @@ pub struct CaArgs {
     fingerprint: bool,
 }
 
-pub async fn run(client: &Client, common: &Common, args: CaArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: CaArgs) -> Result<u8> {
     let answer: Value = client.get("/v1/bramble/https-authority").await.context(
         "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
              the cluster has a user",

@@ -1,6 +1,6 @@
 //! `certificates`: lists the TLS certificates served for app hostnames.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use bramble_protocol::native::{HostCertificate, HostCertificates};
 use serde_json::Value;
 
-pub async fn run(client: &Client, common: &Common) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer: Value = client.get("/v1/bramble/certificates").await?;
     if common.json {
         print_json(&answer)?;

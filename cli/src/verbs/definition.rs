@@ -44,20 +44,20 @@ pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<
     }
     let content = text::read(&bytes).map(|content| content.into_owned());
     let content = content.with_context(|| format!("{shown}: save it as UTF-8"))?;
-    let value = match docker::is_of_docker(file, &content) {
+    let value = match docker::is_docker_format(file, &content) {
         true => docker::read(client, file, &content, project)
             .await
             .with_context(|| shown.to_string())?,
         false => json::read(&bytes).with_context(|| format!("{shown} is not JSON"))?,
     };
-    let mut definition = understand(unwrapped(value)).with_context(|| shown.to_string())?;
-    for key in definition.unread() {
+    let mut definition = classify(unwrapped(value)).with_context(|| shown.to_string())?;
+    for key in definition.unknown_keys() {
         note!("warning: {shown}: ignoring unknown key {key}");
     }
     for (id, app) in definition.apps() {
         let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
         for (name, value) in labels {
-            if let Some(doubt) = labels::doubt(name, value.as_str().unwrap_or_default()) {
+            if let Some(doubt) = labels::label_warning(name, value.as_str().unwrap_or_default()) {
                 note!("warning: {shown}: {id}: {doubt}");
             }
         }
@@ -81,7 +81,7 @@ fn is_job(value: &Value) -> bool {
     has("name") && !has("id") && ["schedule", "parents", "command"].into_iter().any(has)
 }
 
-fn understand(value: Value) -> Result<Definition> {
+fn classify(value: Value) -> Result<Definition> {
     if value.get(0).unwrap_or(&value).get("run").is_some_and(Value::is_object) {
         bail!(bramble_protocol::chronos::NO_METRONOME);
     }
@@ -137,7 +137,7 @@ fn kind_of(value: &Value) -> Kind {
 }
 
 impl Definition {
-    fn unread(&self) -> Vec<String> {
+    fn unknown_keys(&self) -> Vec<String> {
         match self {
             Definition::One { kind, body, .. } => unread_keys(*kind, body),
             Definition::Jobs(_) => Vec::new(),
@@ -165,7 +165,7 @@ impl Definition {
     ///
     /// # Errors
     /// The API request fails.
-    pub async fn keep_counts(&mut self, client: &Client) -> Result<(), ClientError> {
+    pub async fn preserve_instance_counts(&mut self, client: &Client) -> Result<(), ClientError> {
         for (id, app) in self.apps() {
             if app.get("instances").is_some_and(|count| !count.is_null()) {
                 continue;
@@ -221,8 +221,8 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn files_are_told_apart_by_what_they_define() {
-        let kind = |value: Value| match understand(unwrapped(value)) {
+    fn classifies_files_by_content() {
+        let kind = |value: Value| match classify(unwrapped(value)) {
             Ok(Definition::One { kind, id, .. }) => format!("{kind:?} {id}"),
             Ok(Definition::Apps(apps)) => format!("{}", apps.as_array().unwrap().len()),
             Ok(Definition::Jobs(jobs)) => {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn apps_of_groups_have_whole_ids() {
+    fn apps_in_groups_have_absolute_ids() {
         let group = json!({"id": "shop", "apps": [{"id": "web"}, {"id": "/shop/db"}],
             "groups": [{"id": "in", "apps": [{"id": "a"}]}]});
         for (value, expected) in [
@@ -266,7 +266,7 @@ mod tests {
             (json!({"id": "/", "apps": [{"id": "a"}]}), vec!["/a"]),
             (json!([{"id": "a"}, {"id": "/b/c"}]), vec!["/a", "/b/c"]),
         ] {
-            let mut definition = understand(value).unwrap();
+            let mut definition = classify(value).unwrap();
             let mut ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
             ids.sort();
             assert_eq!(ids, expected);

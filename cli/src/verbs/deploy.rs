@@ -2,13 +2,13 @@
 
 use super::definition::{self, Definition};
 use super::project::ProjectArgs;
-use super::{Common, app_path, job_files, list, number, pods, rollouts, text, why};
+use super::{GlobalArgs, app_path, job_files, list, number, pods, rollouts, text, why};
 use crate::client::{Client, ClientError};
 use crate::output::escape_line;
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
 use bramble_protocol::native::DeploymentView;
-use bramble_protocol::native::{ObstacleView, UndoView, Why};
+use bramble_protocol::native::{ObstacleView, RollbackView, Why};
 use bramble_protocol::rest::parse::Kind;
 use bramble_protocol::timestamp;
 use clap::Args;
@@ -18,10 +18,10 @@ use serde_json::Value;
 use std::time::{Duration, Instant};
 
 /// Milliseconds between two checks of a running deployment.
-pub(super) const LOOK_EVERY_MS: u64 = 200;
+pub(super) const POLL_INTERVAL_MS: u64 = 200;
 /// Seconds that instances may be unschedulable before `--wait` fails. Offers take a moment to
 /// arrive after a change.
-pub(super) const NO_ROOM_S: u64 = 5;
+pub(super) const UNSCHEDULABLE_TIMEOUT_S: u64 = 5;
 /// Milliseconds for which new tasks without health checks are watched after their deployment: most
 /// commands that cannot work fail in the first second.
 pub(super) const SETTLE_MS: u128 = 1_000;
@@ -51,7 +51,7 @@ pub struct WaitArgs {
     pub(super) timeout: u64,
 }
 
-pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: DeployArgs) -> Result<u8> {
     let mut definition = definition::read(client, &args.file, &args.project).await?;
     let force = args.force;
     let answer = match &definition {
@@ -59,7 +59,7 @@ pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u
             return pods::deploy(client, common, (id, body), force, &args.wait).await;
         }
         Definition::One { kind: Kind::Group, .. } => {
-            definition.keep_counts(client).await?;
+            definition.preserve_instance_counts(client).await?;
             put(client, "/v2/groups", &definition, force).await?
         }
         Definition::One { kind: Kind::App, id, body } => {
@@ -68,7 +68,7 @@ pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u
             let created = client.call(Method::POST, "/v2/apps", Some(&bytes(body))).await;
             match created {
                 Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
-                    definition.keep_counts(client).await?;
+                    definition.preserve_instance_counts(client).await?;
                     put(client, &path, &definition, force).await?
                 }
                 created => created?,
@@ -76,7 +76,7 @@ pub async fn run(client: &Client, common: &Common, args: DeployArgs) -> Result<u
         }
         Definition::Jobs(jobs) => return job_files::deploy(client, common, jobs).await,
         Definition::Apps(_) => {
-            definition.keep_counts(client).await?;
+            definition.preserve_instance_counts(client).await?;
             put(client, "/v2/apps", &definition, force).await?
         }
     };
@@ -106,7 +106,7 @@ async fn put(
 /// Print which deployment was started, and wait for it if the user wants that.
 pub async fn report(
     client: &Client,
-    common: &Common,
+    common: &GlobalArgs,
     answer: &Value,
     apps: &[&str],
     wait: &WaitArgs,
@@ -117,7 +117,8 @@ pub async fn report(
         deployment = running_deployment(client, apps).await?;
     }
     if wait.wait {
-        until_done(client, &deployment, text(answer, "version"), apps, wait.timeout).await?;
+        wait_for_deployment(client, &deployment, text(answer, "version"), apps, wait.timeout)
+            .await?;
     }
     if common.json {
         print_json(answer)?;
@@ -149,7 +150,7 @@ async fn running_deployment(client: &Client, apps: &[&str]) -> Result<String> {
 ///
 /// # Errors
 /// A task of the new version failed, no node has capacity, or the timeout expired.
-async fn until_done(
+async fn wait_for_deployment(
     client: &Client,
     deployment: &str,
     version: &str,
@@ -157,18 +158,18 @@ async fn until_done(
     timeout_s: u64,
 ) -> Result<(), anyhow::Error> {
     let started = Instant::now();
-    let undone = |undo: &&UndoView| undo.deployment_id == deployment;
+    let undone = |undo: &&RollbackView| undo.deployment_id == deployment;
     let mut no_room_since: Option<Instant> = None;
     let mut over_since: Option<Instant> = None;
     // Drawn only if standard error is a terminal, and cleared when it is dropped.
     let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     spinner.set_style(ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}")?);
     loop {
-        let all = rollouts::under_way(client).await?;
+        let all = rollouts::in_progress(client).await?;
         let own = all.iter().find(|d| d.id == deployment);
-        let waiting = own.map(rollouts::told).unwrap_or_default();
+        let waiting = own.map(rollouts::promotion_prompts).unwrap_or_default();
         if !waiting.is_empty() {
-            return Err(ClientError::Waits(waiting.join("\n")).into());
+            return Err(ClientError::NeedsPromotion(waiting.join("\n")).into());
         }
         if let Some(back) = all.iter().find_map(|d| d.undoes.as_ref().filter(undone)) {
             bail!("{}; rolling back", back.reason);
@@ -179,7 +180,7 @@ async fn until_done(
         let mut young = false;
         let mut reasons = Vec::new();
         for app in apps {
-            let Some(seen) = look(client, app).await? else { continue };
+            let Some(seen) = fetch_app(client, app).await? else { continue };
             let lacks = missing(&seen, app);
             // If nothing changed, earlier failures of the current version count too.
             let since = if over && lacks.is_some() { text(&seen, "version") } else { version };
@@ -189,7 +190,7 @@ async fn until_done(
             if just_over && is_later(&seen, version) {
                 bail!("{app}: the deployment was rolled back or superseded");
             }
-            young |= is_young(&seen, version);
+            young |= has_new_unchecked_tasks(&seen, version);
             reasons.extend(lacks);
         }
         let runs = over && reasons.is_empty();
@@ -197,12 +198,12 @@ async fn until_done(
         if runs && over_since.is_some_and(settled) {
             return Ok(());
         }
-        let refused = if runs { vec![] } else { refused(client, apps).await? };
+        let refused = if runs { vec![] } else { scheduling_failures(client, apps).await? };
         if !spinner.is_hidden() {
             spinner.set_message(escape_line(&progress(client, apps, own).await));
         }
         no_room_since = refused.first().and(no_room_since.or(Some(Instant::now())));
-        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= NO_ROOM_S) {
+        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
             bail!("{}", refused.join("; "));
         }
         if !runs && started.elapsed().as_secs() >= timeout_s {
@@ -213,7 +214,7 @@ async fn until_done(
             };
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_EVERY_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
 }
 
@@ -223,7 +224,7 @@ async fn progress(client: &Client, apps: &[&str], deployment: Option<&Deployment
         deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)),
     );
     for app in apps {
-        let response = why::ask(client, app).await.unwrap_or_default();
+        let response = why::fetch(client, app).await.unwrap_or_default();
         let Ok(why) = serde_json::from_value::<Why>(response) else { continue };
         let ready = why.running.saturating_sub(why.not_ready);
         let detail = why.progress.first().map(|(_, message)| format!(" ({message})"));
@@ -245,7 +246,7 @@ fn is_later(app: &Value, version: &str) -> bool {
 }
 
 /// The present state of an app; `None` if it does not exist any more.
-async fn look(client: &Client, app: &str) -> Result<Option<Value>> {
+async fn fetch_app(client: &Client, app: &str) -> Result<Option<Value>> {
     match client.get(&app_path(app)).await {
         Ok(mut answer) => Ok(answer.get_mut("app").map(Value::take)),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
@@ -255,7 +256,7 @@ async fn look(client: &Client, app: &str) -> Result<Option<Value>> {
 
 /// Whether new tasks of this version have no health checks: their deployment is done as soon as
 /// they have started, although they may fail in the next moment.
-fn is_young(app: &Value, version: &str) -> bool {
+fn has_new_unchecked_tasks(app: &Value, version: &str) -> bool {
     let version = timestamp::parse(version);
     let new = |task: &Value| timestamp::parse(text(task, "version")) >= version;
     let tasks = list(app, "tasks");
@@ -289,10 +290,10 @@ fn failed(app: &Value, id: &str, version: &str) -> Option<String> {
 }
 
 /// Returns the reasons why pending instances of the apps cannot be scheduled.
-pub(super) async fn refused(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
+pub(super) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for app in apps {
-        let answer = match why::ask(client, app).await {
+        let answer = match why::fetch(client, app).await {
             Ok(answer) => answer,
             // The app was removed meanwhile, so nothing waits.
             Err(_) => continue,
@@ -336,12 +337,12 @@ mod tests {
             (app(json!([]), 0, json!([])), false),
             (app(json!([{}]), 1, new), false),
         ] {
-            assert_eq!(is_young(&app, NEW), young, "{app}");
+            assert_eq!(has_new_unchecked_tasks(&app, NEW), young, "{app}");
         }
     }
 
     #[test]
-    fn what_is_missing_is_counted() {
+    fn reports_missing_instances() {
         let app = |checks: Value, running: u32, healthy: u32| {
             json!({"instances": 2, "healthChecks": checks, "tasksRunning": running,
                 "tasksHealthy": healthy})

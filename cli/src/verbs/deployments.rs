@@ -1,6 +1,6 @@
 //! `deployments`: lists and cancels deployments in progress.
 
-use super::{Common, rollouts};
+use super::{GlobalArgs, rollouts};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -12,11 +12,11 @@ use http::Method;
 #[derive(Args, Debug)]
 pub struct DeploymentsArgs {
     #[command(subcommand)]
-    verb: Option<DeploymentsVerb>,
+    verb: Option<DeploymentsCommand>,
 }
 
 #[derive(Subcommand, Debug)]
-enum DeploymentsVerb {
+enum DeploymentsCommand {
     /// Cancel a deployment and roll back its changes
     Rm(RemoveArgs),
 }
@@ -31,11 +31,11 @@ struct RemoveArgs {
     force: bool,
 }
 
-pub async fn run(client: &Client, common: &Common, args: DeploymentsArgs) -> Result<u8> {
-    if let Some(DeploymentsVerb::Rm(args)) = args.verb {
+pub async fn run(client: &Client, common: &GlobalArgs, args: DeploymentsArgs) -> Result<u8> {
+    if let Some(DeploymentsCommand::Rm(args)) = args.verb {
         return remove(client, common, args).await;
     }
-    let all = rollouts::under_way(client).await?;
+    let all = rollouts::in_progress(client).await?;
     if common.json {
         print_json(&serde_json::to_value(&all)?)?;
         return Ok(0);
@@ -62,9 +62,9 @@ fn table(all: &[DeploymentView]) -> Table {
     table
 }
 
-async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Result<u8> {
-    let all = rollouts::under_way(client).await?;
-    let id = rollouts::named(&all, &args.name)?.id.clone();
+async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+    let all = rollouts::in_progress(client).await?;
+    let id = rollouts::find_deployment(&all, &args.name)?.id.clone();
     let path = format!("/v2/deployments/{id}?force={}", args.force);
     let answer = client.call(Method::DELETE, &path, None).await?;
     if common.json {

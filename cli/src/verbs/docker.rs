@@ -1,7 +1,7 @@
 //! Docker input formats: Compose files for `deploy`, and `docker run` arguments for `run`.
 
 use super::project::{self, ProjectArgs};
-use super::{Common, app_path, deploy, list, runs, text};
+use super::{GlobalArgs, app_path, deploy, list, runs, text};
 use crate::client::Client;
 use crate::output::{note, print_json};
 use anyhow::{Context, Result, bail};
@@ -26,7 +26,7 @@ pub struct RunArgs {
 }
 
 /// Whether a file's name, or else its content, is that of a compose file or a `docker run` line.
-pub fn is_of_docker(file: &str, content: &str) -> bool {
+pub fn is_docker_format(file: &str, content: &str) -> bool {
     let is_yaml = Path::new(file).extension().is_some_and(|end| end == "yaml" || end == "yml");
     let first = content.trim_start_matches('\u{feff}').trim_start();
     let is_compose = || first.lines().any(|line| line.trim_end() == "services:");
@@ -88,7 +88,7 @@ async fn print_notes(client: &Client, made: &Translation) {
 }
 
 /// `run IMAGE`: once, or with `-d` as an app.
-pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<u8> {
     let RunWords { options, words } = match translate::split_run(&args.words) {
         Ok(read) => read,
         Err(error) => {
@@ -104,7 +104,7 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
                  with -d, then use `bramble exec -t`"
             );
         }
-        return once(client, common, &words, has("rm")).await.or_else(|error| {
+        return run_once(client, common, &words, has("rm")).await.or_else(|error| {
             // Any other code could be that of the command.
             note!("bramble: {error:#}");
             Ok(runs::EXIT_NO_RUN)
@@ -144,7 +144,12 @@ pub async fn run(client: &Client, common: &Common, args: RunArgs) -> Result<u8> 
 }
 
 /// Runs a command to completion and returns its exit code.
-async fn once(client: &Client, common: &Common, words: &[String], forget: bool) -> Result<u8> {
+async fn run_once(
+    client: &Client,
+    common: &GlobalArgs,
+    words: &[String],
+    forget: bool,
+) -> Result<u8> {
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let words: Vec<String> = ["-d".to_string()].iter().chain(words).cloned().collect();
     let app = definition(client, translate::run_words(&words)?).await;
@@ -167,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_docker_are_told_from_marathons() {
+    fn distinguishes_docker_files_from_marathon_json() {
         for (file, content, of_docker) in [
             ("compose.yaml", "services: {}", true),
             ("x.yml", "{\"services\": {}}", true),
@@ -176,7 +181,7 @@ mod tests {
             ("-", "[{\"id\": \"a\"}]", false),
             ("-", "name: shop\nservices:\n  a: {image: x}", true),
         ] {
-            assert_eq!(is_of_docker(file, content), of_docker, "{file} {content}");
+            assert_eq!(is_docker_format(file, content), of_docker, "{file} {content}");
         }
         let read = variables("# x\nA=1\nexport B='two words'\n C = \"3\" \nD");
         let expected = [("A", "1"), ("B", "two words"), ("C", "3")];

@@ -1,12 +1,12 @@
 //! `doctor`: reports node problems and how to fix them.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use anyhow::{Context, Result};
-use bramble_core::attention::Concern;
+use bramble_core::attention::AlertKind;
 use bramble_core::model::HostAlert;
-use bramble_protocol::native::{AgentView, AttentionView, HardwareView, Status};
+use bramble_protocol::native::{AgentView, AlertView, HardwareView, Status};
 use bramble_protocol::{ALERTS_FILE, codec};
 use http::StatusCode;
 use serde_json::json;
@@ -26,10 +26,10 @@ struct Finding {
     advice: String,
 }
 
-pub async fn run(client: &Client, common: &Common) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let (agents, alerts) = match client.get("/v1/bramble/status").await {
         Err(ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, message }) => {
-            (Vec::new(), vec![AttentionView::no_quorum(&message)])
+            (Vec::new(), vec![AlertView::no_quorum(&message)])
         }
         answer => {
             let status: Status =
@@ -39,7 +39,8 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         }
     };
     // The other alerts are about apps, or repeat what `examine` finds.
-    let alerts = alerts.into_iter().filter(|alert| !Concern::KINDS.contains(&alert.kind.as_str()));
+    let alerts =
+        alerts.into_iter().filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
     let alerts = alerts.map(|a| Finding { host: a.subject, what: a.what, advice: a.remedy });
     let mut found: Vec<Finding> = alerts.chain(agents.iter().flat_map(examine)).collect();
     if agents.is_empty() && client.is_local() {
@@ -49,13 +50,13 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         let finding = |f: &Finding| json!({ "host": f.host, "what": f.what, "advice": f.advice });
         print_json(&found.iter().map(finding).collect())?;
     } else {
-        print(&told(&found, agents.len()))?;
+        print(&render(&found, agents.len()))?;
     }
     Ok(if found.is_empty() { 0 } else { EXIT_FOUND })
 }
 
 /// The alerts of this host's agent, which it cannot report without a leader.
-fn local_findings(common: &Common) -> impl Iterator<Item = Finding> {
+fn local_findings(common: &GlobalArgs) -> impl Iterator<Item = Finding> {
     let bytes = std::fs::read(common.run_dir().join(ALERTS_FILE)).unwrap_or_default();
     let alerts: Vec<HostAlert> = codec::from_bytes(&bytes).unwrap_or_default();
     alerts.into_iter().map(|alert| Finding {
@@ -65,7 +66,7 @@ fn local_findings(common: &Common) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn told(found: &[Finding], agents: usize) -> String {
+fn render(found: &[Finding], agents: usize) -> String {
     if found.is_empty() {
         return match agents {
             1 => "no problems found on 1 node\n".into(),
@@ -84,7 +85,7 @@ fn examine(agent: &AgentView) -> Vec<Finding> {
         advice: advice.into(),
     };
     let found = match (&agent.hardware, agent.connected) {
-        (Some(hardware), _) => of_hardware(hardware),
+        (Some(hardware), _) => hardware_findings(hardware),
         (None, true) => Vec::new(),
         (None, false) => {
             vec![("node is unreachable".into(), "check its power and network connection")]
@@ -99,7 +100,7 @@ fn examine(agent: &AgentView) -> Vec<Finding> {
     found.into_iter().chain(ports).map(finding).chain(alerts).collect()
 }
 
-fn of_hardware(hardware: &HardwareView) -> Vec<(String, &'static str)> {
+fn hardware_findings(hardware: &HardwareView) -> Vec<(String, &'static str)> {
     let mut found: Vec<(String, &'static str)> = Vec::new();
     let when = |word: &Option<String>| match word.as_deref() {
         Some("now") => Some("now"),
@@ -140,11 +141,11 @@ mod tests {
     use super::*;
 
     fn words(hardware: HardwareView) -> Vec<String> {
-        of_hardware(&hardware).into_iter().map(|(what, _)| what).collect()
+        hardware_findings(&hardware).into_iter().map(|(what, _)| what).collect()
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_nothing_else() {
+    fn reports_only_actual_problems() {
         let well = HardwareView {
             temperature: Some(74),
             undervoltage: Some("never".into()),
@@ -176,7 +177,7 @@ mod tests {
             ]
         );
         let finding = Finding { host: "pi-1".into(), what: "hot".into(), advice: "cool it".into() };
-        assert_eq!(told(&[finding], 2), "pi-1: hot\n  cool it\n");
-        assert_eq!(told(&[], 2), "no problems found on 2 nodes\n");
+        assert_eq!(render(&[finding], 2), "pi-1: hot\n  cool it\n");
+        assert_eq!(render(&[], 2), "no problems found on 2 nodes\n");
     }
 }

@@ -1,7 +1,7 @@
 //! `drain` and `undrain`: migrate tasks off a node for maintenance, and resume scheduling on it.
 
-use super::deploy::LOOK_EVERY_MS;
-use super::{Common, encode};
+use super::deploy::POLL_INTERVAL_MS;
+use super::{GlobalArgs, encode};
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -32,7 +32,7 @@ pub struct UndrainArgs {
     agent: String,
 }
 
-pub async fn drain(client: &Client, common: &Common, args: DrainArgs) -> Result<u8> {
+pub async fn drain(client: &Client, common: &GlobalArgs, args: DrainArgs) -> Result<u8> {
     let path = path(&args.agent);
     let answer = client.call(Method::POST, &path, None).await?;
     if !args.wait {
@@ -52,10 +52,10 @@ pub async fn drain(client: &Client, common: &Common, args: DrainArgs) -> Result<
             break;
         }
         if Instant::now() >= until {
-            let message = left(&view);
+            let message = remaining_tasks(&view);
             return Err(ClientError::TimedOut { seconds: args.timeout, message }.into());
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_EVERY_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         answer = client.get(&path).await?;
     }
     if common.json {
@@ -64,7 +64,7 @@ pub async fn drain(client: &Client, common: &Common, args: DrainArgs) -> Result<
     Ok(0)
 }
 
-pub async fn undrain(client: &Client, common: &Common, args: UndrainArgs) -> Result<u8> {
+pub async fn undrain(client: &Client, common: &GlobalArgs, args: UndrainArgs) -> Result<u8> {
     let answer = client.call(Method::DELETE, &path(&args.agent), None).await?;
     show(common, answer)
 }
@@ -77,16 +77,16 @@ fn read(answer: Value) -> Result<DrainView> {
     serde_json::from_value(answer).context("failed to parse the response")
 }
 
-fn show(common: &Common, answer: Value) -> Result<u8> {
+fn show(common: &GlobalArgs, answer: Value) -> Result<u8> {
     if common.json {
         print_json(&answer)?;
     } else {
-        print(&told(&read(answer)?))?;
+        print(&render(&read(answer)?))?;
     }
     Ok(0)
 }
 
-fn told(view: &DrainView) -> String {
+fn render(view: &DrainView) -> String {
     let head = match view.state.as_str() {
         "open" => format!("{} is schedulable\n", view.host),
         _ => format!("{} is {}, {} left\n", view.host, view.state, tasks(view.tasks.len())),
@@ -112,7 +112,7 @@ fn progress(view: &DrainView) -> String {
     text
 }
 
-fn left(view: &DrainView) -> String {
+fn remaining_tasks(view: &DrainView) -> String {
     let lines: Vec<String> = view.tasks.iter().map(line).collect();
     format!("{} left on {}: {}", tasks(view.tasks.len()), view.host, lines.join("; "))
 }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_to_wait_is_for_who_waits() {
+    fn timeout_requires_wait() {
         use clap::Parser;
         let parse = |line: &str| Line::try_parse_from(line.split(' ')).map(|line| line.args);
         assert_eq!(parse("drain pi-1").expect("good").timeout, 300);
@@ -163,17 +163,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_told_and_what_stays_is_named() {
+    fn reports_remaining_and_unmovable_tasks() {
         let both = view("draining", &[("t1", true, "stops"), ("t2", false, "stays")]);
         assert_eq!(progress(&both), "pi-1: 2 tasks left\n  t2: stays\n");
-        assert_eq!(left(&both), "2 tasks left on pi-1: t1: stops; t2: stays");
-        let text = told(&both);
+        assert_eq!(remaining_tasks(&both), "2 tasks left on pi-1: t1: stops; t2: stays");
+        let text = render(&both);
         assert!(text.starts_with("pi-1 is draining, 2 tasks left\nTASK"), "{text}");
         assert!(text.contains("t1     /a    stops"), "{text}");
         let one = view("draining", &[("t1", true, "stops")]);
         assert_eq!(progress(&one), "pi-1: 1 task left\n");
-        assert_eq!(told(&view("drained", &[])), "pi-1 is drained, 0 tasks left\n");
-        assert_eq!(told(&view("open", &[("t1", true, "x")])), "pi-1 is schedulable\n");
+        assert_eq!(render(&view("drained", &[])), "pi-1 is drained, 0 tasks left\n");
+        assert_eq!(render(&view("open", &[("t1", true, "x")])), "pi-1 is schedulable\n");
         assert_eq!(progress(&view("open", &[])), "pi-1 was undrained\n");
     }
 }

@@ -1,7 +1,7 @@
 //! `events`: streams cluster events, one per line.
 
-use super::{Common, text};
-use crate::client::{Client, ClientError, again, refusal, whole};
+use super::{GlobalArgs, text};
+use crate::client::{Client, ClientError, full_body, response_error, with_retries};
 use crate::output::{escape_line, note, write};
 use anyhow::Result;
 use clap::Args;
@@ -20,7 +20,7 @@ pub struct EventsArgs {
     app: Option<String>,
 }
 
-pub async fn run(client: &Client, common: &Common, args: EventsArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: EventsArgs) -> Result<u8> {
     let mut answer = open(client).await?;
     loop {
         if !copy(answer, common, &args).await? {
@@ -28,21 +28,21 @@ pub async fn run(client: &Client, common: &Common, args: EventsArgs) -> Result<u
         }
         // The leader changed or the node is restarting.
         note!("connection lost; some events may be missing");
-        answer = again(|| open(client)).await?;
+        answer = with_retries(|| open(client)).await?;
     }
 }
 
 async fn open(client: &Client) -> Result<Response<Incoming>, ClientError> {
     let headers = [("Accept", "text/event-stream")];
-    let answer = client.open(Method::GET, "/v2/events?own=true", &headers, whole(&[])).await?;
+    let answer = client.open(Method::GET, "/v2/events?own=true", &headers, full_body(&[])).await?;
     if !answer.status().is_success() {
-        return Err(refusal(answer).await);
+        return Err(response_error(answer).await);
     }
     Ok(answer)
 }
 
 /// Prints events until the connection is lost. Returns `false` if standard output is closed.
-async fn copy(answer: Response<Incoming>, common: &Common, args: &EventsArgs) -> Result<bool> {
+async fn copy(answer: Response<Incoming>, common: &GlobalArgs, args: &EventsArgs) -> Result<bool> {
     let (mut body, mut open) = (answer.into_body(), Vec::new());
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
@@ -50,7 +50,7 @@ async fn copy(answer: Response<Incoming>, common: &Common, args: &EventsArgs) ->
         while let Some(end) = open.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = open.drain(..=end).collect();
             let Some(event) = event(&line, args.app.as_deref()) else { continue };
-            let line = if common.json { event.to_string() } else { told(&event) };
+            let line = if common.json { event.to_string() } else { render(&event) };
             if !write(format!("{}\n", escape_line(&line)).as_bytes())? {
                 return Ok(false);
             }
@@ -70,7 +70,7 @@ fn event(line: &[u8], app: Option<&str>) -> Option<Value> {
     app.is_none_or(names).then_some(event)
 }
 
-fn told(event: &Value) -> String {
+fn render(event: &Value) -> String {
     let subject = SUBJECTS.iter().find_map(|place| event.pointer(place)?.as_str());
     let more = ["taskStatus", "state", "host", "alive", "reason", "message"].map(|key| match event
         .get(key)
@@ -92,7 +92,7 @@ mod tests {
     fn events_have_a_line_each() {
         let line = br#"data: {"eventType":"status_update_event","timestamp":"T","appId":"/web","taskStatus":"TASK_RUNNING","host":"pi-1","message":""}"#;
         let event = event(line, Some("web")).expect("an event");
-        assert_eq!(told(&event), "T  status_update_event  /web  TASK_RUNNING  pi-1");
+        assert_eq!(render(&event), "T  status_update_event  /web  TASK_RUNNING  pi-1");
         assert_eq!(super::event(line, Some("we")), None);
         assert_eq!(super::event(b"event: x", None), None);
     }

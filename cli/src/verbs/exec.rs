@@ -1,7 +1,7 @@
 //! `exec`: runs a command inside a task, with its input, output and exit code.
 
 use super::{encode, terminal};
-use crate::client::{Client, refusal, whole};
+use crate::client::{Client, full_body, response_error};
 use crate::output::write;
 use anyhow::{Context, Result, bail};
 use bramble_net as frame;
@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Bytes of input sent in one frame.
 const INPUT_BYTES: usize = 16 * 1024;
 /// Exit code when the output's reader has closed it: the same as after SIGPIPE.
-const EXIT_UNREAD: u8 = 128 + 13;
+const EXIT_BROKEN_PIPE: u8 = 128 + 13;
 
 #[derive(Args, Debug)]
 pub struct ExecArgs {
@@ -50,9 +50,9 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
         path.push_str(&format!("&arg={}", encode(argument)));
     }
     let headers = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
-    let answer = client.open(Method::POST, &path, &headers, whole(&[])).await?;
+    let answer = client.open(Method::POST, &path, &headers, full_body(&[])).await?;
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(refusal(answer).await.into());
+        return Err(response_error(answer).await.into());
     }
     let upgraded = hyper::upgrade::on(answer).await.context("failed to upgrade the connection")?;
     let (mut down, up) = tokio::io::split(TokioIo::new(upgraded));
@@ -79,7 +79,7 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
         match said.context("connection lost")? {
             Some(ExecOutput::Stdout(bytes)) => {
                 if !write(&bytes)? {
-                    return Ok(EXIT_UNREAD);
+                    return Ok(EXIT_BROKEN_PIPE);
                 }
             }
             // If standard error is closed, continue: the command's exit code is still needed.

@@ -1,8 +1,8 @@
 //! `haproxy`: generates a configuration for an external HAProxy.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::Client;
-use crate::output::{print, tell};
+use crate::output::{print, print_best_effort};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::Value;
@@ -35,7 +35,7 @@ listen stats
   mode http
   stats enable
 ";
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Args, Clone, Debug)]
 pub struct HaproxyArgs {
@@ -60,7 +60,7 @@ pub struct HaproxyArgs {
     reload: String,
 }
 
-pub async fn run(client: &Client, _: &Common, args: HaproxyArgs) -> Result<u8> {
+pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u8> {
     if !args.watch {
         print(&configuration(&client.get("/v2/tasks").await?))?;
         return Ok(0);
@@ -75,18 +75,21 @@ pub async fn run(client: &Client, _: &Common, args: HaproxyArgs) -> Result<u8> {
                 if written.as_ref() != Some(&now) {
                     write(&args.file, &now)?;
                     reload(&args.reload)?;
-                    tell(&format!("updated {} and reloaded HAProxy\n", args.file.display()));
+                    print_best_effort(&format!(
+                        "updated {} and reloaded HAProxy\n",
+                        args.file.display()
+                    ));
                     written = Some(now);
                 }
             }
             // HAProxy keeps its current configuration.
             Err(error) if !silent => {
-                tell(&format!("failed to list tasks: {error}\n"));
+                print_best_effort(&format!("failed to list tasks: {error}\n"));
                 silent = true;
             }
             Err(_) => {}
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

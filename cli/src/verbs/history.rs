@@ -1,6 +1,6 @@
 //! `history`: shows an app's change history.
 
-use super::{Common, encode};
+use super::{GlobalArgs, encode};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -15,7 +15,7 @@ pub struct HistoryArgs {
     app: String,
 }
 
-pub async fn run(client: &Client, common: &Common, args: HistoryArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: HistoryArgs) -> Result<u8> {
     let path = format!("/v1/bramble/history/{}", encode(args.app.trim_start_matches('/')));
     let answer = client.get(&path).await?;
     if common.json {

@@ -1,7 +1,7 @@
 //! `load` and `images`.
 
-use super::{Common, encode};
-use crate::client::{Body, Client, refusal};
+use super::{GlobalArgs, encode};
+use crate::client::{Body, Client, response_error};
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age, size};
 use anyhow::{Context, Result, bail};
@@ -28,8 +28,8 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// Prefix of progress lines that remain visible afterwards.
 const WARNING: &str = "warning: ";
 /// Maximum upload attempts after a lost connection, and the delay between them.
-const TRIES_MAX: u32 = 4;
-const TRY_PAUSE: Duration = Duration::from_secs(1);
+const ATTEMPTS_MAX: u32 = 4;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub struct LoadArgs {
@@ -46,11 +46,11 @@ pub struct LoadArgs {
 #[derive(Args, Debug)]
 pub struct ImagesArgs {
     #[command(subcommand)]
-    verb: Option<ImagesVerb>,
+    verb: Option<ImagesCommand>,
 }
 
 #[derive(Subcommand, Debug)]
-enum ImagesVerb {
+enum ImagesCommand {
     /// Remove an image from all nodes
     Rm {
         /// Image name, as shown by `bramble images` or used in an app
@@ -64,12 +64,16 @@ enum ImagesVerb {
     Prune,
 }
 
-pub async fn load(client: &Client, common: &Common, args: LoadArgs) -> Result<u8> {
+pub async fn load(client: &Client, common: &GlobalArgs, args: LoadArgs) -> Result<u8> {
     for turn in 1.. {
         match load_once(client, common, &args).await {
-            Err(error) if error.is::<Lost>() && turn < TRIES_MAX && args.file.is_file() => {
+            Err(error)
+                if error.is::<UploadInterrupted>()
+                    && turn < ATTEMPTS_MAX
+                    && args.file.is_file() =>
+            {
                 note!("bramble: {error}; retrying");
-                tokio::time::sleep(TRY_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             done => return done,
         }
@@ -77,7 +81,7 @@ pub async fn load(client: &Client, common: &Common, args: LoadArgs) -> Result<u8
     Ok(0)
 }
 
-async fn load_once(client: &Client, common: &Common, args: &LoadArgs) -> Result<u8> {
+async fn load_once(client: &Client, common: &GlobalArgs, args: &LoadArgs) -> Result<u8> {
     let stdin = args.file.as_os_str() == "-";
     let (body, bytes) = if stdin {
         (streamed(tokio::io::stdin()), None)
@@ -107,7 +111,7 @@ async fn load_once(client: &Client, common: &Common, args: &LoadArgs) -> Result<
     let answer = client.open(Method::POST, &path, &headers, body).await?;
     if !answer.status().is_success() {
         bar.finish_and_clear();
-        return Err(refusal(answer).await.into());
+        return Err(response_error(answer).await.into());
     }
     let images = follow(answer.into_body(), &bar).await;
     bar.finish_and_clear();
@@ -141,25 +145,26 @@ pub(super) fn progress_bar(bytes: Option<u64>) -> ProgressBar {
 /// The node rejected the upload.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{0}")]
-pub(super) struct Verdict(String);
+pub(super) struct UploadRejected(String);
 
 /// The connection to the node broke before the upload was done.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{0}")]
-struct Lost(String);
+struct UploadInterrupted(String);
 
 /// Read progress lines until the last one.
 ///
 /// # Errors
-/// A [`Verdict`], or the connection broke.
+/// A [`UploadRejected`], or the connection broke.
 pub(super) async fn follow(
     mut body: hyper::body::Incoming,
     bar: &ProgressBar,
 ) -> Result<Vec<ImageView>> {
     let mut pending = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame
-            .map_err(|error| Lost(format!("upload interrupted, nothing was stored: {error}")))?;
+        let frame = frame.map_err(|error| {
+            UploadInterrupted(format!("upload interrupted, nothing was stored: {error}"))
+        })?;
         let Ok(data) = frame.into_data() else { continue };
         pending.extend_from_slice(&data);
         if pending.len() > LINE_BYTES_MAX {
@@ -174,21 +179,21 @@ pub(super) async fn follow(
                 }
                 LoadLine::Note(note) => bar.set_message(note),
                 LoadLine::Done(images) => return Ok(images),
-                LoadLine::Lost(reason) => return Err(Lost(reason).into()),
-                LoadLine::Failed(reason) => return Err(Verdict(reason).into()),
+                LoadLine::Lost(reason) => return Err(UploadInterrupted(reason).into()),
+                LoadLine::Failed(reason) => return Err(UploadRejected(reason).into()),
             }
         }
     }
     bail!("upload interrupted, nothing was stored")
 }
 
-pub async fn run(client: &Client, common: &Common, args: ImagesArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: ImagesArgs) -> Result<u8> {
     let path = match args.verb {
         None => return list(client, common).await,
-        Some(ImagesVerb::Rm { name, force }) => {
+        Some(ImagesCommand::Rm { name, force }) => {
             format!("/v1/bramble/images/{}?force={force}", encode(&name))
         }
-        Some(ImagesVerb::Prune) => "/v1/bramble/images".into(),
+        Some(ImagesCommand::Prune) => "/v1/bramble/images".into(),
     };
     let answer = client.call(Method::DELETE, &path, None).await?;
     if common.json {
@@ -207,7 +212,7 @@ pub async fn run(client: &Client, common: &Common, args: ImagesArgs) -> Result<u
     Ok(0)
 }
 
-async fn list(client: &Client, common: &Common) -> Result<u8> {
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer: Value = client.get("/v1/bramble/images").await?;
     if common.json {
         print_json(&answer)?;

@@ -1,16 +1,16 @@
 //! Deploys the jobs in a file, parents first. Deploys nothing if any job is invalid.
 
-use super::{Common, runs, text};
+use super::{GlobalArgs, runs, text};
 use crate::client::Client;
 use crate::output::{note, print, print_json};
 use anyhow::{Context, Result, bail};
-use bramble_protocol::chronos::words;
+use bramble_protocol::chronos::string_list;
 use http::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Create or replace jobs; they start when they are due.
-pub async fn deploy(client: &Client, common: &Common, jobs: &[Value]) -> Result<u8> {
+pub async fn deploy(client: &Client, common: &GlobalArgs, jobs: &[Value]) -> Result<u8> {
     let put = async |job: &Value, query: &str| {
         let name = text(job, "name");
         let (path, body) = (runs::path(name) + query, job.to_string());
@@ -46,7 +46,7 @@ pub async fn deploy(client: &Client, common: &Common, jobs: &[Value]) -> Result<
 
 /// Sorts jobs after their dependencies, including indirect ones through the cluster's `known` jobs.
 fn in_order<'a>(jobs: &'a [Value], known: &[Value]) -> Result<Vec<&'a Value>> {
-    let parents = |job: &Value| job.get("parents").and_then(words).unwrap_or_default();
+    let parents = |job: &Value| job.get("parents").and_then(string_list).unwrap_or_default();
     let mut open: BTreeMap<&str, Vec<String>> =
         known.iter().chain(jobs).map(|job| (text(job, "name"), parents(job))).collect();
     for (name, parents) in &open {

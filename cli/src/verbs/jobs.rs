@@ -1,6 +1,6 @@
 //! `jobs` and `job`: manage scheduled jobs and inspect their runs.
 
-use super::{Common, encode, logs, runs};
+use super::{GlobalArgs, encode, logs, runs};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
@@ -22,7 +22,7 @@ pub struct JobsArgs {
 }
 
 #[derive(Subcommand, Debug)]
-pub enum JobVerb {
+pub enum JobCommand {
     /// Run a job now and stream its output
     ///
     /// Exits with the job's exit code.
@@ -87,7 +87,7 @@ pub enum JobVerb {
 }
 
 /// `jobs`.
-pub async fn list(client: &Client, common: &Common, args: JobsArgs) -> Result<u8> {
+pub async fn list(client: &Client, common: &GlobalArgs, args: JobsArgs) -> Result<u8> {
     let answer = client.get("/v1/bramble/jobs").await?;
     let jobs: Vec<JobSummary> =
         serde_json::from_value(answer.clone()).context("failed to parse the response")?;
@@ -170,9 +170,9 @@ fn until(time: &str) -> String {
 }
 
 /// `job`.
-pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Result<u8> {
     match verb {
-        JobVerb::Run { job, detach, arguments } => {
+        JobCommand::Run { job, detach, arguments } => {
             let path =
                 format!("{}/runs?arguments={}", runs::path(&job), encode(&quoted(&arguments)?));
             let answer = client.call(Method::POST, &path, None).await?;
@@ -191,25 +191,25 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
             }
             runs::attach(client, &started).await
         }
-        JobVerb::History { job, word } => history(client, common, &job, word).await,
-        JobVerb::Logs { job, run, follow, tail } => {
+        JobCommand::History { job, word } => history(client, common, &job, word).await,
+        JobCommand::Logs { job, run, follow, tail } => {
             let task = task_of(client, &job, run.as_deref()).await?;
             logs::run(client, logs::LogsArgs::of_task(task, follow, tail)).await
         }
-        JobVerb::Show { job } => {
+        JobCommand::Show { job } => {
             // Chronos' route reports an unknown job as a bad request.
             runs::details(client, &job).await?;
             print_json(&client.get(&format!("/v1/scheduler/job/{}", encode(&job))).await?)?;
             Ok(0)
         }
-        JobVerb::Disable { job } => set_disabled(client, common, &job, true).await,
-        JobVerb::Enable { job } => set_disabled(client, common, &job, false).await,
-        JobVerb::Kill { job } => {
+        JobCommand::Disable { job } => set_disabled(client, common, &job, true).await,
+        JobCommand::Enable { job } => set_disabled(client, common, &job, false).await,
+        JobCommand::Kill { job } => {
             client.call(Method::DELETE, &format!("{}/runs", runs::path(&job)), None).await?;
             print("killed\n")?;
             Ok(0)
         }
-        JobVerb::Rm { job } => {
+        JobCommand::Rm { job } => {
             let before = all(client).await?;
             client.call(Method::DELETE, &runs::path(&job), None).await?;
             print("removed\n")?;
@@ -228,7 +228,12 @@ pub async fn run(client: &Client, common: &Common, verb: JobVerb) -> Result<u8> 
     }
 }
 
-async fn set_disabled(client: &Client, common: &Common, job: &str, disabled: bool) -> Result<u8> {
+async fn set_disabled(
+    client: &Client,
+    common: &GlobalArgs,
+    job: &str,
+    disabled: bool,
+) -> Result<u8> {
     let body = format!(r#"{{"disabled": {disabled}}}"#);
     let answer = client.call(Method::PATCH, &runs::path(job), Some(body.as_bytes())).await?;
     match common.json {
@@ -238,7 +243,12 @@ async fn set_disabled(client: &Client, common: &Common, job: &str, disabled: boo
     Ok(0)
 }
 
-async fn history(client: &Client, common: &Common, job: &str, word: Option<String>) -> Result<u8> {
+async fn history(
+    client: &Client,
+    common: &GlobalArgs,
+    job: &str,
+    word: Option<String>,
+) -> Result<u8> {
     let mut details = runs::details(client, job).await?;
     let word = word.unwrap_or_default().to_lowercase();
     let mut runs: Vec<(usize, RunView)> = details.runs.drain(..).enumerate().collect();
@@ -282,7 +292,7 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
             run.due.clone(),
             run.cause.clone(),
             run.state.clone(),
-            took(&run),
+            run_duration(&run),
             run.tries.to_string(),
             run.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
             run.host.clone().unwrap_or_else(|| "-".into()),
@@ -294,7 +304,7 @@ async fn history(client: &Client, common: &Common, job: &str, word: Option<Strin
 }
 
 /// Prints a job's scheduling status. Returns `false` if the job does not exist.
-pub(super) async fn explained(client: &Client, common: &Common, job: &str) -> Result<bool> {
+pub(super) async fn explain(client: &Client, common: &GlobalArgs, job: &str) -> Result<bool> {
     let answer = match client.get(&runs::path(job)).await {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(false),
         answer => answer?,
@@ -333,7 +343,7 @@ fn why(details: &JobDetails) -> String {
     text
 }
 
-fn took(run: &RunView) -> String {
+fn run_duration(run: &RunView) -> String {
     let time = |text: &Option<String>| timestamp::parse(text.as_deref()?);
     match (time(&run.started), time(&run.ended)) {
         (Some(started), Some(ended)) => format!("{:.1}s", ended.since_ms(started) as f64 / 1000.0),

@@ -1,10 +1,10 @@
 //! `login` and `logout`: remote access to a cluster. The user confirms the cluster's HTTPS CA once,
 //! and it is pinned from then on.
 
-use super::Common;
-use super::terminal::ask_hidden;
+use super::GlobalArgs;
+use super::terminal::prompt_hidden;
 use crate::client::{
-    Client, Login, Logins, Target, address, authority_of, fingerprint, is_fingerprint,
+    Client, Login, Logins, Target, address, fetch_unverified_ca, fingerprint, is_fingerprint,
 };
 use crate::output::print;
 use anyhow::{Context, Result, bail};
@@ -40,12 +40,12 @@ pub struct LogoutArgs {
     node: Option<String>,
 }
 
-pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
+pub async fn run(common: &GlobalArgs, args: LoginArgs) -> Result<u8> {
     let (_, address) = address(&args.node)?;
     let stream = bramble_net::connect(&address)
         .await
         .with_context(|| format!("cannot connect to bramble at {address}"))?;
-    let authority = authority_of(stream).await.with_context(|| {
+    let authority = fetch_unverified_ca(stream).await.with_context(|| {
         format!(
             "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
              (`bramble user add`)"
@@ -59,10 +59,10 @@ pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
     }
     let user = match args.user {
         Some(user) => user,
-        None => ask("user: ")?,
+        None => prompt_line("user: ")?,
     };
     let password = match stdin().is_terminal() {
-        true => ask_hidden(&format!("password for {user}: ")).await?,
+        true => prompt_hidden(&format!("password for {user}: ")).await?,
         false => {
             let mut text = String::new();
             stdin().take(4096).read_to_string(&mut text).context("failed to read the password")?;
@@ -108,7 +108,7 @@ pub async fn run(common: &Common, args: LoginArgs) -> Result<u8> {
     Ok(0)
 }
 
-pub async fn logout(common: &Common, args: LogoutArgs) -> Result<u8> {
+pub async fn logout(common: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
     let mut logins = Logins::read()?;
     let known = match &args.node {
         Some(url) => logins.at(&address(url)?.1),
@@ -140,13 +140,13 @@ fn confirm(address: &str, shown: &str) -> Result<()> {
         "The CA of {address} has the fingerprint\n  {shown}\nDoes it match the output of \
          `bramble ca --fingerprint` on a cluster node? [y/N] "
     );
-    match ask(&question)?.to_ascii_lowercase().as_str() {
+    match prompt_line(&question)?.to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => bail!("not logged in"),
     }
 }
 
-fn ask(question: &str) -> Result<String> {
+fn prompt_line(question: &str) -> Result<String> {
     let mut prompt = stderr();
     write!(prompt, "{question}")
         .and_then(|()| prompt.flush())
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fingerprints_are_compared_as_people_write_them() {
+    fn fingerprint_comparison_ignores_formatting() {
         let shown = fingerprint(b"a");
         assert!(shown.starts_with("CA:97:81:12:") && shown.len() == 95, "{shown}");
         assert!(is_fingerprint(b"a", &shown.replace(':', "").to_lowercase()));

@@ -1,10 +1,10 @@
 //! `logs`: prints the output of tasks; with several tasks, each line names its task.
 
 use super::{app_path, encode, list, text};
-use crate::client::{Client, ClientError, again, refusal, whole};
+use crate::client::{Client, ClientError, full_body, response_error, with_retries};
 use crate::output::{Stream, note, write_to};
 use anyhow::{Context, Result};
-use bramble_protocol::lines::Lines;
+use bramble_protocol::lines::LinePrefixer;
 use clap::Args;
 use http::Method;
 use http_body_util::BodyExt;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Poll interval for new tasks while following an app's output.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Characters of an instance's id that are shown.
 const INSTANCE_CHARS: usize = 6;
 
@@ -73,7 +73,7 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
     for source in first {
         reading.spawn(copy(client.clone(), args.clone(), source));
     }
-    let mut looks = tokio::time::interval(LOOK_EVERY);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
             ended = reading.join_next() => {
@@ -143,7 +143,7 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
     // With --tail the byte offset is unknown, so a reconnect resumes at the end.
     let later = if args.tail.is_some() { format!("{path}&tail=0") } else { path };
     let mut body = open(&client, &first).await?;
-    let mut lines = Lines::new(source.prefix);
+    let mut lines = LinePrefixer::new(source.prefix);
     // Bytes printed so far, and bytes to skip after a reconnect.
     let (mut printed, mut known) = (0, 0);
     while let Some(frame) = body.frame().await {
@@ -155,7 +155,7 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
                 if args.tail.is_some() {
                     note!("log stream of {} interrupted; some lines may be missing", source.task);
                 }
-                body = again(|| open(&client, &later)).await?;
+                body = with_retries(|| open(&client, &later)).await?;
                 known = if args.tail.is_some() { 0 } else { printed };
                 continue;
             }
@@ -164,17 +164,17 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
         known -= data.len() - new.len();
         printed += new.len();
         // `bramble logs | head` ends when `head` ends.
-        if !write_to(source.to, &lines.take(&new))? {
+        if !write_to(source.to, &lines.push(&new))? {
             return Ok(false);
         }
     }
-    write_to(source.to, &lines.rest())
+    write_to(source.to, &lines.flush())
 }
 
 async fn open(client: &Client, path: &str) -> Result<Incoming, ClientError> {
-    let answer = client.open(Method::GET, path, &[], whole(&[])).await?;
+    let answer = client.open(Method::GET, path, &[], full_body(&[])).await?;
     if !answer.status().is_success() {
-        return Err(refusal(answer).await);
+        return Err(response_error(answer).await);
     }
     Ok(answer.into_body())
 }
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_several_tasks_say_whose_they_are() {
+    fn lines_are_prefixed_with_their_task() {
         for (task, expected) in [
             ("shop_web.instance-7f3a1c99-0._app.3", "shop_web.7f3a1c | "),
             ("pair.instance-7f3a1c99-0.side.1", "pair.7f3a1c.side | "),

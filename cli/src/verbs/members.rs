@@ -1,6 +1,6 @@
 //! `masters`, `rm-node`, `token`: the nodes of the cluster, and the token to join it.
 
-use super::{Common, encode, volumes};
+use super::{GlobalArgs, encode, volumes};
 use crate::client::Client;
 use crate::output::{note, print, print_json};
 use crate::table::{Table, age};
@@ -27,16 +27,16 @@ pub struct RemoveArgs {
 #[derive(Args, Debug)]
 pub struct TokenArgs {
     #[command(subcommand)]
-    verb: Option<TokenVerb>,
+    verb: Option<TokenCommand>,
 }
 
 #[derive(Subcommand, Debug)]
-enum TokenVerb {
+enum TokenCommand {
     /// Generate a new join token and invalidate the old one
     Rotate,
 }
 
-pub async fn masters(client: &Client, common: &Common) -> Result<u8> {
+pub async fn masters(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer: Value = client.get("/v1/bramble/masters").await?;
     if common.json {
         print_json(&answer)?;
@@ -44,11 +44,11 @@ pub async fn masters(client: &Client, common: &Common) -> Result<u8> {
     }
     let masters: Vec<MasterView> =
         serde_json::from_value(answer).context("failed to parse the master list")?;
-    print(&told(&masters))?;
+    print(&render_masters(&masters))?;
     Ok(0)
 }
 
-fn told(masters: &[MasterView]) -> String {
+fn render_masters(masters: &[MasterView]) -> String {
     let head = ["MASTER", "ID", "STATUS", "LEADER", "LAST SEEN", "LAG", "ADDRESSES"];
     let mut table = Table::new(&head);
     for master in masters {
@@ -79,7 +79,7 @@ fn told(masters: &[MasterView]) -> String {
     text
 }
 
-pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Result<u8> {
+pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let volumes = volumes::on_node(client, &args.node).await?;
     if !volumes.is_empty() {
         note!(
@@ -89,7 +89,7 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
             volumes.trim_end()
         );
     }
-    if !args.yes && !agreed(&args.node)? {
+    if !args.yes && !confirm(&args.node)? {
         bail!("nothing was removed. Use --yes to skip the confirmation");
     }
     let path = format!("/v1/bramble/nodes/{}", encode(&args.node));
@@ -100,11 +100,11 @@ pub async fn remove(client: &Client, common: &Common, args: RemoveArgs) -> Resul
     }
     let removed: RemovedNode =
         serde_json::from_value(answer).context("failed to parse the response")?;
-    print(&said(&removed))?;
+    print(&render_removal(&removed))?;
     Ok(0)
 }
 
-fn said(removed: &RemovedNode) -> String {
+fn render_removal(removed: &RemovedNode) -> String {
     let id: String = removed.id.chars().take(ID_CHARS).collect();
     let mut text = format!("removed {} ({id})", removed.name);
     match removed.tasks {
@@ -123,7 +123,7 @@ fn said(removed: &RemovedNode) -> String {
 }
 
 /// Prompts for confirmation. Fails without a terminal.
-fn agreed(node: &str) -> Result<bool> {
+fn confirm(node: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         bail!(
             "removing {node} stops its tasks and abandons its volumes. Rerun with --yes to \
@@ -138,10 +138,10 @@ fn agreed(node: &str) -> Result<bool> {
     Ok(matches!(line.trim(), "y" | "Y" | "yes"))
 }
 
-pub async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> {
+pub async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let answer: Value = match args.verb {
         None => client.get("/v1/bramble/token").await?,
-        Some(TokenVerb::Rotate) => {
+        Some(TokenCommand::Rotate) => {
             client.call(Method::POST, "/v1/bramble/token/rotate", None).await?
         }
     };
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masters_and_removals_are_told() {
+    fn renders_masters_and_removals() {
         let view = |id: &str, answers| MasterView {
             id: id.into(),
             name: "pi-1".into(),
@@ -171,7 +171,8 @@ mod tests {
             addresses: vec!["10.0.0.1:7443".into()],
             same_name: if answers { vec![] } else { vec!["other".into()] },
         };
-        let text = told(&[view("0123456789abcdef", true), view("fedcba9876543210", false)]);
+        let text =
+            render_masters(&[view("0123456789abcdef", true), view("fedcba9876543210", false)]);
         let row = |n: usize| text.lines().nth(n).expect("a row").split_whitespace();
         let first: Vec<&str> = row(1).collect();
         assert_eq!(first, ["pi-1", "0123456789ab", "voter", "yes", "now", "0", "10.0.0.1:7443"]);
@@ -180,8 +181,8 @@ mod tests {
 
         let removed =
             |master, tasks| RemovedNode { id: "x".into(), name: "a".into(), master, tasks };
-        assert!(said(&removed(true, 2)).contains("its 2 tasks"));
-        assert!(said(&removed(true, 0)).contains("data key"));
-        assert!(!said(&removed(false, 0)).contains("data key"));
+        assert!(render_removal(&removed(true, 2)).contains("its 2 tasks"));
+        assert!(render_removal(&removed(true, 0)).contains("data key"));
+        assert!(!render_removal(&removed(false, 0)).contains("data key"));
     }
 }

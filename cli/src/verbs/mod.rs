@@ -54,7 +54,7 @@ use std::path::PathBuf;
 
 /// Global flags shared by all commands.
 #[derive(Args, Clone, Debug)]
-pub struct Common {
+pub struct GlobalArgs {
     /// API URL of any node [default: the local socket, then the latest login, then
     /// http://127.0.0.1:8080]
     #[arg(long, global = true, env = "BRAMBLE_URL", value_name = "URL")]
@@ -68,13 +68,13 @@ pub struct Common {
     pub json: bool,
 }
 
-impl Common {
+impl GlobalArgs {
     pub fn client(&self) -> Result<Client> {
         Ok(Client::new(Target::choose(self.url.as_deref(), &self.run_dir())?))
     }
 
     /// Returns a client for the local node, if any, regardless of `--url`.
-    fn own_client(&self) -> Option<Client> {
+    fn local_client(&self) -> Option<Client> {
         let socket = Target::socket(&self.run_dir());
         socket.map(Client::new)
     }
@@ -86,7 +86,7 @@ impl Common {
 }
 
 #[derive(Subcommand, Debug)]
-pub enum Verb {
+pub enum ClientCommand {
     /// Create or update apps from a Marathon or Compose file
     ///
     /// Also deploys pods, groups and Chronos jobs. The file replaces the current definition, so
@@ -113,7 +113,7 @@ pub enum Verb {
         subcommand,
         after_help = "Examples:\n  bramble job run backup\n  bramble job history backup failed\n  bramble job logs backup"
     )]
-    Job(jobs::JobVerb),
+    Job(jobs::JobCommand),
     /// List apps and pods
     Apps,
     /// List pods
@@ -148,11 +148,11 @@ pub enum Verb {
     /// Roll back an app to its last working or a given version
     Rollback(rollback::RollbackArgs),
     /// Promote a canary or blue/green deployment
-    Promote(rollouts::WordArgs),
+    Promote(rollouts::DecisionArgs),
     /// Abort a canary or blue/green deployment
     ///
     /// The old version keeps running.
-    Withdraw(rollouts::WordArgs),
+    Withdraw(rollouts::DecisionArgs),
     /// Explain why an app or job is not running
     ///
     /// Also shows what would have to change for it to be scheduled.
@@ -247,16 +247,22 @@ pub enum Verb {
 }
 
 /// Runs a client command and returns the process exit code.
-pub async fn run(common: &Common, verb: Verb) -> Result<u8> {
+pub async fn run(common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
     let client = common.client()?;
-    let looks = matches!(verb, Verb::Apps | Verb::Status | Verb::Logs(_) | Verb::Exec(_));
+    let looks = matches!(
+        verb,
+        ClientCommand::Apps
+            | ClientCommand::Status
+            | ClientCommand::Logs(_)
+            | ClientCommand::Exec(_)
+    );
     let app = verb.app().map(str::to_string);
     let maybe_job = match &verb {
-        Verb::Logs(args) => Some(args.task.clone()),
-        Verb::Rm(args) => Some(args.app.app().to_string()),
+        ClientCommand::Logs(args) => Some(args.task.clone()),
+        ClientCommand::Rm(args) => Some(args.app.app().to_string()),
         _ => None,
     };
-    let outcome = match (carry_out(&client, common, verb).await, maybe_job) {
+    let outcome = match (dispatch(&client, common, verb).await, maybe_job) {
         (Err(error), Some(name)) => Err(other_kind::of_job(&client, &name, error).await),
         (outcome, _) => outcome,
     };
@@ -267,70 +273,70 @@ pub async fn run(common: &Common, verb: Verb) -> Result<u8> {
     }
 }
 
-impl Verb {
+impl ClientCommand {
     /// Returns the target app of commands that do not support groups and pods.
     fn app(&self) -> Option<&str> {
         match self {
-            Verb::Scale(args) => Some(args.app()),
-            Verb::Restart(args) => Some(args.app()),
-            Verb::Versions(args) => Some(&args.app),
-            Verb::Rollback(args) => Some(&args.app),
-            Verb::Why(args) => Some(&args.app),
+            ClientCommand::Scale(args) => Some(args.app()),
+            ClientCommand::Restart(args) => Some(args.app()),
+            ClientCommand::Versions(args) => Some(&args.app),
+            ClientCommand::Rollback(args) => Some(&args.app),
+            ClientCommand::Why(args) => Some(&args.app),
             _ => None,
         }
     }
 }
 
-async fn carry_out(client: &Client, common: &Common, verb: Verb) -> Result<u8> {
+async fn dispatch(client: &Client, common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
     match verb {
-        Verb::Deploy(args) => deploy::run(client, common, args).await,
-        Verb::Run(args) => docker::run(client, common, args).await,
-        Verb::Jobs(args) => jobs::list(client, common, args).await,
-        Verb::Job(verb) => jobs::run(client, common, verb).await,
-        Verb::Settings(args) => settings::run(client, common, args).await,
-        Verb::Apps => apps::list(client, common).await,
-        Verb::Pods => pods::list(client, common).await,
-        Verb::Ps(args) => ps::run(client, common, args).await,
-        Verb::Logs(args) => logs::run(client, args).await,
-        Verb::Exec(args) => exec::run(client, args).await,
-        Verb::Scale(args) => apps::scale(client, common, args).await,
-        Verb::Restart(args) => apps::restart(client, common, args).await,
-        Verb::Rollback(args) => rollback::run(client, common, args).await,
-        Verb::Versions(args) => versions::run(client, common, args).await,
-        Verb::Deployments(args) => deployments::run(client, common, args).await,
-        Verb::Promote(args) => rollouts::promote(client, common, args).await,
-        Verb::Withdraw(args) => rollouts::withdraw(client, common, args).await,
-        Verb::Why(args) => why::run(client, common, args).await,
-        Verb::Rm(args) => apps::remove(client, common, args).await,
-        Verb::Load(args) => images::load(client, common, args).await,
-        Verb::Images(args) => images::run(client, common, args).await,
-        Verb::Agents(args) => agents::run(client, common, args).await,
-        Verb::Drain(args) => drain::drain(client, common, args).await,
-        Verb::Os(args) => os::run(client, common, args).await,
-        Verb::Undrain(args) => drain::undrain(client, common, args).await,
-        Verb::Status => status::run(client, common).await,
-        Verb::Top(args) => top::run(client, common, args).await,
-        Verb::Events(args) => events::run(client, common, args).await,
-        Verb::Support(args) => support::run(client, common, args).await,
-        Verb::Ca(args) => ca::run(client, common, args).await,
-        Verb::Login(args) => login::run(common, args).await,
-        Verb::Logout(args) => login::logout(common, args).await,
-        Verb::History(args) => history::run(client, common, args).await,
-        Verb::User(args) => user::run(client, common, args).await,
-        Verb::Certificates => certificates::run(client, common).await,
-        Verb::Haproxy(args) => haproxy::run(client, common, args).await,
-        Verb::Traffic(args) => traffic::run(common, args).await,
-        Verb::Doctor => doctor::run(client, common).await,
-        Verb::Secret(args) => secret::run(client, common, args).await,
-        Verb::Volume(args) => volumes::run(client, common, args).await,
-        Verb::Inspect(args) => inspect::run(client, args).await,
-        Verb::Stop(args) => apps::stop(client, common, args).await,
-        Verb::Start(args) => apps::start(client, common, args).await,
-        Verb::Nodes => nodes::list(client, common).await,
-        Verb::Masters => members::masters(client, common).await,
-        Verb::RmNode(args) => members::remove(client, common, args).await,
-        Verb::Token(args) => members::token(client, common, args).await,
-        Verb::Backup(args) => backup::run(client, common, args).await,
+        ClientCommand::Deploy(args) => deploy::run(client, common, args).await,
+        ClientCommand::Run(args) => docker::run(client, common, args).await,
+        ClientCommand::Jobs(args) => jobs::list(client, common, args).await,
+        ClientCommand::Job(verb) => jobs::run(client, common, verb).await,
+        ClientCommand::Settings(args) => settings::run(client, common, args).await,
+        ClientCommand::Apps => apps::list(client, common).await,
+        ClientCommand::Pods => pods::list(client, common).await,
+        ClientCommand::Ps(args) => ps::run(client, common, args).await,
+        ClientCommand::Logs(args) => logs::run(client, args).await,
+        ClientCommand::Exec(args) => exec::run(client, args).await,
+        ClientCommand::Scale(args) => apps::scale(client, common, args).await,
+        ClientCommand::Restart(args) => apps::restart(client, common, args).await,
+        ClientCommand::Rollback(args) => rollback::run(client, common, args).await,
+        ClientCommand::Versions(args) => versions::run(client, common, args).await,
+        ClientCommand::Deployments(args) => deployments::run(client, common, args).await,
+        ClientCommand::Promote(args) => rollouts::promote(client, common, args).await,
+        ClientCommand::Withdraw(args) => rollouts::withdraw(client, common, args).await,
+        ClientCommand::Why(args) => why::run(client, common, args).await,
+        ClientCommand::Rm(args) => apps::remove(client, common, args).await,
+        ClientCommand::Load(args) => images::load(client, common, args).await,
+        ClientCommand::Images(args) => images::run(client, common, args).await,
+        ClientCommand::Agents(args) => agents::run(client, common, args).await,
+        ClientCommand::Drain(args) => drain::drain(client, common, args).await,
+        ClientCommand::Os(args) => os::run(client, common, args).await,
+        ClientCommand::Undrain(args) => drain::undrain(client, common, args).await,
+        ClientCommand::Status => status::run(client, common).await,
+        ClientCommand::Top(args) => top::run(client, common, args).await,
+        ClientCommand::Events(args) => events::run(client, common, args).await,
+        ClientCommand::Support(args) => support::run(client, common, args).await,
+        ClientCommand::Ca(args) => ca::run(client, common, args).await,
+        ClientCommand::Login(args) => login::run(common, args).await,
+        ClientCommand::Logout(args) => login::logout(common, args).await,
+        ClientCommand::History(args) => history::run(client, common, args).await,
+        ClientCommand::User(args) => user::run(client, common, args).await,
+        ClientCommand::Certificates => certificates::run(client, common).await,
+        ClientCommand::Haproxy(args) => haproxy::run(client, common, args).await,
+        ClientCommand::Traffic(args) => traffic::run(common, args).await,
+        ClientCommand::Doctor => doctor::run(client, common).await,
+        ClientCommand::Secret(args) => secret::run(client, common, args).await,
+        ClientCommand::Volume(args) => volumes::run(client, common, args).await,
+        ClientCommand::Inspect(args) => inspect::run(client, args).await,
+        ClientCommand::Stop(args) => apps::stop(client, common, args).await,
+        ClientCommand::Start(args) => apps::start(client, common, args).await,
+        ClientCommand::Nodes => nodes::list(client, common).await,
+        ClientCommand::Masters => members::masters(client, common).await,
+        ClientCommand::RmNode(args) => members::remove(client, common, args).await,
+        ClientCommand::Token(args) => members::token(client, common, args).await,
+        ClientCommand::Backup(args) => backup::run(client, common, args).await,
     }
 }
 

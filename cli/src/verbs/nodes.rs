@@ -1,6 +1,6 @@
 //! `nodes`: masters and agents in one list.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::Client;
 use crate::output::print_json;
 use crate::table::Table;
@@ -68,7 +68,7 @@ pub(super) async fn fetch(client: &Client) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-pub async fn list(client: &Client, common: &Common) -> Result<u8> {
+pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let nodes = fetch(client).await?;
     if common.json {
         print_json(&serde_json::to_value(nodes)?)?;

@@ -1,6 +1,6 @@
 //! Reads a passphrase: from a file, or from the terminal without showing it.
 
-use super::terminal::ask_hidden;
+use super::terminal::prompt_hidden;
 use anyhow::{Context, Result, bail};
 use bramble_protocol::secret::Secret;
 use std::io::{IsTerminal, Read, stdin};
@@ -23,19 +23,19 @@ pub async fn read(file: Option<&Path>, new: bool) -> Result<Option<Secret>> {
             .take(PASSPHRASE_BYTES_MAX)
             .read_to_end(&mut bytes)
             .with_context(|| format!("failed to read the passphrase file {}", file.display()))?;
-        return some(trimmed(bytes)).map(Some);
+        return non_empty(trimmed(bytes)).map(Some);
     }
     if !stdin().is_terminal() {
         return Ok(None);
     }
-    let typed = some(asked("passphrase: ").await?)?;
-    if new && asked("confirm passphrase: ").await? != typed.expose() {
+    let typed = non_empty(prompt_passphrase("passphrase: ").await?)?;
+    if new && prompt_passphrase("confirm passphrase: ").await? != typed.expose() {
         bail!("the passphrases do not match");
     }
     Ok(Some(typed))
 }
 
-fn some(bytes: Vec<u8>) -> Result<Secret> {
+fn non_empty(bytes: Vec<u8>) -> Result<Secret> {
     if bytes.is_empty() {
         bail!("the passphrase must not be empty");
     }
@@ -50,8 +50,8 @@ fn trimmed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-async fn asked(prompt: &str) -> Result<Vec<u8>> {
-    Ok(trimmed(ask_hidden(prompt).await?.into_bytes()))
+async fn prompt_passphrase(prompt: &str) -> Result<Vec<u8>> {
+    Ok(trimmed(prompt_hidden(prompt).await?.into_bytes()))
 }
 
 #[cfg(test)]

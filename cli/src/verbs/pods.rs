@@ -1,7 +1,7 @@
 //! The `pods` command, and pod support for `apps`, `ps`, `deploy`, `scale` and `rm`.
 
-use super::deploy::{self, LOOK_EVERY_MS, NO_ROOM_S, SETTLE_MS, WaitArgs};
-use super::{Common, encode, list as items, number, text};
+use super::deploy::{self, POLL_INTERVAL_MS, SETTLE_MS, UNSCHEDULABLE_TIMEOUT_S, WaitArgs};
+use super::{GlobalArgs, encode, list as items, number, text};
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -19,7 +19,7 @@ fn pod_path(id: &str) -> String {
 }
 
 /// `bramble pods`.
-pub async fn list(client: &Client, common: &Common) -> Result<u8> {
+pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let statuses = client.get("/v2/pods/::status").await?;
     if common.json {
         print_json(&statuses)?;
@@ -106,7 +106,7 @@ fn container(pod: &Value, instance: &Value, container: &Value) -> Container {
 /// Create a pod, or replace its definition. Without a count in the file, the pod keeps its own.
 pub async fn deploy(
     client: &Client,
-    common: &Common,
+    common: &GlobalArgs,
     (id, body): (&str, &Value),
     force: bool,
     wait: &WaitArgs,
@@ -133,7 +133,7 @@ pub async fn deploy(
 /// Remove a pod; `None`: it does not exist.
 pub async fn remove(
     client: &Client,
-    common: &Common,
+    common: &GlobalArgs,
     id: &str,
     query: &str,
     wait: &WaitArgs,
@@ -148,7 +148,7 @@ pub async fn remove(
 /// Set the number of a pod's instances; `None`: the pod does not exist.
 pub async fn scale(
     client: &Client,
-    common: &Common,
+    common: &GlobalArgs,
     (id, instances): (&str, u32),
     force: bool,
     wait: &WaitArgs,
@@ -167,14 +167,14 @@ pub async fn scale(
 /// must run then.
 async fn report(
     client: &Client,
-    common: &Common,
+    common: &GlobalArgs,
     (head, answer): (HeaderMap, Value),
     pod: Option<&str>,
     wait: &WaitArgs,
 ) -> Result<u8> {
     let id = head.get(DEPLOYMENT_HEADER).and_then(|id| id.to_str().ok()).unwrap_or_default();
     if wait.wait {
-        until_done(client, id, pod, wait.timeout).await?;
+        wait_for_deployment(client, id, pod, wait.timeout).await?;
     }
     if common.json {
         print_json(&answer)?;
@@ -187,7 +187,7 @@ async fn report(
 }
 
 /// Wait for the end of a deployment, and for the first moments of the containers that it started.
-async fn until_done(
+async fn wait_for_deployment(
     client: &Client,
     deployment: &str,
     pod: Option<&str>,
@@ -201,7 +201,7 @@ async fn until_done(
         let over = !all.as_array().into_iter().flatten().any(|d| text(d, "id") == deployment);
         over_since = over_since.or(over.then(Instant::now));
         let status = match pod {
-            Some(id) => look(client, id).await?,
+            Some(id) => fetch_status(client, id).await?,
             None => None,
         };
         if let (Some(id), Some(status)) = (pod, &status)
@@ -214,11 +214,11 @@ async fn until_done(
             return Ok(());
         }
         let refused = match pod {
-            Some(id) if !over => deploy::refused(client, &[id]).await?,
+            Some(id) if !over => deploy::scheduling_failures(client, &[id]).await?,
             _ => Vec::new(),
         };
         no_room_since = refused.first().and(no_room_since.or(Some(Instant::now())));
-        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= NO_ROOM_S) {
+        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
             bail!("{}", refused.join("; "));
         }
         if !over && started.elapsed().as_secs() >= timeout_s {
@@ -226,12 +226,12 @@ async fn until_done(
             let message = format!("still deploying {}", standing.to_lowercase());
             return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_EVERY_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
 }
 
 /// The present status of a pod; `None` if it does not exist any more.
-async fn look(client: &Client, id: &str) -> Result<Option<Value>> {
+async fn fetch_status(client: &Client, id: &str) -> Result<Option<Value>> {
     match client.get(&format!("{}::status", pod_path(id))).await {
         Ok(status) => Ok(Some(status)),
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),

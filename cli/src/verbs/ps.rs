@@ -1,13 +1,13 @@
 //! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
 
-use super::{Common, list as items, pods, stale, text};
+use super::{GlobalArgs, list as items, pods, stale, text};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result};
 use bramble_core::model::AppId;
 use bramble_core::services::name_of;
-use bramble_protocol::native::{AgentView, EndView};
+use bramble_protocol::native::{AgentView, TaskExitView};
 use bramble_protocol::timestamp;
 use clap::Args;
 use http::Method;
@@ -22,7 +22,7 @@ pub struct PsArgs {
     all: bool,
 }
 
-pub async fn run(client: &Client, common: &Common, args: PsArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: PsArgs) -> Result<u8> {
     let (headers, answer) = client.exchange(Method::GET, "/v2/tasks", b"").await?;
     let stale = stale::reason(&headers);
     if let Some(reason) = &stale {
@@ -71,17 +71,17 @@ pub async fn run(client: &Client, common: &Common, args: PsArgs) -> Result<u8> {
     }
     table.sorted().print()?;
     if args.all {
-        print(&format!("\n{}", ends(&ended).render()))?;
+        print(&format!("\n{}", exited_table(&ended).render()))?;
     }
     Ok(0)
 }
 
-async fn ended(client: &Client) -> Result<Vec<EndView>> {
+async fn ended(client: &Client) -> Result<Vec<TaskExitView>> {
     let answer = client.get("/v1/bramble/ended").await?;
     serde_json::from_value(answer).context("failed to parse the list of exited tasks")
 }
 
-fn ends(ended: &[EndView]) -> Table {
+fn exited_table(ended: &[TaskExitView]) -> Table {
     let mut table =
         Table::new(&["EXITED TASK", "APP", "STATE", "EXIT", "RESTARTS", "NODE", "AGO", "MESSAGE"]);
     for end in ended.iter().rev() {

@@ -1,11 +1,11 @@
 //! `rollback`: rolls an app back to an earlier version.
 
 use super::deploy::{self, WaitArgs};
-use super::{Common, app_path, list, why};
+use super::{GlobalArgs, app_path, list, why};
 use crate::client::Client;
 use crate::output::note;
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{WayBackView, Why};
+use bramble_protocol::native::{RollbackTargetView, Why};
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
@@ -23,19 +23,19 @@ pub struct RollbackArgs {
     wait: WaitArgs,
 }
 
-pub async fn run(client: &Client, common: &Common, args: RollbackArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: RollbackArgs) -> Result<u8> {
     let back = match args.version {
-        Some(version) => WayBackView { version, image: None },
-        None => way_back(client, &args.app).await?,
+        Some(version) => RollbackTargetView { version, image: None },
+        None => rollback_target(client, &args.app).await?,
     };
     let path = format!("{}?force={}", app_path(&args.app), args.force);
     let body = json!({ "version": back.version }).to_string();
     let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
-    note!("{}", told(&args.app, &back));
+    note!("{}", render(&args.app, &back));
     deploy::report(client, common, &answer, &[&args.app], &args.wait).await
 }
 
-fn told(app: &str, back: &WayBackView) -> String {
+fn render(app: &str, back: &RollbackTargetView) -> String {
     let app = app.trim_matches('/');
     match &back.image {
         Some(image) => format!("rolling back {app} to {image} (version {})", back.version),
@@ -43,10 +43,10 @@ fn told(app: &str, back: &WayBackView) -> String {
     }
 }
 
-async fn way_back(client: &Client, app: &str) -> Result<WayBackView> {
-    let answer = why::ask(client, app).await?;
+async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetView> {
+    let answer = why::fetch(client, app).await?;
     if answer.get("wayBack").is_none() {
-        return before(client, app).await;
+        return previous_version(client, app).await;
     }
     let why: Why = serde_json::from_value(answer).context("failed to parse the response")?;
     match why.way_back {
@@ -56,10 +56,10 @@ async fn way_back(client: &Client, app: &str) -> Result<WayBackView> {
 }
 
 /// The version before the present one: older nodes do not report which versions worked.
-async fn before(client: &Client, app: &str) -> Result<WayBackView> {
+async fn previous_version(client: &Client, app: &str) -> Result<RollbackTargetView> {
     let answer: Value = client.get(&format!("{}/versions", app_path(app))).await?;
     match list(&answer, "versions").get(1).and_then(Value::as_str) {
-        Some(version) => Ok(WayBackView { version: version.into(), image: None }),
+        Some(version) => Ok(RollbackTargetView { version: version.into(), image: None }),
         None => bail!("{app} has no earlier version"),
     }
 }

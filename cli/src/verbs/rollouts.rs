@@ -1,6 +1,6 @@
 //! `promote` and `withdraw` for canary and blue/green deployments, and their status messages.
 
-use super::Common;
+use super::GlobalArgs;
 use super::deploy::{self, WaitArgs};
 use crate::client::Client;
 use anyhow::{Context, Result, bail};
@@ -9,7 +9,7 @@ use clap::Args;
 use http::Method;
 
 #[derive(Args, Debug)]
-pub struct WordArgs {
+pub struct DecisionArgs {
     /// App ID (the leading slash is optional) or deployment ID
     #[arg(value_name = "APP|ID")]
     name: String,
@@ -17,17 +17,22 @@ pub struct WordArgs {
     wait: WaitArgs,
 }
 
-pub async fn promote(client: &Client, common: &Common, args: WordArgs) -> Result<u8> {
-    say(client, common, args, "promote").await
+pub async fn promote(client: &Client, common: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
+    send_decision(client, common, args, "promote").await
 }
 
-pub async fn withdraw(client: &Client, common: &Common, args: WordArgs) -> Result<u8> {
-    say(client, common, args, "withdraw").await
+pub async fn withdraw(client: &Client, common: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
+    send_decision(client, common, args, "withdraw").await
 }
 
-async fn say(client: &Client, common: &Common, args: WordArgs, word: &str) -> Result<u8> {
-    let all = under_way(client).await?;
-    let deployment = named(&all, &args.name)?;
+async fn send_decision(
+    client: &Client,
+    common: &GlobalArgs,
+    args: DecisionArgs,
+    word: &str,
+) -> Result<u8> {
+    let all = in_progress(client).await?;
+    let deployment = find_deployment(&all, &args.name)?;
     if word == "promote" {
         can_be_promoted(deployment, &args.name)?;
     }
@@ -38,13 +43,13 @@ async fn say(client: &Client, common: &Common, args: WordArgs, word: &str) -> Re
 }
 
 /// Returns the deployments in progress.
-pub async fn under_way(client: &Client) -> Result<Vec<DeploymentView>> {
+pub async fn in_progress(client: &Client) -> Result<Vec<DeploymentView>> {
     let answer = client.get("/v1/bramble/deployments").await?;
     serde_json::from_value(answer).context("failed to parse the deployment list")
 }
 
 /// The deployment with this id, or the one that changes this app.
-pub fn named<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a DeploymentView> {
+pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a DeploymentView> {
     let touches = |deployment: &&DeploymentView| {
         deployment.apps.iter().any(|app| app.app.trim_matches('/') == name.trim_matches('/'))
     };
@@ -68,7 +73,7 @@ fn can_be_promoted(deployment: &DeploymentView, name: &str) -> Result<()> {
 }
 
 /// Returns a line with the available commands for each app that awaits promotion.
-pub fn told(deployment: &DeploymentView) -> Vec<String> {
+pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
     if !deployment.waiting {
         return Vec::new();
     }
@@ -98,11 +103,16 @@ pub fn told(deployment: &DeploymentView) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_protocol::native::SetView;
+    use bramble_protocol::native::InstanceSetView;
 
     fn view(id: &str, app: &str, phase: &str) -> DeploymentView {
-        let set =
-            |wanted, ready| SetView { version: None, wanted, instances: 9, ready, live: true };
+        let set = |wanted, ready| InstanceSetView {
+            version: None,
+            wanted,
+            instances: 9,
+            ready,
+            live: true,
+        };
         DeploymentView {
             id: id.into(),
             version: String::new(),
@@ -122,12 +132,12 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_is_named_by_its_app_or_its_id() {
+    fn finds_deployment_by_app_or_id() {
         let all = [view("d1", "/a", "canary"), view("d2", "/g/b", "rolling")];
         for (name, id) in [("a", "d1"), ("/a", "d1"), ("/g/b/", "d2"), ("d2", "d2")] {
-            assert_eq!(named(&all, name).map(|d| d.id.as_str()).ok(), Some(id), "{name}");
+            assert_eq!(find_deployment(&all, name).map(|d| d.id.as_str()).ok(), Some(id), "{name}");
         }
-        let error = named(&all, "b").expect_err("there is none").to_string();
+        let error = find_deployment(&all, "b").expect_err("there is none").to_string();
         assert_eq!(error, "no deployment of b is in progress");
     }
 
@@ -145,16 +155,16 @@ mod tests {
     }
 
     #[test]
-    fn only_what_waits_asks_for_a_word() {
-        assert_eq!(told(&view("d", "/a", "canary")), [""; 0]);
-        let lines = told(&view("d", "/g/a", "canary-waiting"));
+    fn only_waiting_deployments_prompt_for_promotion() {
+        assert_eq!(promotion_prompts(&view("d", "/a", "canary")), [""; 0]);
+        let lines = promotion_prompts(&view("d", "/g/a", "canary-waiting"));
         assert_eq!(
             lines,
             ["/g/a: canary awaiting promotion, 1/1 new and 8/9 old instances ready. Run \
                  `bramble promote g/a` to continue or `bramble withdraw g/a` to roll back"]
         );
         assert!(
-            told(&view("d", "/a", "green-waiting"))[0]
+            promotion_prompts(&view("d", "/a", "green-waiting"))[0]
                 .contains("blue/green deployment awaiting promotion")
         );
     }

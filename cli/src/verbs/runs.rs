@@ -1,17 +1,17 @@
 //! Follows a job run: streams its output and reports its result.
 
 use super::{encode, logs};
-use crate::client::{Client, again};
+use crate::client::{Client, with_retries};
 use crate::output::note;
-use crate::signals::EndSignals;
+use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result};
-use bramble_core::model::{EXITED_WITH, TOO_LONG};
+use bramble_core::model::{EXITED_WITH, TIME_LIMIT_MESSAGE};
 use bramble_protocol::native::{JobDetails, RunStarted, RunView};
 use http::Method;
 use std::time::Duration;
 
 /// Interval between status checks of a run.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Exit code for a run without its own, like Docker's for a container that failed to start.
 pub const EXIT_NO_RUN: u8 = 125;
 /// The code after SIGKILL, and after Ctrl-C.
@@ -31,7 +31,7 @@ pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
 
 /// Streams a run's output and returns its exit code. Ctrl-C stops the run.
 pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
-    let mut ends = EndSignals::listen()?;
+    let mut ends = ShutdownSignals::listen()?;
     tokio::select! {
         code = follow(client, started) => code,
         () = ends.received() => {
@@ -49,7 +49,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     let path = path(&started.job);
     loop {
         // The run goes on while a leader is elected.
-        let answer = again(|| client.get(&path)).await?;
+        let answer = with_retries(|| client.get(&path)).await?;
         let details: JobDetails =
             serde_json::from_value(answer).context("failed to parse the response")?;
         let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
@@ -70,34 +70,34 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
             continue;
         }
         if ended {
-            return Ok(code(&run));
+            return Ok(exit_code(&run));
         }
         // Ignore digits, or the retry countdown and free resources would repeat the message.
-        let news = waits(&run);
+        let news = pending_reason(&run);
         let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
         if fact != told && !news.is_empty() {
             note!("{news}");
         }
         told = fact;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Why a run has not started, for its user.
-fn waits(run: &RunView) -> &str {
+fn pending_reason(run: &RunView) -> &str {
     match run.state.as_str() {
         "starting" | "waiting" => &run.message,
         _ => "",
     }
 }
 
-fn code(run: &RunView) -> u8 {
+fn exit_code(run: &RunView) -> u8 {
     let own = run.exit_code.and_then(|code| u8::try_from(code).ok());
     match run.state.as_str() {
         "succeeded" | "unreported" => own.unwrap_or(0),
         "killed" => EXIT_KILLED,
-        _ if run.message == TOO_LONG => {
-            note!("{TOO_LONG}");
+        _ if run.message == TIME_LIMIT_MESSAGE => {
+            note!("{TIME_LIMIT_MESSAGE}");
             EXIT_KILLED
         }
         _ => match own.filter(|code| *code != 0) {

@@ -1,8 +1,8 @@
 //! `secret`: manages secrets. Values come from a file, a pipe or the terminal, never from the
 //! command line, where every user of the host could see them.
 
-use super::terminal::ask_hidden;
-use super::{Common, encode};
+use super::terminal::prompt_hidden;
+use super::{GlobalArgs, encode};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 #[derive(Args, Debug)]
 pub struct SecretArgs {
     #[command(subcommand)]
-    verb: SecretVerb,
+    verb: SecretCommand,
 }
 
 #[derive(Subcommand, Debug)]
-enum SecretVerb {
+enum SecretCommand {
     /// Create or replace a secret
     ///
     /// Reads the value from a file or pipe, or prompts for it. The value is stored as is, including
@@ -54,11 +54,11 @@ struct RemoveArgs {
     force: bool,
 }
 
-pub async fn run(client: &Client, common: &Common, args: SecretArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: SecretArgs) -> Result<u8> {
     match args.verb {
-        SecretVerb::Put(args) => put(client, common, args).await,
-        SecretVerb::Ls => list(client, common).await,
-        SecretVerb::Rm(args) => remove(client, common, &args).await,
+        SecretCommand::Put(args) => put(client, common, args).await,
+        SecretCommand::Ls => list(client, common).await,
+        SecretCommand::Rm(args) => remove(client, common, &args).await,
     }
 }
 
@@ -66,11 +66,11 @@ fn path(name: &str) -> String {
     format!("/v1/bramble/secrets/{}", encode(name.trim_start_matches('/')))
 }
 
-async fn put(client: &Client, common: &Common, args: PutArgs) -> Result<u8> {
+async fn put(client: &Client, common: &GlobalArgs, args: PutArgs) -> Result<u8> {
     let value = value(&args.name, args.file.as_deref()).await?;
     let kind = "application/octet-stream";
     let answer = client.send(Method::PUT, &path(&args.name), kind, value.expose()).await?;
-    let view = shown(common, answer)?;
+    let view = print_or_parse(common, answer)?;
     if let Some(view) = view {
         print(&format!("{} is now at version {}\n", view.name, view.version))?;
         if view.version > 1 && !view.apps.is_empty() {
@@ -92,12 +92,12 @@ async fn value(name: &str, file: Option<&Path>) -> Result<Secret> {
                     file.display()
                 )
             })?;
-            bounded(opened)?
+            read_bounded(opened)?
         }
         None if stdin().is_terminal() => {
-            ask_hidden(&format!("value for {name}: ")).await?.into_bytes()
+            prompt_hidden(&format!("value for {name}: ")).await?.into_bytes()
         }
-        _ => bounded(stdin())?,
+        _ => read_bounded(stdin())?,
     };
     if bytes.is_empty() {
         bail!("the value is empty; nothing was changed");
@@ -105,7 +105,7 @@ async fn value(name: &str, file: Option<&Path>) -> Result<Secret> {
     Ok(Secret::new(bytes))
 }
 
-fn bounded(from: impl Read) -> Result<Vec<u8>> {
+fn read_bounded(from: impl Read) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let limit = SECRET_BYTES_MAX as u64 + 1;
     from.take(limit).read_to_end(&mut bytes).context("failed to read the value")?;
@@ -115,7 +115,7 @@ fn bounded(from: impl Read) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-async fn list(client: &Client, common: &Common) -> Result<u8> {
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer: Value = client.get("/v1/bramble/secrets").await?;
     if common.json {
         print_json(&answer)?;
@@ -133,10 +133,10 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
     Ok(0)
 }
 
-async fn remove(client: &Client, common: &Common, args: &RemoveArgs) -> Result<u8> {
+async fn remove(client: &Client, common: &GlobalArgs, args: &RemoveArgs) -> Result<u8> {
     let path = path(&args.name) + if args.force { "?force=true" } else { "" };
     let answer = client.call(Method::DELETE, &path, None).await?;
-    if let Some(view) = shown(common, answer)? {
+    if let Some(view) = print_or_parse(common, answer)? {
         print(&format!("removed {}\n", view.name))?;
         if !view.apps.is_empty() {
             let apps = view.apps.join(", ");
@@ -156,7 +156,7 @@ async fn remove(client: &Client, common: &Common, args: &RemoveArgs) -> Result<u
 }
 
 /// Prints the response with `--json`; otherwise returns it for text output.
-fn shown(common: &Common, answer: Value) -> Result<Option<SecretView>> {
+fn print_or_parse(common: &GlobalArgs, answer: Value) -> Result<Option<SecretView>> {
     if common.json {
         print_json(&answer)?;
         return Ok(None);

@@ -1,6 +1,6 @@
 //! `settings`: shows and changes the settings of the whole cluster.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -24,7 +24,7 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.into(), value.into()))
 }
 
-pub async fn run(client: &Client, common: &Common, args: SettingsArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: SettingsArgs) -> Result<u8> {
     let settings = if args.changes.is_empty() {
         client.get(PATH).await?
     } else {

@@ -3,7 +3,7 @@
 use crate::client::{Client, ClientError};
 use crate::output::note;
 use anyhow::Error;
-use bramble_protocol::native::AttentionView;
+use bramble_protocol::native::AlertView;
 use http::header::WARNING;
 use http::{HeaderMap, Method, StatusCode};
 
@@ -36,7 +36,7 @@ pub async fn with_hint(client: &Client, error: Error) -> Error {
     };
     match client.exchange(Method::GET, "/v2/tasks", b"").await {
         Ok((headers, _)) if reason(&headers).is_some() => {
-            let ways_out = AttentionView::no_quorum(&message).remedy;
+            let ways_out = AlertView::no_quorum(&message).remedy;
             let message = format!(
                 "{message}; `bramble ps` shows this node's local tasks\nIf the cluster has \
                  no quorum, {ways_out}"
@@ -53,7 +53,7 @@ mod tests {
     use http::HeaderValue;
 
     #[test]
-    fn what_a_node_says_by_itself_is_marked() {
+    fn local_responses_are_marked_stale() {
         let mut headers = HeaderMap::new();
         let warning = "110 - \"no master answers: these are the tasks of this node alone\"";
         headers.insert(WARNING, HeaderValue::from_static(warning));

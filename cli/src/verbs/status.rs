@@ -1,24 +1,24 @@
 //! `status`: prints an overview of the cluster.
 
 use super::agents::{state, used};
-use super::{Common, list, number, rollouts, text};
+use super::{GlobalArgs, list, number, rollouts, text};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result};
-use bramble_protocol::native::{MasterView, OwnNode, Status};
+use bramble_protocol::native::{LocalNode, MasterView, Status};
 use serde_json::Value;
 
 /// Maximum number of apps listed; degraded apps come first.
 const APPS_SHOWN: usize = 15;
 /// Seconds without contact after which a master counts as unreachable.
-const SILENT_S: u64 = 5;
+const UNREACHABLE_AFTER_S: u64 = 5;
 
-pub async fn run(client: &Client, common: &Common) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let mut answer: Value = client.get("/v1/bramble/status").await?;
     // The leader serves the status, so its fields about "this node" describe the leader.
     let own = client.get("/v1/bramble/node").await.ok();
-    if let Some(OwnNode { name, version: Some(version), uptime_seconds: Some(uptime), .. }) =
+    if let Some(LocalNode { name, version: Some(version), uptime_seconds: Some(uptime), .. }) =
         own.and_then(|own| serde_json::from_value(own).ok())
         && answer.is_object()
     {
@@ -61,7 +61,7 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
     }
     out += &table.sorted().render();
     if let Ok(apps) = client.get("/v2/apps?embed=apps.counts").await {
-        out += &told_apps(list(&apps, "apps"));
+        out += &render_apps(list(&apps, "apps"));
     }
     if let Some(verdict) = &status.verdict {
         out += &format!("\n{verdict}\n");
@@ -74,7 +74,7 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
         );
     }
     let waiting: Vec<String> =
-        rollouts::under_way(client).await?.iter().flat_map(rollouts::told).collect();
+        rollouts::in_progress(client).await?.iter().flat_map(rollouts::promotion_prompts).collect();
     if !waiting.is_empty() {
         out += &format!("\nawaiting promotion\n  {}\n", waiting.join("\n  "));
     }
@@ -91,7 +91,8 @@ pub async fn run(client: &Client, common: &Common) -> Result<u8> {
 }
 
 fn master(master: &MasterView) -> String {
-    let away = !master.answers && master.heard_seconds_ago.is_none_or(|ago| ago > SILENT_S);
+    let away =
+        !master.answers && master.heard_seconds_ago.is_none_or(|ago| ago > UNREACHABLE_AFTER_S);
     let note = match (master.leader, away, master.standing.as_str()) {
         (true, ..) => " (leader)",
         (false, true, _) => " (unreachable)",
@@ -102,7 +103,7 @@ fn master(master: &MasterView) -> String {
 }
 
 /// Renders the app table, degraded apps first.
-fn told_apps(apps: &[Value]) -> String {
+fn render_apps(apps: &[Value]) -> String {
     if apps.is_empty() {
         return String::new();
     }
@@ -141,10 +142,10 @@ mod tests {
         };
         let mut apps: Vec<Value> = (0..20).map(|n| app(&format!("/a{n}"), 2)).collect();
         apps.push(app("/broken", 1));
-        let text = told_apps(&apps);
+        let text = render_apps(&apps);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[2].starts_with("/broken") && lines[2].contains("1/2"), "{text}");
         assert_eq!(lines.last(), Some(&"6 more: bramble apps"));
-        assert_eq!(told_apps(&[]), "");
+        assert_eq!(render_apps(&[]), "");
     }
 }

@@ -1,6 +1,6 @@
 //! `support-bundle`: collects diagnostics into an archive, with secrets redacted.
 
-use super::{Common, encode};
+use super::{GlobalArgs, encode};
 use crate::client::Client;
 use crate::output::print;
 use anyhow::{Context, Result};
@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tar::{Builder, Header};
 
 /// API responses to collect: file name and route.
-const ANSWERS: [(&str, &str); 12] = [
+const API_FILES: [(&str, &str); 12] = [
     ("status.json", "/v1/bramble/status"),
     ("agents.json", "/v1/bramble/agents"),
     ("masters.json", "/v1/bramble/masters"),
@@ -55,7 +55,7 @@ const HIDDEN: [&str; 12] = [
     "labels",
 ];
 /// Maximum number of apps for which `why` is collected.
-const APPS_ASKED: usize = 100;
+const WHY_APPS_MAX: usize = 100;
 
 #[derive(Args, Clone, Debug)]
 pub struct SupportArgs {
@@ -63,7 +63,7 @@ pub struct SupportArgs {
     file: Option<PathBuf>,
 }
 
-pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: SupportArgs) -> Result<u8> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let path = args.file.unwrap_or_else(|| format!("bramble-support-{now}.tar.gz").into());
     // Fail early if the node is unreachable, instead of writing an empty bundle.
@@ -79,7 +79,7 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
         archive.append_data(&mut header, format!("bramble-support/{name}"), content)
     };
     let mut apps = Vec::new();
-    for (name, path) in ANSWERS {
+    for (name, path) in API_FILES {
         let answer = match client.get(path).await {
             Ok(answer) => answer,
             // A failed request is useful diagnostic information too.
@@ -91,14 +91,15 @@ pub async fn run(client: &Client, common: &Common, args: SupportArgs) -> Result<
         }
         add(name, &serde_json::to_vec_pretty(&without_secrets(answer))?)?;
     }
-    for app in apps.iter().take(APPS_ASKED) {
+    for app in apps.iter().take(WHY_APPS_MAX) {
         let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
         if let Ok(why) = client.get(&path).await {
             let name = format!("why/{}.json", app.trim_matches('/').replace('/', "_"));
             add(&name, &serde_json::to_vec_pretty(&without_secrets(why))?)?;
         }
     }
-    let metrics = client.open(Method::GET, "/metrics/prometheus", &[], crate::client::whole(&[]));
+    let metrics =
+        client.open(Method::GET, "/metrics/prometheus", &[], crate::client::full_body(&[]));
     if let Ok(answer) = metrics.await
         && let Ok(body) = answer.into_body().collect().await
     {
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_secret_is_left_out() {
+    fn redacts_possible_secrets() {
         let app = json!({"apps": [{"id": "/a", "env": {"PW": "hidden"}, "cmd": "x --pw hidden",
             "labels": {"HAPROXY_0_AUTH": "hidden"}, "args": null,
             "lastTaskFailure": {"message": "fetching http://me:hidden@files/a?token=hidden: 404, no"},

@@ -33,11 +33,11 @@ impl Drop for RawTerminal {
 }
 
 /// Turns off the terminal's echo until dropped.
-pub struct Silence {
+pub struct EchoGuard {
     before: Termios,
 }
 
-impl Silence {
+impl EchoGuard {
     /// Turn off the echo of standard input.
     pub fn begin() -> Result<Self> {
         let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
@@ -49,7 +49,7 @@ impl Silence {
     }
 }
 
-impl Drop for Silence {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         // Fails only if the terminal is gone.
         let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.before);
@@ -57,8 +57,8 @@ impl Drop for Silence {
 }
 
 /// Ask for a line at the terminal, without showing what is typed. Ctrl-C cancels and restores the terminal.
-pub async fn ask_hidden(question: &str) -> Result<String> {
-    let _silent = Silence::begin()?;
+pub async fn prompt_hidden(question: &str) -> Result<String> {
+    let _silent = EchoGuard::begin()?;
     let mut prompt = stderr();
     write!(prompt, "{question}")
         .and_then(|()| prompt.flush())

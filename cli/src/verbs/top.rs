@@ -1,12 +1,12 @@
 //! `top`: shows live resource usage of nodes and apps.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, size};
 use anyhow::{Context, Result};
 use bramble_protocol::gateway::AppTraffic;
-use bramble_protocol::native::MachineUsage;
+use bramble_protocol::native::NodeUsageView;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -39,18 +39,18 @@ struct AppRow {
     errors: f64,
 }
 
-pub async fn run(client: &Client, common: &Common, args: TopArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: TopArgs) -> Result<u8> {
     let once = args.once || common.json || !std::io::stdout().is_terminal();
-    let (mut before, mut at) = (look(client).await?, Instant::now());
+    let (mut before, mut at) = (sample(client).await?, Instant::now());
     loop {
         tokio::time::sleep(Duration::from_secs(args.delay)).await;
-        let now = look(client).await?;
+        let now = sample(client).await?;
         let seconds = at.elapsed().as_secs_f64();
         if common.json {
             print_json(&as_json(&before, &now, seconds))?;
             return Ok(0);
         }
-        let text = told(&before, &now, seconds);
+        let text = render(&before, &now, seconds);
         if !once {
             crate::output::write(CLEAR.as_bytes())?;
         }
@@ -62,7 +62,7 @@ pub async fn run(client: &Client, common: &Common, args: TopArgs) -> Result<u8> 
     }
 }
 
-async fn look(client: &Client) -> Result<Vec<MachineUsage>> {
+async fn sample(client: &Client) -> Result<Vec<NodeUsageView>> {
     let answer = client.get("/v1/bramble/usage").await?;
     serde_json::from_value(answer).context("failed to parse the response")
 }
@@ -72,15 +72,15 @@ fn busy(before: u64, now: u64, seconds: f64) -> f64 {
     now.saturating_sub(before) as f64 / 1000.0 / seconds
 }
 
-fn machines(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> Vec<(String, f64)> {
-    let cpus = |machine: &MachineUsage| {
+fn machines(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> Vec<(String, f64)> {
+    let cpus = |machine: &NodeUsageView| {
         let earlier = before.iter().find(|one| one.id == machine.id)?.measured.machine.busy_ms;
         Some(busy(earlier, machine.measured.machine.busy_ms, seconds))
     };
     now.iter().map(|one| (one.name.clone(), cpus(one).unwrap_or_default())).collect()
 }
 
-fn apps(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> BTreeMap<String, AppRow> {
+fn apps(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> BTreeMap<String, AppRow> {
     let mut rows: BTreeMap<String, AppRow> = BTreeMap::new();
     for machine in now {
         let earlier = before.iter().find(|one| one.id == machine.id).map(|one| &one.measured);
@@ -105,7 +105,7 @@ fn apps(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> BTreeMap
     rows
 }
 
-fn told(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> String {
+fn render(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
     let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
     for ((name, cpus), machine) in machines(before, now, seconds).into_iter().zip(now) {
         let whole = &machine.measured.machine;
@@ -135,7 +135,7 @@ fn told(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> String {
     format!("{}\n{}", table.render(), list.render())
 }
 
-fn as_json(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> serde_json::Value {
+fn as_json(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> serde_json::Value {
     let machine = |(name, cpus): (String, f64)| json!({"name": name, "cpus": cpus});
     let app = |(app, row): (String, AppRow)| {
         json!({"app": app, "tasks": row.tasks, "cpus": row.cpus, "memoryBytes": row.memory,
@@ -151,24 +151,25 @@ fn as_json(before: &[MachineUsage], now: &[MachineUsage], seconds: f64) -> serde
 mod tests {
     use super::*;
     use bramble_core::model::{AppId, TaskId};
-    use bramble_protocol::usage::{MachineUse, Measured, TaskUse};
+    use bramble_protocol::usage::{HostUsage, TaskUsage, UsageReport};
 
     #[test]
-    fn the_difference_of_two_looks_is_shown() {
+    fn shows_the_difference_between_samples() {
         let at = |busy_ms, requests| {
-            let task = TaskUse {
+            let task = TaskUsage {
                 id: TaskId::new("a"),
                 app: AppId::new("/web"),
                 busy_ms: busy_ms / 2,
                 memory_bytes: 2_000_000,
             };
             let traffic = AppTraffic { requests, ..AppTraffic::default() };
-            let machine = MachineUse { cpus: 4, busy_ms, ..MachineUse::default() };
+            let machine = HostUsage { cpus: 4, busy_ms, ..HostUsage::default() };
             let traffic = [(AppId::new("/web"), traffic)].into();
-            let measured = Measured { machine, tasks: vec![task], traffic, ..Measured::default() };
-            vec![MachineUsage { id: "1".into(), name: "pi-1".into(), measured }]
+            let measured =
+                UsageReport { machine, tasks: vec![task], traffic, ..UsageReport::default() };
+            vec![NodeUsageView { id: "1".into(), name: "pi-1".into(), measured }]
         };
-        let text = told(&at(1000, 5), &at(5000, 105), 2.0);
+        let text = render(&at(1000, 5), &at(5000, 105), 2.0);
         let rows: Vec<Vec<&str>> =
             text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(rows[1][..2], ["pi-1", "2.00/4"]);

@@ -1,13 +1,13 @@
 //! `traffic`: shows the HTTP requests that this node's gateway has served.
 
-use super::Common;
+use super::GlobalArgs;
 use crate::output::{print, print_json};
 use crate::table::{Table, age};
 use anyhow::{Context, Result, bail};
 use bramble_core::model::Time;
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::gateway::{
-    Access, AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway, Traffic,
+    AccessLogEntry, AppTraffic, FromGateway, GATEWAY_SOCKET, ToGateway, Traffic,
 };
 use bramble_protocol::timestamp;
 use clap::Args;
@@ -21,8 +21,8 @@ pub struct TrafficArgs {
     log: bool,
 }
 
-pub async fn run(common: &Common, args: TrafficArgs) -> Result<u8> {
-    let traffic = ask(common).await?;
+pub async fn run(common: &GlobalArgs, args: TrafficArgs) -> Result<u8> {
+    let traffic = query_gateway(common).await?;
     if common.json {
         let app = |app: &AppTraffic| json!({"requests": app.requests, "errors": app.errors, "latency": app.latency});
         let apps = traffic.apps.iter().map(|(id, one)| (id.0.clone(), app(one)));
@@ -39,7 +39,7 @@ pub async fn run(common: &Common, args: TrafficArgs) -> Result<u8> {
     Ok(0)
 }
 
-async fn ask(common: &Common) -> Result<Traffic> {
+async fn query_gateway(common: &GlobalArgs) -> Result<Traffic> {
     let socket = common.run_dir().join(GATEWAY_SOCKET);
     let hint = || {
         format!(
@@ -58,7 +58,7 @@ async fn ask(common: &Common) -> Result<Traffic> {
 fn summary(traffic: &Traffic) -> String {
     let mut table = Table::new(&["APP", "REQUESTS", "PER SECOND", "ERRORS", "MEDIAN", "P99"]);
     for (id, app) in &traffic.apps {
-        let within = |percent| match app.within_ms(percent) {
+        let within = |percent| match app.percentile_ms(percent) {
             Some(ms) => format!("<= {ms} ms"),
             None if app.requests == 0 => "-".into(),
             None => "> 16 s".into(),
@@ -75,14 +75,14 @@ fn summary(traffic: &Traffic) -> String {
     format!("HTTP requests at this node in the last {}\n{}", age(traffic.seconds), table.render())
 }
 
-fn line(access: &Access) -> String {
-    let Access { client, method, host, path, status, took_ms, app, .. } = access;
+fn line(access: &AccessLogEntry) -> String {
+    let AccessLogEntry { client, method, host, path, status, took_ms, app, .. } = access;
     let (at, app) =
         (timestamp::format(Time(access.unix_ms)), app.as_ref().map_or("-", |id| id.as_str()));
     format!("{at} {client} {method} {host}{path} {status} {took_ms}ms {app}\n")
 }
 
-fn entry(access: &Access) -> serde_json::Value {
+fn entry(access: &AccessLogEntry) -> serde_json::Value {
     json!({"at": timestamp::format(Time(access.unix_ms)), "client": access.client, "method": access.method,
         "host": access.host, "path": access.path, "status": access.status, "ms": access.took_ms,
         "app": access.app})
@@ -101,7 +101,7 @@ mod tests {
             latency: vec![80, 10, 0],
             ..AppTraffic::default()
         };
-        let access = Access {
+        let access = AccessLogEntry {
             unix_ms: 0,
             client: [192, 0, 2, 1].into(),
             method: "GET".into(),

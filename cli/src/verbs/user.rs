@@ -1,13 +1,13 @@
 //! `user`: manages API users, passwords and tokens. Passwords are typed or piped, never passed on
 //! the command line, where every user of the host could see them.
 
-use super::terminal::ask_hidden;
-use super::{Common, encode};
+use super::terminal::prompt_hidden;
+use super::{GlobalArgs, encode};
 use crate::client::Client;
 use crate::output::{note, print, print_json};
 use crate::table::Table;
 use anyhow::{Context, Result, bail};
-use bramble_core::model::{Grade, GroupId, is_user_name};
+use bramble_core::model::{GroupId, Role, is_user_name};
 use bramble_protocol::native::{NewToken, UserView, Users, WhoAmI};
 use bramble_protocol::timestamp;
 use clap::{Args, Subcommand};
@@ -22,11 +22,11 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 #[derive(Args, Debug)]
 pub struct UserArgs {
     #[command(subcommand)]
-    verb: UserVerb,
+    verb: UserCommand,
 }
 
 #[derive(Subcommand, Debug)]
-enum UserVerb {
+enum UserCommand {
     /// Add a user or change a user's permissions
     ///
     /// Prompts for a new user's password, or reads it from a pipe.
@@ -106,17 +106,17 @@ struct TokenNameArgs {
     name: String,
 }
 
-pub async fn run(client: &Client, common: &Common, args: UserArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: UserArgs) -> Result<u8> {
     match args.verb {
-        UserVerb::Add(args) => add(client, common, args).await,
-        UserVerb::Ls => list(client, common).await,
-        UserVerb::Passwd(args) => passwd(client, common, args.name).await,
-        UserVerb::Rm(args) => {
+        UserCommand::Add(args) => add(client, common, args).await,
+        UserCommand::Ls => list(client, common).await,
+        UserCommand::Passwd(args) => passwd(client, common, args.name).await,
+        UserCommand::Rm(args) => {
             client.call(Method::DELETE, &path(&args.name), None).await?;
             done(common, &format!("removed user {}\n", args.name))
         }
-        UserVerb::Token(args) => token(client, common, args).await,
-        UserVerb::RmToken(args) => {
+        UserCommand::Token(args) => token(client, common, args).await,
+        UserCommand::RmToken(args) => {
             let path = token_path(client, &args.user, &args.name).await?;
             client.call(Method::DELETE, &path, None).await?;
             done(common, &format!("revoked token {} of user {}\n", args.name, args.user))
@@ -143,20 +143,20 @@ async fn token_path(client: &Client, user: &str, token: &str) -> Result<String> 
 /// The users that the client may see.
 async fn users(client: &Client) -> Result<Value> {
     let WhoAmI { user, rights } = whoami(client).await?;
-    if user.is_none() || rights.get(&GroupId::root()) == Some(&Grade::Admin) {
+    if user.is_none() || rights.get(&GroupId::root()) == Some(&Role::Admin) {
         return Ok(client.get("/v1/bramble/users").await?);
     }
     Ok(json!({ "users": [client.get("/v1/bramble/whoami/tokens").await?] }))
 }
 
-fn done(common: &Common, text: &str) -> Result<u8> {
+fn done(common: &GlobalArgs, text: &str) -> Result<u8> {
     if !common.json {
         print(text)?;
     }
     Ok(0)
 }
 
-async fn add(client: &Client, common: &Common, args: AddArgs) -> Result<u8> {
+async fn add(client: &Client, common: &GlobalArgs, args: AddArgs) -> Result<u8> {
     let known = user(client, &args.name).await?.is_some();
     if known && args.rights.is_empty() && !args.no_password {
         bail!(
@@ -167,7 +167,7 @@ async fn add(client: &Client, common: &Common, args: AddArgs) -> Result<u8> {
     }
     let mut change = json!({});
     if !args.rights.is_empty() {
-        change["rights"] = rights(&args.rights)?;
+        change["rights"] = parse_roles(&args.rights)?;
     } else if !known {
         change["rights"] = json!({ "/": "view" });
     }
@@ -183,7 +183,7 @@ async fn add(client: &Client, common: &Common, args: AddArgs) -> Result<u8> {
         return Ok(0);
     }
     let user: UserView = serde_json::from_value(answer).context("failed to parse the response")?;
-    done(common, &format!("{} has roles: {}\n", user.name, told(&user)))
+    done(common, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
 }
 
 async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
@@ -193,12 +193,12 @@ async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
 }
 
 /// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
-fn rights(words: &[String]) -> Result<Value> {
-    const GRADES: [&str; 3] = ["view", "operate", "admin"];
+fn parse_roles(words: &[String]) -> Result<Value> {
+    const ROLES: [&str; 3] = ["view", "operate", "admin"];
     let mut rights: BTreeMap<String, usize> = BTreeMap::new();
     for word in words {
         let (grade, group) = word.split_once(':').unwrap_or((word, "/"));
-        let Some(grade) = GRADES.iter().position(|known| *known == grade) else {
+        let Some(grade) = ROLES.iter().position(|known| *known == grade) else {
             bail!(
                 "invalid role {word:?}: expected view, operate or admin, optionally with a \
                  group, such as operate:/shop"
@@ -207,7 +207,7 @@ fn rights(words: &[String]) -> Result<Value> {
         let known = rights.entry(format!("/{}", group.trim_matches('/'))).or_default();
         *known = grade.max(*known);
     }
-    Ok(rights.into_iter().map(|(group, grade)| (group, GRADES[grade])).collect())
+    Ok(rights.into_iter().map(|(group, grade)| (group, ROLES[grade])).collect())
 }
 
 /// A name as the API takes it.
@@ -218,15 +218,15 @@ fn user_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn told(user: &UserView) -> String {
-    let right = |(group, grade): (&GroupId, &Grade)| {
+fn format_roles(user: &UserView) -> String {
+    let right = |(group, grade): (&GroupId, &Role)| {
         let grade = format!("{grade:?}").to_lowercase();
         if group.is_root() { grade } else { format!("{grade}:{group}") }
     };
     user.rights.iter().map(right).collect::<Vec<_>>().join(" ")
 }
 
-async fn passwd(client: &Client, common: &Common, name: Option<String>) -> Result<u8> {
+async fn passwd(client: &Client, common: &GlobalArgs, name: Option<String>) -> Result<u8> {
     let own = whoami(client).await?.user;
     let Some(name) = name.filter(|name| Some(name) != own.as_ref()) else {
         let Some(own) = own else { bail!("not logged in; specify a user name") };
@@ -248,15 +248,19 @@ async fn password(name: &str) -> Result<String> {
     if !stdin().is_terminal() {
         return piped_line();
     }
-    let typed = ask_hidden(&format!("password for {name}: ")).await?;
-    if ask_hidden("confirm password: ").await? != typed {
+    let typed = prompt_hidden(&format!("password for {name}: ")).await?;
+    if prompt_hidden("confirm password: ").await? != typed {
         bail!("the passwords do not match; nothing was changed");
     }
     Ok(typed)
 }
 
 async fn current_password() -> Result<String> {
-    if stdin().is_terminal() { ask_hidden("your current password: ").await } else { piped_line() }
+    if stdin().is_terminal() {
+        prompt_hidden("your current password: ").await
+    } else {
+        piped_line()
+    }
 }
 
 fn piped_line() -> Result<String> {
@@ -265,7 +269,7 @@ fn piped_line() -> Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_string())
 }
 
-async fn token(client: &Client, common: &Common, args: TokenArgs) -> Result<u8> {
+async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<u8> {
     let tokens = user(client, &args.user).await?.map(|user| user.tokens).unwrap_or_default();
     if tokens.iter().any(|token| token.name == args.name) {
         bail!(
@@ -304,7 +308,7 @@ fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
     timestamp::parse(end).is_some_and(|end| end.0 + DAY_MS / 2 < now + lifetime_ms)
 }
 
-async fn list(client: &Client, common: &Common) -> Result<u8> {
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer = users(client).await?;
     if common.json {
         print_json(&answer)?;
@@ -319,7 +323,7 @@ async fn list(client: &Client, common: &Common) -> Result<u8> {
         });
         let password = if user.has_password { "yes" } else { "no" };
         let tokens = tokens.collect::<Vec<_>>().join(", ");
-        table.row(vec![user.name.clone(), told(user), password.into(), tokens]);
+        table.row(vec![user.name.clone(), format_roles(user), password.into(), tokens]);
     }
     table.sorted().print()?;
     Ok(0)
@@ -330,8 +334,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rights_are_words_or_words_with_a_group() {
-        let of = |words: &[&str]| rights(&words.iter().map(|w| w.to_string()).collect::<Vec<_>>());
+    fn parses_roles_with_optional_groups() {
+        let of =
+            |words: &[&str]| parse_roles(&words.iter().map(|w| w.to_string()).collect::<Vec<_>>());
         assert_eq!(of(&["view"]).expect("right"), json!({"/": "view"}));
         let both = of(&["operate:/shop/", "view"]).expect("right");
         assert_eq!(both, json!({"/": "view", "/shop": "operate"}));

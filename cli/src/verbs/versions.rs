@@ -1,6 +1,6 @@
 //! `versions`: lists an app's versions, and which one `rollback` would use.
 
-use super::{Common, app_path, list, number, text, why};
+use super::{GlobalArgs, app_path, list, number, text, why};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -15,14 +15,14 @@ pub struct VersionsArgs {
     pub(super) app: String,
 }
 
-pub async fn run(client: &Client, common: &Common, args: VersionsArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: VersionsArgs) -> Result<u8> {
     let path = format!("{}/versions", app_path(&args.app));
     let answer = client.get(&path).await?;
     if common.json {
         print_json(&answer)?;
         return Ok(0);
     }
-    let back = why::ask(client, &args.app).await?;
+    let back = why::fetch(client, &args.app).await?;
     let back = back.get("wayBack").map(|back| text(back, "version")).unwrap_or_default();
     let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", ""]);
     for (at, version) in list(&answer, "versions").iter().filter_map(Value::as_str).enumerate() {
@@ -33,14 +33,14 @@ pub async fn run(client: &Client, common: &Common, args: VersionsArgs) -> Result
             _ => "",
         };
         let instances = number(&app, "instances").to_string();
-        table.row(vec![version.into(), instances, runs(&app), note.into()]);
+        table.row(vec![version.into(), instances, image_or_command(&app), note.into()]);
     }
     print(&table.render())?;
     Ok(0)
 }
 
 /// The app's image, or else its command, in one line.
-fn runs(app: &Value) -> String {
+fn image_or_command(app: &Value) -> String {
     const CHARS_MAX: usize = 50;
     let image = app.pointer("/container/docker/image").and_then(Value::as_str);
     let line = image.unwrap_or_else(|| text(app, "cmd")).lines().next().unwrap_or_default();
@@ -56,7 +56,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_version_is_told_by_what_it_runs() {
+    fn version_shows_its_image_or_command() {
         let long = "x".repeat(60);
         for (app, told) in [
             (json!({"cmd": "a", "container": {"docker": {"image": "web:2"}}}), "web:2"),
@@ -64,7 +64,7 @@ mod tests {
             (json!({"args": ["a"]}), ""),
             (json!({ "cmd": long }), &format!("{}...", &long[..50])),
         ] {
-            assert_eq!(runs(&app), told);
+            assert_eq!(image_or_command(&app), told);
         }
     }
 }

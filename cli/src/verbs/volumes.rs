@@ -1,6 +1,6 @@
 //! `volume`: lists persistent volumes, and removes one.
 
-use super::{Common, encode};
+use super::{GlobalArgs, encode};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::{Table, size};
@@ -17,11 +17,11 @@ const DATE_CHARS: usize = 10;
 #[derive(Args, Debug)]
 pub struct VolumeArgs {
     #[command(subcommand)]
-    verb: VolumeVerb,
+    verb: VolumeCommand,
 }
 
 #[derive(Subcommand, Debug)]
-enum VolumeVerb {
+enum VolumeCommand {
     /// List persistent volumes with their apps and disk usage
     Ls,
     /// Remove an unused volume and its data
@@ -36,14 +36,14 @@ struct IdArgs {
     id: String,
 }
 
-pub async fn run(client: &Client, common: &Common, args: VolumeArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: VolumeArgs) -> Result<u8> {
     match args.verb {
-        VolumeVerb::Ls => list(client, common).await,
-        VolumeVerb::Rm(args) => remove(client, common, &args.id).await,
+        VolumeCommand::Ls => list(client, common).await,
+        VolumeCommand::Rm(args) => remove(client, common, &args.id).await,
     }
 }
 
-async fn list(client: &Client, common: &Common) -> Result<u8> {
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer: Value = client.get("/v1/bramble/volumes").await?;
     if common.json {
         print_json(&answer)?;
@@ -71,7 +71,7 @@ pub(super) async fn on_node(client: &Client, node: &str) -> Result<String> {
 fn table(volumes: Vec<VolumeView>) -> String {
     let mut table = Table::new(&["VOLUME", "APP", "AGENT", "STATE", "RESERVED", "USED"]);
     for volume in volumes {
-        let state = words(&volume);
+        let state = state_label(&volume);
         table.row(vec![
             volume.id,
             volume.app.unwrap_or_else(|| "-".into()),
@@ -84,7 +84,7 @@ fn table(volumes: Vec<VolumeView>) -> String {
     table.sorted().render()
 }
 
-fn words(volume: &VolumeView) -> String {
+fn state_label(volume: &VolumeView) -> String {
     match (volume.state, &volume.kept_until) {
         (VolumeState::Used, _) => "in use".into(),
         (VolumeState::Kept, None) => "retained".into(),
@@ -97,7 +97,7 @@ fn words(volume: &VolumeView) -> String {
 }
 
 /// A message about the volumes that an app leaves behind; empty if it has none.
-pub(super) async fn left_by(client: &Client, app: &str) -> Result<String> {
+pub(super) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
     let answer = client.get("/v1/bramble/volumes").await?;
     let volumes: Vec<VolumeView> =
         serde_json::from_value(answer).context("failed to parse the volume list")?;
@@ -116,7 +116,7 @@ pub(super) async fn left_by(client: &Client, app: &str) -> Result<String> {
     ))
 }
 
-async fn remove(client: &Client, common: &Common, id: &str) -> Result<u8> {
+async fn remove(client: &Client, common: &GlobalArgs, id: &str) -> Result<u8> {
     let path = format!("/v1/bramble/volumes/{}", encode(id));
     let answer = client.call(Method::DELETE, &path, None).await?;
     if common.json {

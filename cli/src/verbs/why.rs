@@ -1,16 +1,16 @@
 //! `why`: reports what is wrong with an app or a job, and what to do.
 
-use super::{Common, encode, jobs, rollouts};
+use super::{GlobalArgs, encode, jobs, rollouts};
 use crate::client::Client;
 use crate::output::{print, print_json};
 use crate::table::age;
 use anyhow::{Context, Result};
-use bramble_protocol::native::{EndView, ForecastView, LostPortView, ObstacleView, Why};
+use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, TaskExitView, Why};
 use clap::Args;
 use serde_json::Value;
 
 /// Seconds for which a task exit still counts as a problem.
-const LATELY_S: u64 = 300;
+const RECENT_EXIT_S: u64 = 300;
 
 #[derive(Args, Debug)]
 pub struct WhyArgs {
@@ -18,9 +18,9 @@ pub struct WhyArgs {
     pub(super) app: String,
 }
 
-pub async fn run(client: &Client, common: &Common, args: WhyArgs) -> Result<u8> {
-    let answer = match ask(client, &args.app).await {
-        Err(error) => match jobs::explained(client, common, &args.app).await? {
+pub async fn run(client: &Client, common: &GlobalArgs, args: WhyArgs) -> Result<u8> {
+    let answer = match fetch(client, &args.app).await {
+        Err(error) => match jobs::explain(client, common, &args.app).await? {
             true => return Ok(0),
             false => return Err(error),
         },
@@ -31,24 +31,25 @@ pub async fn run(client: &Client, common: &Common, args: WhyArgs) -> Result<u8> 
         return Ok(0);
     }
     let why: Why = serde_json::from_value(answer).context("failed to parse the response")?;
-    let mut text = told(&why);
+    let mut text = render(&why);
     if !why.deployments.is_empty() {
-        let all = rollouts::under_way(client).await?;
+        let all = rollouts::in_progress(client).await?;
         let own = all.iter().filter(|deployment| why.deployments.contains(&deployment.id));
-        own.flat_map(rollouts::told).for_each(|line| text.push_str(&format!("{line}\n")));
+        own.flat_map(rollouts::promotion_prompts)
+            .for_each(|line| text.push_str(&format!("{line}\n")));
     }
     print(&text)?;
     Ok(0)
 }
 
 /// Fetches the API's diagnosis of an app.
-pub(super) async fn ask(client: &Client, app: &str) -> Result<Value> {
+pub(super) async fn fetch(client: &Client, app: &str) -> Result<Value> {
     let path = format!("/v1/bramble/why/{}", encode(app.trim_matches('/')));
     Ok(client.get(&path).await?)
 }
 
 /// Renders the diagnosis, one fact per line.
-fn told(why: &Why) -> String {
+fn render(why: &Why) -> String {
     let mut lines = vec![format!(
         "{}: {}/{} running, {} starting, {} pending",
         why.app, why.running, why.instances, why.staging, why.waiting
@@ -57,7 +58,7 @@ fn told(why: &Why) -> String {
         lines[0].push_str(" (last known state)");
         return format!("{}\n{}\n  {}\n", lines[0], outage.what, outage.remedy);
     }
-    if is_well(why) {
+    if has_no_problems(why) {
         lines.push("no problems found".into());
     }
     if let Some(back) = &why.taken_back {
@@ -77,7 +78,7 @@ fn told(why: &Why) -> String {
     }
     match why.ends.is_empty() {
         true => lines.extend(why.last_failure.iter().map(|text| format!("last failure: {text}"))),
-        false => lines.extend(ends(why)),
+        false => lines.extend(exit_lines(why)),
     }
     if !why.deployments.is_empty() {
         lines.push(format!("in deployment {}", why.deployments.join(", ")));
@@ -89,9 +90,9 @@ fn told(why: &Why) -> String {
     lines.join("\n")
 }
 
-fn is_well(why: &Why) -> bool {
+fn has_no_problems(why: &Why) -> bool {
     let ready = why.running.saturating_sub(why.not_ready);
-    let calm = why.ends.iter().all(|end| end.seconds_ago >= LATELY_S);
+    let calm = why.ends.iter().all(|end| end.seconds_ago >= RECENT_EXIT_S);
     let settled = why.deployments.is_empty() && why.taken_back.is_none();
     why.lost_ports.is_empty()
         && why.unreached.is_empty()
@@ -104,7 +105,7 @@ fn is_well(why: &Why) -> bool {
 }
 
 /// Why clients do not reach the app at a service port.
-fn lost_port(lost: &LostPortView) -> Vec<String> {
+fn lost_port(lost: &PortConflictView) -> Vec<String> {
     let port = lost.port;
     let app = lost.app.iter().map(|app| {
         format!("service port {port} is already assigned to {app}. Choose another port")
@@ -117,8 +118,8 @@ fn lost_port(lost: &LostPortView) -> Vec<String> {
 }
 
 /// Lists recent task exits, the nodes on which the app fails, and where to find logs.
-fn ends(why: &Why) -> Vec<String> {
-    let mut lines: Vec<String> = why.ends.iter().rev().flat_map(end).collect();
+fn exit_lines(why: &Why) -> Vec<String> {
+    let mut lines: Vec<String> = why.ends.iter().rev().flat_map(describe_exit).collect();
     for agent in &why.avoided {
         let (host, failures) = (&agent.host, agent.failures);
         lines.push(format!("failed {failures} times in a row on {host}; preferring other nodes"));
@@ -130,7 +131,7 @@ fn ends(why: &Why) -> Vec<String> {
     lines
 }
 
-fn end(end: &EndView) -> Vec<String> {
+fn describe_exit(end: &TaskExitView) -> Vec<String> {
     let mut line = format!("exited {} ago on {}: {}", age(end.seconds_ago), end.host, end.message);
     match end.exit_code {
         Some(code) if !end.message.contains(&code.to_string()) => {
@@ -178,10 +179,10 @@ fn obstacle(agent: &ObstacleView) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bramble_protocol::native::{AvoidedView, PlacementView, ReasonView, TakenBackView};
+    use bramble_protocol::native::{AvoidedView, PlacementView, ReasonView, RolledBackView};
 
     #[test]
-    fn the_answer_names_what_is_missing_and_the_way_out() {
+    fn output_names_missing_resources_and_remedies() {
         let reason = ReasonView {
             reason: "InsufficientCpus".into(),
             missing: "cpus: needs 2, 0.5 free, 1.5 short".into(),
@@ -210,7 +211,7 @@ mod tests {
             },
             ..Why::default()
         };
-        let text = told(&why);
+        let text = render(&why);
         for line in [
             "/web: 1/3 running, 0 starting, 2 pending",
             "backing off after failures; next launch in 4 s",
@@ -224,10 +225,10 @@ mod tests {
     }
 
     #[test]
-    fn an_app_is_well_only_when_nothing_happened_lately() {
+    fn recent_failures_count_as_problems() {
         let well = Why { app: "/web".into(), instances: 1, running: 1, ..Why::default() };
-        assert!(told(&well).contains("no problems found"));
-        let end = |seconds_ago| EndView {
+        assert!(render(&well).contains("no problems found"));
+        let end = |seconds_ago| TaskExitView {
             task_id: "web.1".into(),
             host: "pi-1".into(),
             message: "Command exited with status 3".into(),
@@ -235,13 +236,13 @@ mod tests {
             seconds_ago,
             ran_seconds: Some(2),
             last_words: "no such table\nbye".into(),
-            ..EndView::default()
+            ..TaskExitView::default()
         };
         let earlier = Why { ends: vec![end(900)], ..well.clone() };
-        assert!(told(&earlier).contains("no problems found"));
+        assert!(render(&earlier).contains("no problems found"));
         let avoided = AvoidedView { host: "pi-1".into(), failures: 4, ..AvoidedView::default() };
         let crashes = Why { ends: vec![end(20), end(4)], avoided: vec![avoided], ..well.clone() };
-        let text = told(&crashes);
+        let text = render(&crashes);
         assert!(!text.contains("no problems found"), "{text}");
         let told: Vec<&str> = text.lines().skip(1).take(3).collect();
         let expected = "exited 4s ago on pi-1: Command exited with status 3, after 2s";
@@ -250,8 +251,8 @@ mod tests {
         assert!(text.contains("`bramble logs web.1 --stderr`"), "{text}");
 
         let reason = "not healthy within 20 s".to_string();
-        let back = TakenBackView { version: "B".into(), at: "A".into(), reason };
-        let text = super::told(&Why { taken_back: Some(back), ..well });
+        let back = RolledBackView { version: "B".into(), at: "A".into(), reason };
+        let text = super::render(&Why { taken_back: Some(back), ..well });
         assert!(text.contains("version B was rolled back at A: not healthy within 20 s"), "{text}");
         assert!(!text.contains("no problems found"), "{text}");
     }

@@ -11,10 +11,14 @@ use std::collections::BTreeMap;
 /// continues and the replacement is stopped. An instance that must not run twice is expunged first,
 /// but only after the leader has waited out the lease on a monotonic clock. `waited` says for which
 /// agents it has.
-pub fn absences(state: &State, now: Time, waited: &dyn Fn(&AgentId) -> bool) -> Vec<Command> {
+pub fn unreachable_commands(
+    state: &State,
+    now: Time,
+    waited: &dyn Fn(&AgentId) -> bool,
+) -> Vec<Command> {
     let (mut inactive, mut gone) = (Vec::new(), Vec::new());
     let mut served: BTreeMap<&AppId, bool> = BTreeMap::new();
-    for (instance, patience) in state.absent() {
+    for (instance, patience) in state.unreachable_instances() {
         let id = instance.id.clone();
         let leased = state.app_of(instance).is_some_and(App::is_single_instance);
         let over = patience.expunge.is_some_and(|at| at <= now);
@@ -45,7 +49,7 @@ pub fn absences(state: &State, now: Time, waited: &dyn Fn(&AgentId) -> bool) -> 
 fn is_served(state: &State, app_id: &AppId) -> bool {
     let Some(record) = state.apps.get(app_id) else { return true };
     let serves = |other: &&Instance| {
-        let task = other.task.as_ref().filter(|task| !state.is_away(task));
+        let task = other.task.as_ref().filter(|task| !state.is_unreachable(task));
         let app = state.app_of(other).unwrap_or(&record.app);
         other.goal == Goal::Running && task.is_some_and(|task| app.is_ready(task))
     };
@@ -53,7 +57,9 @@ fn is_served(state: &State, app_id: &AppId) -> bool {
 }
 
 /// Returns the next time after `now` at which an instance becomes inactive or is expunged.
-pub fn next_absence(state: &State, now: Time) -> Option<Time> {
-    let moments = state.absent().flat_map(|(_, patience)| [patience.inactive, patience.expunge]);
+pub fn next_unreachable_deadline(state: &State, now: Time) -> Option<Time> {
+    let moments = state
+        .unreachable_instances()
+        .flat_map(|(_, patience)| [patience.inactive, patience.expunge]);
     moments.flatten().filter(|at| *at > now).min()
 }

@@ -2,30 +2,30 @@
 
 use super::instance_sets::InstanceSets;
 use super::keep::held_by;
-use super::moving::movers;
+use super::moving::plan_migration;
 use crate::model::{AgentId, App, AppId, DeploymentId, Goal, Instance, InstanceId, State, Task};
 use crate::place::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A task that is still on the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left<'a> {
+pub struct RemainingTask<'a> {
     pub instance: &'a Instance,
     pub task: &'a Task,
-    pub stay: Stay,
+    pub stay: DrainStatus,
 }
 
 /// Why a task is still there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stay {
+pub enum DrainStatus {
     /// The agent is not draining.
-    Open,
+    NotDraining,
     /// It is being stopped.
     Stopping,
     /// The task migrates as soon as its app's bounds allow.
-    Going,
+    Migrating,
     /// The agent is unreachable. The app's `unreachableStrategy` says when the task is lost.
-    Away,
+    Unreachable,
     /// The task is a job run, which is left to finish.
     Run,
     /// Its data is on this agent.
@@ -35,55 +35,58 @@ pub enum Stay {
     /// Its app is being changed; it moves after that.
     Deployments(Vec<DeploymentId>),
     /// For each other agent, the reasons why the task does not fit there.
-    NoRoom(Vec<(AgentId, Vec<Reason>)>),
+    NoCapacity(Vec<(AgentId, Vec<Reason>)>),
 }
 
-impl Stay {
+impl DrainStatus {
     /// Whether the task leaves without any action by a user.
-    pub fn goes(&self) -> bool {
-        matches!(self, Stay::Stopping | Stay::Going | Stay::Run)
+    pub fn leaves_unaided(&self) -> bool {
+        matches!(self, DrainStatus::Stopping | DrainStatus::Migrating | DrainStatus::Run)
     }
 }
 
 /// Returns the tasks on an agent, in instance order, with the reason why each is still there.
-pub fn left<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<Left<'a>> {
+pub fn remaining_tasks<'a>(state: &'a State, agent_id: &'a AgentId) -> Vec<RemainingTask<'a>> {
     let tasks: Vec<(&Instance, &Task)> = state.tasks_on(agent_id).collect();
     let movable = |i: &Instance| state.is_draining(agent_id) && i.goal == Goal::Running;
     let some = tasks.iter().any(|(i, _)| movable(i));
     let verdicts = if some { verdicts(state) } else { BTreeMap::new() };
     let stay = |instance: &Instance, task: &Task| {
         if instance.goal != Goal::Running {
-            return Stay::Stopping;
+            return DrainStatus::Stopping;
         }
         if !movable(instance) {
-            return Stay::Open;
+            return DrainStatus::NotDraining;
         }
         if !instance.owner.is_app() {
-            return Stay::Run;
+            return DrainStatus::Run;
         }
         let data = state.app_of(instance).is_some_and(App::is_resident);
         if data || instance.reservation.is_some() {
-            return Stay::Data;
+            return DrainStatus::Data;
         }
-        if state.is_away(task) {
-            return Stay::Away;
+        if state.is_unreachable(task) {
+            return DrainStatus::Unreachable;
         }
         if state.app_of(instance).is_some_and(App::wants_devices) {
-            return Stay::Device;
+            return DrainStatus::Device;
         }
         let held: Vec<DeploymentId> =
             held_by(state, &instance.app_id).map(|d| d.id.clone()).collect();
         if !held.is_empty() {
-            return Stay::Deployments(held);
+            return DrainStatus::Deployments(held);
         }
-        verdicts.get(&instance.id).cloned().unwrap_or(Stay::Going)
+        verdicts.get(&instance.id).cloned().unwrap_or(DrainStatus::Migrating)
     };
-    tasks.into_iter().map(|(i, task)| Left { instance: i, task, stay: stay(i, task) }).collect()
+    tasks
+        .into_iter()
+        .map(|(i, task)| RemainingTask { instance: i, task, stay: stay(i, task) })
+        .collect()
 }
 
 /// Simulates all pending migrations in the deployer's order, because capacity that one task takes
 /// is unavailable to the next.
-fn verdicts(state: &State) -> BTreeMap<InstanceId, Stay> {
+fn verdicts(state: &State) -> BTreeMap<InstanceId, DrainStatus> {
     let apps: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
     let mut plan = None;
     let mut verdicts = BTreeMap::new();
@@ -93,9 +96,10 @@ fn verdicts(state: &State) -> BTreeMap<InstanceId, Stay> {
             continue;
         }
         let Some(app) = sets.app else { continue };
-        let Some(movers) = movers(state, app, &sets, &mut plan) else { continue };
+        let Some(movers) = plan_migration(state, app, &sets, &mut plan) else { continue };
         for instance in movers.staying {
-            verdicts.insert(instance.id.clone(), Stay::NoRoom(movers.in_the_way.clone()));
+            verdicts
+                .insert(instance.id.clone(), DrainStatus::NoCapacity(movers.in_the_way.clone()));
         }
     }
     verdicts

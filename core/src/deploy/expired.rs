@@ -6,12 +6,12 @@ use crate::model::{InstanceId, State, Time};
 
 /// Returns the commands that delete expired data.
 pub fn expired(state: &State, now: Time) -> Vec<Command> {
-    let over = state.kept.iter().filter(|(_, data)| data.until() <= now);
+    let over = state.kept.iter().filter(|(_, data)| data.expires_at() <= now);
     let ids: Vec<InstanceId> = over.map(|(id, _)| id.clone()).collect();
     ids.chunks(INSTANCES_PER_COMMAND_MAX).map(|ids| Command::Wipe { ids: ids.to_vec() }).collect()
 }
 
 /// When data expires next.
 pub fn next_expiry(state: &State) -> Option<Time> {
-    state.kept.values().map(|data| data.until()).min()
+    state.kept.values().map(|data| data.expires_at()).min()
 }

@@ -1,7 +1,7 @@
 //! An app's instances, sorted into the sets that the deployer needs.
 
 use super::Moves;
-use super::select::stands_well;
+use super::select::is_well_placed;
 use crate::model::{App, AppId, Goal, Instance, InstanceId, State, Time};
 
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl<'a> InstanceSets<'a> {
             }
             if instance.goal != Goal::Running {
                 sets.stopping += 1;
-                sets.leaving |= !stands_well(instance);
+                sets.leaving |= !is_well_placed(instance);
                 continue;
             }
             if state.is_inactive(&instance.id) {
@@ -59,7 +59,7 @@ impl<'a> InstanceSets<'a> {
             let own = state.app_of(instance).or(app);
             if let (Some(own), Some(task)) = (own, &instance.task)
                 && own.is_ready(task)
-                && !state.is_away(task)
+                && !state.is_unreachable(task)
             {
                 sets.serving.push(&instance.id);
             }
@@ -117,7 +117,7 @@ impl<'a> InstanceSets<'a> {
     }
 
     /// Instances of goal Running.
-    pub fn wanted_count(&self) -> u32 {
+    pub fn desired_count(&self) -> u32 {
         count(&self.new) + count(&self.old)
     }
 
@@ -128,7 +128,7 @@ impl<'a> InstanceSets<'a> {
         let all = self.new.iter().chain(&self.old).chain(&self.inactive).chain(parked);
         Moves {
             stop: all.map(|i| i.id.clone()).collect(),
-            done: self.wanted_count() == 0
+            done: self.desired_count() == 0
                 && self.stopping == 0
                 && self.inactive.is_empty()
                 && parked.is_empty(),

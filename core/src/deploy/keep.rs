@@ -1,7 +1,7 @@
 //! Reconciles apps with their definitions between deployments.
 
 use super::instance_sets::InstanceSets;
-use super::select::stands_well;
+use super::select::is_well_placed;
 use super::{IdSource, Moves, moving, scale, to_commands};
 use crate::command::Command;
 use crate::model::{AppId, Deployment, Goal, Instance, State};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 ///
 /// Tasks also migrate once their app's deployment steps are done, because another app in the
 /// deployment may await promotion indefinitely.
-pub fn keep(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
+pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
     let touched = touched(state);
     // One pass over all instances finds the few apps that need a closer look.
     let mut wanted: BTreeMap<&AppId, u32> = BTreeMap::new();
@@ -53,10 +53,10 @@ pub(super) fn held_by<'a>(
 }
 
 /// Returns the moves that maintain an app's count while later steps of its deployment run. If a
-/// task has to migrate, [`keep`] handles both the count and the migration.
-pub(super) fn behind(state: &State, app_id: &AppId) -> Moves {
+/// task has to migrate, [`reconcile`] handles both the count and the migration.
+pub(super) fn maintain_count(state: &State, app_id: &AppId) -> Moves {
     let sets = InstanceSets::of(state, app_id);
-    let moves = |i: &Instance| i.goal == Goal::Running && !stands_well(i);
+    let moves = |i: &Instance| i.goal == Goal::Running && !is_well_placed(i);
     match sets.app {
         Some(_) if state.instances_of(app_id).any(moves) => Moves::default(),
         Some(app) => scale::to_count(state, app, &sets),

@@ -46,7 +46,7 @@ impl<'a> Graph<'a> {
         }
         for id in group.apps.keys() {
             let app = Node::App(id.as_str());
-            for around in GroupId::around(id.as_str()) {
+            for around in GroupId::ancestors(id.as_str()) {
                 // A group is a node only if something names it.
                 if graph.nodes.contains_key(&Node::Gate(around)) {
                     graph.edge(app, Node::Gate(around));
@@ -143,7 +143,7 @@ mod tests {
         (&'a [(&'a str, &'a [&'a str])], &'a [(&'a str, &'a [&'a str])], &'a [usize], bool);
 
     #[test]
-    fn groups_wait_and_are_waited_for() {
+    fn groups_have_and_are_dependencies() {
         let rows: &[Row<'_>] = &[
             (&[("/a", &[]), ("/b", &["/a"])], &[], &[0, 1], false),
             (&[("/g/a", &[]), ("/g/b", &["/g/a"]), ("/x", &["/g"])], &[], &[0, 1, 2], false),

@@ -1,4 +1,4 @@
-//! Deployments: the steps of a change ([`plan`]), and the next commands ([`advance`], [`keep`]).
+//! Deployments: the steps of a change ([`plan`]), and the next commands ([`advance`], [`reconcile`]).
 //!
 //! Everything is recomputed from the state on each pass, so notifications carry no data and a new
 //! leader needs no handover. Nothing here modifies the state.
@@ -22,18 +22,18 @@ mod staged;
 mod stuck;
 mod upgrade;
 
-pub use away::{absences, next_absence};
-pub use drain::{Left, Stay, left};
+pub use away::{next_unreachable_deadline, unreachable_commands};
+pub use drain::{DrainStatus, RemainingTask, remaining_tasks};
 pub use expired::{expired, next_expiry};
-pub use keep::keep;
+pub use keep::reconcile;
 pub use layers::is_cyclic;
 pub use plan::{plan, plan_with_restarts};
-pub use progress::{Progress, Set, Stage, progress};
+pub use progress::{Progress, Stage, VersionProgress, progress};
 pub use rebalance::{
-    REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_MS, REBALANCE_MOVES_MAX,
+    REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
     REBALANCE_PAUSE_MS, end_rebalance, next_rebalance, rebalance,
 };
-pub use review::{give_up, next_deadline, next_proven};
+pub use review::{next_deadline, next_proven, roll_back_overdue};
 pub(crate) use review::{overdue, review};
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};
 
@@ -103,7 +103,7 @@ pub fn advance(
         done &= moves.done;
         commands.extend(to_commands(state, &action.app_id, moves, ids));
     }
-    commands.extend(keep_finished(deployment, state, ids));
+    commands.extend(reconcile_finished(deployment, state, ids));
     if !review(deployment, state, now).is_empty() {
         commands.push(Command::ReviewRollouts { id: deployment.id.clone() });
     }
@@ -128,7 +128,7 @@ fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now:
         return sets.stop_all();
     };
     let app = &record.app;
-    let rollout = deployment.rollouts.get(&action.app_id).filter(|rollout| rollout.is_held());
+    let rollout = deployment.rollouts.get(&action.app_id).filter(|rollout| rollout.is_staged());
     match action.kind {
         ActionKind::Start => Moves { done: true, ..Moves::default() },
         ActionKind::Stop => sets.stop_all(),
@@ -147,9 +147,13 @@ fn moves(deployment: &Deployment, state: &State, action: &DeploymentAction, now:
     }
 }
 
-/// Maintains the count of apps whose step is done while later steps run. [`keep`] does not, because
+/// Maintains the count of apps whose step is done while later steps run. [`reconcile`] does not, because
 /// it skips the apps of a deployment.
-fn keep_finished(deployment: &Deployment, state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
+fn reconcile_finished(
+    deployment: &Deployment,
+    state: &State,
+    ids: &mut dyn IdSource,
+) -> Vec<Command> {
     let behind = deployment.plan.steps.iter().take(deployment.current_step as usize);
     // Sets, because a step may hold a thousand apps and this runs at every pass.
     let to_come = deployment.plan.steps.iter().skip(deployment.current_step as usize);
@@ -161,7 +165,7 @@ fn keep_finished(deployment: &Deployment, state: &State, ids: &mut dyn IdSource)
         if to_come.contains(id) {
             continue;
         }
-        commands.extend(to_commands(state, id, keep::behind(state, id), ids));
+        commands.extend(to_commands(state, id, keep::maintain_count(state, id), ids));
     }
     commands
 }

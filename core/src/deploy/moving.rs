@@ -17,14 +17,14 @@ use std::collections::BTreeSet;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
     /// Their agent is drained, or does not suit their app any more.
-    Place,
+    Misplaced,
     /// Another agent has more free capacity. The current placement is valid, so the move must not
     /// reduce the number of ready tasks.
-    Evenness,
+    Rebalance,
 }
 
 /// Tasks of an app that move now.
-pub(super) struct Movers<'a> {
+pub(super) struct Migration<'a> {
     pub going: Vec<&'a Instance>,
     /// Tasks that should move but fit nowhere else.
     pub staying: Vec<&'a Instance>,
@@ -37,18 +37,18 @@ pub(super) struct Movers<'a> {
 
 /// Selects the tasks of an app that migrate now; `None` if none needs to or may. The capacity that
 /// they need is subtracted from `plan`, which is created lazily.
-pub(super) fn movers<'a>(
+pub(super) fn plan_migration<'a>(
     state: &'a State,
     app: &'a App,
     sets: &InstanceSets<'a>,
     plan: &mut Option<CapacityPlan<'a>>,
-) -> Option<Movers<'a>> {
+) -> Option<Migration<'a>> {
     // Data cannot move, and the state does not know which other agents have the device, so these
     // tasks stay.
     if app.is_resident() || app.wants_devices() {
         return None;
     }
-    let (mut wanted, cause) = wanted(state, sets)?;
+    let (mut wanted, cause) = migration_candidates(state, sets)?;
     // After an interrupted change, instances of both configurations belong to the app.
     let all: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
     let tasks = all.iter().filter(|i| i.task.is_some()).count();
@@ -58,17 +58,20 @@ pub(super) fn movers<'a>(
     let waiting = have.saturating_sub(good.saturating_add(count(&wanted)));
     let asked = waiting.saturating_add(app.instances.saturating_sub(have));
     let more = app.instances.saturating_sub(good.saturating_add(asked)).min(count(&wanted));
-    let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).promise(app, more);
+    let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, more);
     // Nothing is stopped or added for a task that fits nowhere else: a misplaced task is better
     // than none. As many stay as the app needs in addition to its well-placed and migrated tasks.
     let stay = app.instances.saturating_sub(good.saturating_add(promise.landing));
     wanted.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
     let staying = wanted.split_off(wanted.len().saturating_sub(stay as usize));
-    Some(Movers { going: wanted, staying, in_the_way: promise.in_the_way, all, cause })
+    Some(Migration { going: wanted, staying, in_the_way: promise.blockers, all, cause })
 }
 
 /// The tasks that should move next, and why.
-fn wanted<'a>(state: &State, sets: &InstanceSets<'a>) -> Option<(Vec<&'a Instance>, Cause)> {
+fn migration_candidates<'a>(
+    state: &State,
+    sets: &InstanceSets<'a>,
+) -> Option<(Vec<&'a Instance>, Cause)> {
     let agent = |i: &Instance| {
         let task = i.task.as_ref().filter(|task| task.misplaced.is_some())?;
         state.agents.get(&task.agent_id).filter(|agent| agent.reachable)
@@ -77,7 +80,7 @@ fn wanted<'a>(state: &State, sets: &InstanceSets<'a>) -> Option<(Vec<&'a Instanc
     let drained: Vec<&Instance> =
         sets.new.iter().chain(&sets.old).copied().filter(drained).collect();
     if !drained.is_empty() {
-        return Some((drained, Cause::Place));
+        return Some((drained, Cause::Misplaced));
     }
     // An interrupted app update takes priority, because the user requested it. Only a drain cannot
     // wait for it.
@@ -88,8 +91,8 @@ fn wanted<'a>(state: &State, sets: &InstanceSets<'a>) -> Option<(Vec<&'a Instanc
         sets.new.iter().copied().filter(|i| agent(i).is_some()).collect();
     let evens = |i: &Instance| i.task.as_ref().is_some_and(|task| task.rebalanced.is_some());
     match misplaced.iter().find(|i| !evens(i)) {
-        Some(one) => Some((vec![*one], Cause::Place)),
-        None => Some((vec![*misplaced.first()?], Cause::Evenness)),
+        Some(one) => Some((vec![*one], Cause::Misplaced)),
+        None => Some((vec![*misplaced.first()?], Cause::Rebalance)),
     }
 }
 
@@ -100,7 +103,7 @@ pub(super) fn moves<'a>(
     sets: &InstanceSets<'a>,
     plan: &mut Option<CapacityPlan<'a>>,
 ) -> Option<Moves> {
-    let movers = movers(state, app, sets, plan)?;
+    let movers = plan_migration(state, app, sets, plan)?;
     if movers.going.is_empty() {
         return None;
     }
@@ -110,8 +113,8 @@ pub(super) fn moves<'a>(
     moving.new.retain(|instance| !going.contains(&instance.id));
     moving.old = movers.going;
     Some(match movers.cause {
-        Cause::Place => restart::moves(app, &moving, moving.new_ready_count()),
-        Cause::Evenness => {
+        Cause::Misplaced => restart::moves(app, &moving, moving.new_ready_count()),
+        Cause::Rebalance => {
             // All instances are kept working, even if the app allows fewer.
             let mut all = app.clone();
             all.upgrade.min_health_ppm = PPM;
@@ -121,6 +124,6 @@ pub(super) fn moves<'a>(
 }
 
 /// Whether an app may have one instance more than its count for a while.
-pub(super) fn may_have_one_more(app: &App) -> bool {
+pub(super) fn allows_surge(app: &App) -> bool {
     Bounds::of(app).max_capacity > app.instances
 }

@@ -2,8 +2,8 @@
 
 use super::instance_sets::{InstanceSets, count};
 use crate::model::{
-    ActionKind, AppId, Deployment, DeploymentAction, Instance, Phase, Rollout, RolloutKind, State,
-    Time,
+    ActionKind, AppId, Deployment, DeploymentAction, Instance, Rollout, RolloutKind, RolloutPhase,
+    State, Time,
 };
 
 /// The deployment stage of an app.
@@ -29,7 +29,7 @@ pub enum Stage {
 
 /// One of an app's two versions while the new one replaces the old one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Set {
+pub struct VersionProgress {
     /// `None`: there is no such version.
     pub version: Option<Time>,
     /// Desired instances in the current stage; 0 for an old version that is being replaced.
@@ -46,8 +46,8 @@ pub struct Set {
 pub struct Progress<'a> {
     pub app_id: &'a AppId,
     pub stage: Stage,
-    pub old: Set,
-    pub new: Set,
+    pub old: VersionProgress,
+    pub new: VersionProgress,
     /// Instances of either version that are still stopping.
     pub stopping: u32,
     pub rollout: Option<&'a Rollout>,
@@ -86,13 +86,13 @@ fn of_app<'a>(
     let sets = InstanceSets::of(state, app_id);
     let wanted = sets.app.map_or(0, |app| app.instances);
     let original = deployment.original.apps.get(app_id);
-    let held = rollout.filter(|rollout| rollout.is_held());
+    let held = rollout.filter(|rollout| rollout.is_staged());
     let mut old = set(&sets, &sets.old);
     old.version = rollout.map(|r| r.stable).or(original.map(|app| app.version));
     old.wanted = held.map_or(0, |rollout| rollout.stable_instances);
     let mut new = set(&sets, &sets.new);
     new.version = sets.app.map(|app| app.version);
-    new.wanted = held.map_or(wanted, |rollout| rollout.fresh(wanted));
+    new.wanted = held.map_or(wanted, |rollout| rollout.desired_new_instances(wanted));
     // The green set gets requests once it is promoted, and gets all of them once it is fully ready.
     let second = rollout.is_some_and(|rollout| rollout.kind == RolloutKind::BlueGreen);
     new.live = !(second && held.is_some());
@@ -107,14 +107,22 @@ fn stage(kind: ActionKind, rollout: Option<&Rollout>) -> Stage {
         (ActionKind::Stop, _) => Stage::Stopping,
         (ActionKind::Scale, _) => Stage::Scaling,
         (ActionKind::Restart, None | Some((RolloutKind::Rolling, _))) => Stage::Rolling,
-        (_, Some((RolloutKind::Canary { .. }, Phase::Pending | Phase::Trying))) => Stage::Canary,
-        (_, Some((RolloutKind::Canary { .. }, Phase::Waiting))) => Stage::CanaryWaiting,
-        (_, Some((RolloutKind::BlueGreen, Phase::Pending | Phase::Trying))) => Stage::Green,
-        (_, Some((RolloutKind::BlueGreen, Phase::Waiting))) => Stage::GreenWaiting,
-        (_, Some((_, Phase::Rolling | Phase::Proven))) => Stage::Promoted,
+        (_, Some((RolloutKind::Canary { .. }, RolloutPhase::Pending | RolloutPhase::Trying))) => {
+            Stage::Canary
+        }
+        (_, Some((RolloutKind::Canary { .. }, RolloutPhase::Waiting))) => Stage::CanaryWaiting,
+        (_, Some((RolloutKind::BlueGreen, RolloutPhase::Pending | RolloutPhase::Trying))) => {
+            Stage::Green
+        }
+        (_, Some((RolloutKind::BlueGreen, RolloutPhase::Waiting))) => Stage::GreenWaiting,
+        (_, Some((_, RolloutPhase::Rolling | RolloutPhase::Proven))) => Stage::Promoted,
     }
 }
 
-fn set(sets: &InstanceSets<'_>, instances: &[&Instance]) -> Set {
-    Set { instances: count(instances), ready: sets.count_ready(instances), ..Set::default() }
+fn set(sets: &InstanceSets<'_>, instances: &[&Instance]) -> VersionProgress {
+    VersionProgress {
+        instances: count(instances),
+        ready: sets.count_ready(instances),
+        ..VersionProgress::default()
+    }
 }

@@ -8,7 +8,7 @@
 use super::INSTANCES_PER_COMMAND_MAX;
 use super::instance_sets::{InstanceSets, count};
 use super::keep::held_by;
-use super::moving::may_have_one_more;
+use super::moving::allows_surge;
 use super::select::age_order;
 use crate::command::Command;
 use crate::model::{
@@ -28,7 +28,7 @@ pub const REBALANCE_PAUSE_MS: u64 = 5_000;
 /// Largest number of moves at the same time in the whole cluster; one for each app.
 pub const REBALANCE_MOVES_MAX: usize = 2;
 /// A move is cancelled if the new task is not ready within this time.
-pub const REBALANCE_MOVE_MS: u64 = 300_000;
+pub const REBALANCE_MOVE_TIMEOUT_MS: u64 = 300_000;
 /// How much fuller an agent must be than the agent that a task would move to, in parts per million.
 const LOAD_GAP_PPM: u64 = PPM / 5;
 /// How many more tasks of an app a host must have than the host that a task would move to.
@@ -51,14 +51,16 @@ pub fn rebalance(state: &State, now: Time) -> Option<Command> {
     if targets.is_empty() {
         return None;
     }
-    let view = View::of(state, targets);
+    let view = ClusterView::of(state, targets);
     let task_id = view.to_spread().or_else(|| view.to_relieve())?;
     Some(Command::Rebalance { task_id })
 }
 
 /// Cancels moves that have timed out at `now` or whose app is being deployed.
 pub fn end_rebalance(state: &State, now: Time) -> Vec<Command> {
-    let over = |task: &Task| task.rebalanced.is_some_and(|at| at.plus_ms(REBALANCE_MOVE_MS) <= now);
+    let over = |task: &Task| {
+        task.rebalanced.is_some_and(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS) <= now)
+    };
     let held = |app_id| held_by(state, app_id).next().is_some();
     let moving = state.instances.values().filter(|i| i.goal == Goal::Running);
     let some = state.rebalanced().next().is_some();
@@ -76,7 +78,7 @@ pub fn next_rebalance(state: &State, now: Time) -> Option<Time> {
     let open = arrivals(state).any(|(_, since)| since.plus_ms(REBALANCE_FOR_MS) > now);
     let pause = open.then(|| state.rebalanced_at.plus_ms(REBALANCE_PAUSE_MS));
     let over = state.rebalanced().filter_map(|(_, task)| task.rebalanced);
-    let over = over.map(|at| at.plus_ms(REBALANCE_MOVE_MS));
+    let over = over.map(|at| at.plus_ms(REBALANCE_MOVE_TIMEOUT_MS));
     settled.chain(pause).chain(over).filter(|at| *at > now).min()
 }
 
@@ -89,9 +91,9 @@ fn arrivals(state: &State) -> impl Iterator<Item = (&AgentId, Time)> {
 }
 
 /// The cluster as it will be once all present changes are done.
-struct View<'a> {
+struct ClusterView<'a> {
     targets: BTreeSet<&'a AgentId>,
-    apps: Vec<Settled<'a>>,
+    apps: Vec<SettledApp<'a>>,
     /// How full each reachable agent that takes tasks is, in parts per million.
     loads: BTreeMap<&'a AgentId, u64>,
     totals: BTreeMap<&'a AgentId, Resources>,
@@ -99,7 +101,7 @@ struct View<'a> {
 }
 
 /// An app without any change under way.
-struct Settled<'a> {
+struct SettledApp<'a> {
     app: &'a App,
     /// Its instances, in the order in which they would be stopped.
     instances: Vec<(&'a Instance, &'a Task)>,
@@ -107,13 +109,13 @@ struct Settled<'a> {
     spread: BTreeMap<&'a AgentId, u32>,
 }
 
-impl Settled<'_> {
+impl SettledApp<'_> {
     fn on(&self, agent_id: &AgentId) -> u32 {
         self.spread.get(agent_id).copied().unwrap_or_default()
     }
 }
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     fn of(state: &'a State, targets: BTreeSet<&'a AgentId>) -> Self {
         let plan = CapacityPlan::of(state);
         let open = state.agents.values().filter(|a| a.reachable && !state.is_draining(&a.id));
@@ -126,7 +128,7 @@ impl<'a> View<'a> {
             let sum = used.entry(&task.agent_id).or_default();
             *sum = sum.plus(&task.resources);
         }
-        for landing in plan.landings() {
+        for landing in plan.placements() {
             let Some((id, _)) = totals.get_key_value(&landing.agent_id) else { continue };
             let sum = used.entry(id).or_default();
             *sum = sum.plus(&landing.need);
@@ -140,17 +142,17 @@ impl<'a> View<'a> {
             .keys()
             .filter_map(|id| settled(state, InstanceSets::of(state, id)))
             .collect();
-        View { targets, apps, loads, totals, plan }
+        ClusterView { targets, apps, loads, totals, plan }
     }
 
     /// A task of an app that has two more tasks on the present host than on the host where the task
     /// would go.
     fn to_spread(&self) -> Option<TaskId> {
-        let gap = |app: &Settled<'_>, from: &AgentId| {
+        let gap = |app: &SettledApp<'_>, from: &AgentId| {
             let least = self.targets.iter().map(|to| app.on(to)).min()?;
             app.on(from).checked_sub(least)
         };
-        let mut uneven: Vec<(u32, &Settled<'a>, &AgentId)> = Vec::new();
+        let mut uneven: Vec<(u32, &SettledApp<'a>, &AgentId)> = Vec::new();
         for app in &self.apps {
             for from in app.spread.keys().filter(|id| self.loads.contains_key(*id)) {
                 let wide = gap(app, from).filter(|gap| *gap >= SPREAD_GAP);
@@ -160,7 +162,7 @@ impl<'a> View<'a> {
         uneven.sort_by_key(|(gap, app, from)| (Reverse(*gap), &app.app.id, *from));
         uneven.into_iter().take(CANDIDATES_MAX).find_map(|(_, app, from)| {
             let (instance, task) = app.instances.iter().find(|(_, task)| task.agent_id == *from)?;
-            let to = self.plan.landing_of(app.app, instance)?;
+            let to = self.plan.destination_of(app.app, instance)?;
             let wider = self.targets.contains(&to) && app.on(from) >= app.on(&to) + SPREAD_GAP;
             wider.then(|| task.id.clone())
         })
@@ -177,10 +179,10 @@ impl<'a> View<'a> {
             .map(|(id, load)| (*id, *load))
             .collect();
         sources.sort_by_key(|(id, load)| (Reverse(*load), *id));
-        let mut candidates: Vec<(&Settled<'a>, &Instance, &Task)> = Vec::new();
+        let mut candidates: Vec<(&SettledApp<'a>, &Instance, &Task)> = Vec::new();
         for (from, _) in &sources {
             // The largest first, so that few move.
-            let mut here: Vec<(&Settled<'a>, &Instance, &Task)> = self
+            let mut here: Vec<(&SettledApp<'a>, &Instance, &Task)> = self
                 .apps
                 .iter()
                 .filter_map(|app| {
@@ -200,8 +202,8 @@ impl<'a> View<'a> {
             .next()
     }
 
-    fn relieves(&self, app: &Settled<'a>, instance: &Instance, task: &Task) -> bool {
-        let Some(to) = self.plan.landing_of(app.app, instance) else { return false };
+    fn relieves(&self, app: &SettledApp<'a>, instance: &Instance, task: &Task) -> bool {
+        let Some(to) = self.plan.destination_of(app.app, instance) else { return false };
         let from = &task.agent_id;
         let (Some(before), Some(there)) = (self.loads.get(from), self.loads.get(&to)) else {
             return false;
@@ -217,7 +219,7 @@ impl<'a> View<'a> {
 
 /// The app of these sets, if its tasks may move to balance the load and no change of it is under
 /// way.
-fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<Settled<'a>> {
+fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<SettledApp<'a>> {
     let app = sets.app?;
     let never = app.labels.get(LABEL_REBALANCE).is_some_and(|value| value == "never");
     // The state does not record whether another node grants the permissions that the app needs.
@@ -225,7 +227,7 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<Settled<'a>> 
         || app.is_single_instance()
         || app.wants_devices()
         || !app.permissions().is_empty()
-        || !may_have_one_more(app);
+        || !allows_surge(app);
     let rests = sets.stopping == 0 && sets.old.is_empty();
     let whole = count(&sets.new) == app.instances && sets.ready_count() == app.instances;
     if bound || !rests || !whole || state.deployments_touching(&app.id).next().is_some() {
@@ -241,7 +243,7 @@ fn settled<'a>(state: &'a State, sets: InstanceSets<'a>) -> Option<Settled<'a>> 
     for (_, task) in &instances {
         *spread.entry(&task.agent_id).or_default() += 1;
     }
-    Some(Settled { app, instances, spread })
+    Some(SettledApp { app, instances, spread })
 }
 
 /// How much of CPU and of memory is taken, as the mean of both, in parts per million.

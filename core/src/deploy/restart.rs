@@ -6,7 +6,7 @@
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
-use super::select::{age_order, stands_well};
+use super::select::{age_order, is_well_placed};
 use super::upgrade::Bounds;
 use crate::model::{App, Instance, InstanceId};
 
@@ -28,8 +28,8 @@ pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Move
     let new_surplus = new.saturating_sub(app.instances);
 
     let mut stop: Vec<InstanceId> = waiting.iter().map(|i| i.id.clone()).collect();
-    stop.extend(worst(app, sets, &placed, old_surplus));
-    stop.extend(worst(app, sets, &sets.new, new_surplus));
+    stop.extend(stop_candidates(app, sets, &placed, old_surplus));
+    stop.extend(stop_candidates(app, sets, &sets.new, new_surplus));
     let taken = new.saturating_add(count(&placed)).saturating_add(sets.stopping);
     let room = bounds.max_capacity.saturating_sub(taken);
     let add = app.instances.saturating_sub(new).min(room);
@@ -40,7 +40,7 @@ pub(super) fn moves(app: &App, sets: &InstanceSets<'_>, new_proven: u32) -> Move
 
 /// Returns the `surplus` instances to stop first: those not serving, then those being resized, then
 /// misplaced ones, then by the app's `killSelection`.
-pub(super) fn worst<'a>(
+pub(super) fn stop_candidates<'a>(
     app: &App,
     sets: &InstanceSets<'_>,
     instances: &[&'a Instance],
@@ -48,7 +48,7 @@ pub(super) fn worst<'a>(
 ) -> impl Iterator<Item = InstanceId> + use<'a> {
     let mut order = instances.to_vec();
     order.sort_by_key(|i| {
-        let state = (sets.serves(&i.id), sets.is_ready(i), stands_well(i));
+        let state = (sets.serves(&i.id), sets.is_ready(i), is_well_placed(i));
         (state, age_order(app, i), &i.id)
     });
     order.truncate(surplus as usize);

@@ -4,11 +4,11 @@ use super::IdSource;
 use super::instance_sets::InstanceSets;
 use crate::command::Command;
 use crate::model::{
-    ActionKind, AppId, Deployment, DeploymentId, Phase, Rollout, State, Time, UndoReason,
+    ActionKind, AppId, Deployment, DeploymentId, RollbackReason, Rollout, RolloutPhase, State, Time,
 };
 
 /// Returns the apps of the current step that have a rollout and still exist.
-fn on_trial<'a>(
+fn active_rollouts<'a>(
     deployment: &'a Deployment,
     state: &'a State,
     now: Time,
@@ -18,45 +18,49 @@ fn on_trial<'a>(
         let id = &action.app_id;
         let rollout = deployment.rollouts.get(id)?;
         let app = &state.apps.get(id)?.app;
-        let ready =
-            InstanceSets::of(state, id).proven_count(state, now) >= rollout.fresh(app.instances);
+        let ready = InstanceSets::of(state, id).proven_count(state, now)
+            >= rollout.desired_new_instances(app.instances);
         Some((id, rollout, ready))
     })
 }
 
 /// The phases that new versions have reached and that are not recorded yet.
-pub(crate) fn review(deployment: &Deployment, state: &State, now: Time) -> Vec<(AppId, Phase)> {
+pub(crate) fn review(
+    deployment: &Deployment,
+    state: &State,
+    now: Time,
+) -> Vec<(AppId, RolloutPhase)> {
     let next = |(id, rollout, ready): (&AppId, &Rollout, bool)| {
         let phase = match (rollout.phase, ready) {
-            (Phase::Trying, true) => Phase::Waiting,
+            (RolloutPhase::Trying, true) => RolloutPhase::Waiting,
             // An instance failed meanwhile: the version gets the full time again.
-            (Phase::Waiting, false) => Phase::Trying,
-            (Phase::Rolling, true) if rollout.deadline.is_some() => Phase::Proven,
+            (RolloutPhase::Waiting, false) => RolloutPhase::Trying,
+            (RolloutPhase::Rolling, true) if rollout.deadline.is_some() => RolloutPhase::Proven,
             _ => return None,
         };
         Some((id.clone(), phase))
     };
-    on_trial(deployment, state, now).filter_map(next).collect()
+    active_rollouts(deployment, state, now).filter_map(next).collect()
 }
 
 /// Returns the reason to roll back a deployment at `now`, if any.
-pub(crate) fn overdue(deployment: &Deployment, state: &State, now: Time) -> Option<UndoReason> {
+pub(crate) fn overdue(deployment: &Deployment, state: &State, now: Time) -> Option<RollbackReason> {
     let late = |rollout: &Rollout| rollout.deadline.is_some_and(|deadline| deadline <= now);
     // This runs for every deployment on every pass, and most have no rollout.
     if !deployment.rollouts.values().any(late) {
         return None;
     }
     let (id, rollout, _) =
-        on_trial(deployment, state, now).find(|(_, r, ready)| late(r) && !ready)?;
+        active_rollouts(deployment, state, now).find(|(_, r, ready)| late(r) && !ready)?;
     let after_ms = rollout.rollback_after_ms.unwrap_or_default();
-    Some(UndoReason::Overdue { app_id: id.clone(), after_ms })
+    Some(RollbackReason::Overdue { app_id: id.clone(), after_ms })
 }
 
 /// Returns the command that rolls back a deployment whose deadline has passed at `now`.
 ///
 /// It supersedes the commands from [`advance`](super::advance), which would serve the version being
 /// withdrawn.
-pub fn give_up(
+pub fn roll_back_overdue(
     deployment: &Deployment,
     state: &State,
     now: Time,

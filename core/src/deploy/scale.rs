@@ -10,7 +10,7 @@ use crate::model::{App, State};
 /// not: it must also be possible for an app whose tasks keep failing.
 pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, up: bool) -> Moves {
     let Moves { add, stop, .. } = to_count(state, app, sets);
-    let settled = sets.wanted_count() == app.instances && sets.stopping == 0;
+    let settled = sets.desired_count() == app.instances && sets.stopping == 0;
     let working = !up || sets.ready_count() >= app.instances;
     let done = add == 0 && stop.is_empty() && settled && working;
     Moves { add, stop, done, ..Moves::default() }
@@ -18,7 +18,7 @@ pub(super) fn moves(state: &State, app: &App, sets: &InstanceSets<'_>, up: bool)
 
 /// Add missing instances or stop surplus ones.
 pub(super) fn to_count(state: &State, app: &App, sets: &InstanceSets<'_>) -> Moves {
-    let have = sets.wanted_count();
+    let have = sets.desired_count();
     let surplus = have.saturating_sub(app.instances);
     // At most one task at a time: the next one starts only after the last one has ended.
     let still_there = if app.is_single_instance() { sets.stopping } else { 0 };

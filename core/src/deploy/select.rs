@@ -18,7 +18,7 @@ pub(super) fn choose_to_stop(
         return Vec::new();
     }
     let mut left: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
-    let rank = |i: &Instance| (progress(state, i), sets.is_new(i), stands_well(i));
+    let rank = |i: &Instance| (progress(state, i), sets.is_new(i), is_well_placed(i));
     left.sort_by_key(|i| (rank(i), age_order(app, i), &i.id));
     let field = app.constraints.iter().find(|c| c.operator == Operator::GroupBy).map(|c| &c.field);
     let mut chosen = Vec::new();
@@ -62,7 +62,7 @@ fn progress(state: &State, instance: &Instance) -> u8 {
 }
 
 /// Whether an instance may stay on its agent.
-pub(super) fn stands_well(instance: &Instance) -> bool {
+pub(super) fn is_well_placed(instance: &Instance) -> bool {
     instance.task.as_ref().is_none_or(|task| task.misplaced.is_none())
 }
 

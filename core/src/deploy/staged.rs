@@ -3,7 +3,7 @@
 
 use super::Moves;
 use super::instance_sets::{InstanceSets, count};
-use super::restart::worst;
+use super::restart::stop_candidates;
 use super::upgrade::Bounds;
 use crate::model::{App, AppRecord, Instance, Rollout, RolloutKind};
 
@@ -14,7 +14,7 @@ use crate::model::{App, AppRecord, Instance, Rollout, RolloutKind};
 pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'_>) -> Moves {
     let app = &record.app;
     let bounds = bounds(app, rollout);
-    let fresh = rollout.fresh(app.instances);
+    let fresh = rollout.desired_new_instances(app.instances);
     // Instances of neither version are left from an earlier rollout that was superseded.
     let (stable, stale): (Vec<&Instance>, Vec<&Instance>) =
         sets.old.iter().partition(|i| record.same_config(i.assigned_version(), rollout.stable));
@@ -22,9 +22,9 @@ pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'
 
     let new_surplus = count(&sets.new).saturating_sub(fresh);
     let stable_surplus = count(&stable).saturating_sub(stable_wanted);
-    let mut stop: Vec<_> = worst(app, sets, &sets.new, new_surplus).collect();
-    stop.extend(worst(app, sets, &stale, count(&stale)));
-    stop.extend(worst(app, sets, &stable, stable_surplus));
+    let mut stop: Vec<_> = stop_candidates(app, sets, &sets.new, new_surplus).collect();
+    stop.extend(stop_candidates(app, sets, &stale, count(&stale)));
+    stop.extend(stop_candidates(app, sets, &stable, stable_surplus));
     // A working instance is stopped only while enough others work.
     let mut spare = sets.serving_count().saturating_sub(bounds.min_healthy);
     stop.retain(|id| {
@@ -33,7 +33,7 @@ pub(super) fn moves(record: &AppRecord, rollout: &Rollout, sets: &InstanceSets<'
         free
     });
 
-    let taken = sets.wanted_count().saturating_add(sets.stopping);
+    let taken = sets.desired_count().saturating_add(sets.stopping);
     let room = bounds.max_capacity.saturating_sub(taken);
     let add = fresh.saturating_sub(count(&sets.new)).min(room);
     let add_stable = stable_wanted.saturating_sub(count(&stable)).min(room - add);

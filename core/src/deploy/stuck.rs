@@ -11,7 +11,7 @@ pub const LAUNCH_TIMEOUT_MS: u64 = 300_000;
 /// Stop tasks that are still starting and had no report for too long; their instances are replaced
 /// without a delay, as after every kill.
 pub fn stuck(state: &State, now: Time) -> Vec<Command> {
-    let late = on_their_way(state).filter(|(_, until)| *until <= now);
+    let late = launching(state).filter(|(_, until)| *until <= now);
     let ids: Vec<InstanceId> = late.map(|(instance, _)| instance.id.clone()).collect();
     let commands = ids.chunks(INSTANCES_PER_COMMAND_MAX);
     commands.map(|ids| Command::Decommission { ids: ids.to_vec() }).collect()
@@ -19,10 +19,10 @@ pub fn stuck(state: &State, now: Time) -> Vec<Command> {
 
 /// Returns the next launch timeout. Nothing else wakes the deployer for it.
 pub fn next_stuck(state: &State) -> Option<Time> {
-    on_their_way(state).map(|(_, until)| until).min()
+    launching(state).map(|(_, until)| until).min()
 }
 
-fn on_their_way(state: &State) -> impl Iterator<Item = (&Instance, Time)> {
+fn launching(state: &State) -> impl Iterator<Item = (&Instance, Time)> {
     let wanted = state.instances.values().filter(|i| i.goal == Goal::Running);
     wanted.filter_map(|instance| {
         let task = instance.task.as_ref()?;

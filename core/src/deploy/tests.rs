@@ -105,7 +105,7 @@ fn a_long_chain_is_planned_without_recursion() {
 }
 
 #[test]
-fn bounds_never_meet() {
+fn bounds_always_allow_progress() {
     let half = PPM / 2;
     // (n, min, over, resident, singleton) -> (minimum healthy, maximum capacity)
     let cases = [
@@ -183,7 +183,7 @@ fn state_with(app: App, rows: &[Row]) -> State {
 }
 
 #[test]
-fn what_stops_first() {
+fn instances_stop_in_order_of_preference() {
     use TaskState::*;
     let rows: &[Row] = &[
         ("run-late", 9, Some((Running, 30)), "n1"),

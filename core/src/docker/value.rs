@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 /// Mount options of a volume that have no effect here: SELinux labels, caches of Docker Desktop,
 /// and mount propagation.
-const VOLUME_WORDS: [&str; 13] = [
+const IGNORED_VOLUME_OPTIONS: [&str; 13] = [
     "z",
     "Z",
     "shared",
@@ -139,7 +139,7 @@ pub(super) fn volume(text: &str) -> Option<(String, String, bool)> {
     let mut parts = text.split(':');
     let (host, container) = (parts.next()?, parts.next()?);
     let words: Vec<&str> = parts.next().map(|words| words.split(',').collect()).unwrap_or_default();
-    let known = words.iter().all(|word| *word == "ro" || VOLUME_WORDS.contains(word));
+    let known = words.iter().all(|word| *word == "ro" || IGNORED_VOLUME_OPTIONS.contains(word));
     let absolute = host.starts_with('/') && container.starts_with('/');
     (known && absolute && parts.next().is_none())
         .then(|| (host.into(), container.into(), !words.contains(&"ro")))

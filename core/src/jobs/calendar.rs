@@ -236,14 +236,14 @@ impl Schedule {
             Rule::Cron(text) => text.clone(),
             Rule::Every { start, period } => {
                 let left = left.map(|left| left.to_string()).unwrap_or_default();
-                format!("R{left}/{}/{period}", self.written(next.unwrap_or(*start)))
+                format!("R{left}/{}/{period}", self.format_local(next.unwrap_or(*start)))
             }
         }
     }
 
     /// Formats a time in the schedule's zone, so that parsing it with that zone gives the same
     /// time.
-    fn written(&self, time: Time) -> String {
+    fn format_local(&self, time: Time) -> String {
         let zone = find_zone(&self.zone).unwrap_or(TimeZone::UTC);
         let Some(zoned) = zoned(time, zone) else { return time.to_timestamp() };
         let form = match zoned.offset() {
@@ -299,13 +299,13 @@ fn next_repeat(start: &Zoned, period: &Span, after: Time) -> Option<Time> {
 fn next_match(cron: &Cron, zone: &TimeZone, after: Time) -> Option<Time> {
     let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
     let found = match cron.pattern.hours.is_all_set() {
-        true => by_time_passed(cron, zone, after)?,
-        false => by_the_clock(cron, zone, after)?,
+        true => next_by_elapsed_time(cron, zone, after)?,
+        false => next_by_wall_clock(cron, zone, after)?,
     };
     u64::try_from(found.as_millisecond()).ok().map(Time)
 }
 
-fn by_time_passed(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
+fn next_by_elapsed_time(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let (mut from, mut offset) = (after, zone.to_offset(after));
     let mut changes = zone.following(after);
     loop {
@@ -319,7 +319,7 @@ fn by_time_passed(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Time
     }
 }
 
-fn by_the_clock(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
+fn next_by_wall_clock(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let mut local = zone.to_datetime(after);
     loop {
         local = next_local(cron, local)?;

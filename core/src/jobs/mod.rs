@@ -5,9 +5,9 @@ mod calendar;
 
 pub use calendar::{ScheduleError, parse, period_ms};
 
-use crate::command::{Command, Deal, DueRun};
+use crate::command::{Command, DueAction, DueRun};
 use crate::model::{
-    Goal, InstanceId, JobRecord, Missed, Owner, RUNS_AT_ONCE_MAX, State, Time, Trigger,
+    ACTIVE_RUNS_MAX, Goal, InstanceId, JobRecord, MissedRunPolicy, Owner, State, Time, Trigger,
 };
 
 /// Largest number of runs in one command: a log entry must fit into one stored value, and changes of the
@@ -16,7 +16,7 @@ const RUNS_PER_COMMAND_MAX: usize = 100;
 
 /// The result of one pass over all jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Look {
+pub struct JobPass {
     pub commands: Vec<Command>,
     /// When something is due next, in cluster time.
     pub next: Option<Time>,
@@ -24,17 +24,17 @@ pub struct Look {
 
 /// A clock that steps back by less than this only delays the next start, so that nothing starts
 /// twice.
-const BACK_MAX_MS: u64 = 24 * 3_600_000;
+const CLOCK_STEP_BACK_MAX_MS: u64 = 24 * 3_600_000;
 
 /// Returns everything that is due at `date`, a wall-clock time that may jump in either direction;
 /// `now` is cluster time.
 ///
 /// Once the commands are applied, another call for the same time returns none, except for jobs that
 /// catch up on every missed run and for runs beyond the batch limit.
-pub fn due(state: &State, date: Time, now: Time) -> Look {
-    let mut look = Look::default();
+pub fn due(state: &State, date: Time, now: Time) -> JobPass {
+    let mut look = JobPass::default();
     let mut runs = Vec::new();
-    let went_back = state.jobs_at > date.plus_ms(BACK_MAX_MS);
+    let went_back = state.jobs_at > date.plus_ms(CLOCK_STEP_BACK_MAX_MS);
     if went_back {
         runs.extend(state.jobs.values().filter_map(|record| corrected(record, date)));
     }
@@ -49,7 +49,7 @@ pub fn due(state: &State, date: Time, now: Time) -> Look {
                 None => {
                     // The job waits for its active runs, at most until the start is too late.
                     let too_late = at.plus_ms(record.job.late_ms + 1);
-                    let too_late = (record.job.missed == Missed::Skip).then_some(too_late);
+                    let too_late = (record.job.missed == MissedRunPolicy::Skip).then_some(too_late);
                     look.next = look.next.into_iter().chain(too_late).min();
                 }
             },
@@ -74,7 +74,7 @@ fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
         return None;
     };
     let next = schedule.next_after(date).filter(|next| *next < due)?;
-    Some(DueRun { job: record.job.name.clone(), due, deal: Deal::Correct, next: Some(next) })
+    Some(DueRun { job: record.job.name.clone(), due, deal: DueAction::Correct, next: Some(next) })
 }
 
 /// Decides how to handle a job that was due at `at`. `None` means that it must wait for its active
@@ -82,10 +82,10 @@ fn corrected(record: &JobRecord, date: Time) -> Option<DueRun> {
 fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<DueRun> {
     let job = &record.job;
     let Trigger::Schedule(schedule) = &job.trigger else { return None };
-    let (under_way, most) = (state.runs_of(&job.name), RUNS_AT_ONCE_MAX as usize);
+    let (under_way, most) = (state.runs_of(&job.name), ACTIVE_RUNS_MAX as usize);
     let (start, from) = match job.missed {
-        Missed::Once => (under_way.len() < most, now),
-        Missed::Skip => {
+        MissedRunPolicy::Once => (under_way.len() < most, now),
+        MissedRunPolicy::Skip => {
             // A later start that is still on time is not skipped with this one.
             let in_time = Time(now.0.saturating_sub(job.late_ms));
             let free = job.concurrent || under_way.is_empty();
@@ -94,13 +94,13 @@ fn due_run(state: &State, record: &JobRecord, at: Time, now: Time) -> Option<Due
             }
             (at >= in_time, in_time.max(at))
         }
-        Missed::All => {
+        MissedRunPolicy::All => {
             let most = if job.concurrent { most } else { 1 };
             (under_way.len() < most).then_some((true, at))?
         }
     };
     let next = schedule.next_after(from);
-    let deal = if start { Deal::Start } else { Deal::Skip };
+    let deal = if start { DueAction::Start } else { DueAction::Skip };
     Some(DueRun { job: job.name.clone(), due: at, deal, next })
 }
 

@@ -36,7 +36,7 @@ fn next(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn months_leap_days_and_changed_clocks() {
+fn schedules_handle_months_leap_days_and_dst() {
     let cases: [(&str, &str, &str, &[&str]); 12] = [
         (
             "R/2026-01-31T08:00:00Z/P1M",
@@ -104,7 +104,7 @@ fn months_leap_days_and_changed_clocks() {
 }
 
 #[test]
-fn the_start_keeps_its_hour_in_the_zone_and_is_written_back_so() {
+fn the_start_time_round_trips_in_its_time_zone() {
     let now = at("2026-06-01T12:00:00Z");
     for (text, zone, start, written) in [
         ("R5/2026-07-01T08:00:00Z/P1D", "", "2026-07-01T08:00:00Z", "2026-07-01T08:00:00.000Z"),
@@ -191,7 +191,7 @@ fn bad_schedules_say_what_is_wrong() {
 }
 
 /// Reference implementation that finds the due times by checking every minute of four days.
-fn slowly(
+fn due_times_by_brute_force(
     minutes: &[i8],
     hours: Option<&[i8]>,
     zone: &TimeZone,
@@ -252,7 +252,7 @@ proptest! {
             (minutes.into_iter().collect(), hours.map(|hours| hours.into_iter().collect()));
         // Start a few hours earlier, because the search may begin in an hour that occurs twice.
         let earlier = from - 3.hours();
-        let expected = slowly(&minutes, hours.as_deref(), &zone, earlier);
+        let expected = due_times_by_brute_force(&minutes, hours.as_deref(), &zone, earlier);
         let mut time = Time(u64::try_from(from.as_millisecond()).unwrap());
         for moment in expected.into_iter().filter(|moment| *moment > from) {
             time = schedule.next_after(time).expect("there is a next one");

@@ -44,7 +44,7 @@ const TARGETS: [(&str, Measure, &str, &str); 5] = [
 ];
 
 /// Returns whether a label configures autoscaling, and so does not affect the app's tasks.
-pub fn is_for_scaling(label: &str) -> bool {
+pub fn is_autoscale_label(label: &str) -> bool {
     let others =
         [LABEL_AUTOSCALE_MIN, LABEL_AUTOSCALE_MAX, LABEL_AUTOSCALE_METRIC, LABEL_AUTOSCALE_IDLE];
     others.contains(&label) || TARGETS.iter().any(|(target, ..)| *target == label)

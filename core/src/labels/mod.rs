@@ -3,16 +3,16 @@
 mod autoscale;
 mod rollout;
 
-pub use autoscale::{LABEL_AUTOSCALE_IDLE, is_for_scaling, policy};
+pub use autoscale::{LABEL_AUTOSCALE_IDLE, is_autoscale_label, policy};
 pub use rollout::duration_ms;
 pub(crate) use rollout::ready_after_ms;
-pub use rollout::{Asked, BadLabel, asked};
+pub use rollout::{BadLabel, RolloutOptions, rollout_options};
 
 use crate::model::{
     LABEL_BLUE_GREEN, LABEL_CANARY, LABEL_DEVICES, LABEL_ON_PARTITION, LABEL_READY_AFTER,
     LABEL_REBALANCE, LABEL_RESIZE, LABEL_ROLLBACK_AFTER, RESIZE_BY_RESTART,
 };
-use crate::slip::meant;
+use crate::slip::closest_match;
 use autoscale::{
     LABEL_AUTOSCALE_CONCURRENCY, LABEL_AUTOSCALE_CPU, LABEL_AUTOSCALE_LATENCY, LABEL_AUTOSCALE_MAX,
     LABEL_AUTOSCALE_MEM, LABEL_AUTOSCALE_METRIC, LABEL_AUTOSCALE_MIN, LABEL_AUTOSCALE_RPS,
@@ -57,7 +57,7 @@ const KNOWN: [&str; 21] = [
 ];
 
 /// Returns a warning for a label that the API accepts but that has no effect.
-pub fn doubt(name: &str, value: &str) -> Option<String> {
+pub fn label_warning(name: &str, value: &str) -> Option<String> {
     let only = |expected: &str| {
         (value != expected).then(|| format!("{name} has no effect unless set to {expected:?}"))
     };
@@ -65,7 +65,7 @@ pub fn doubt(name: &str, value: &str) -> Option<String> {
         LABEL_RESIZE => only(RESIZE_BY_RESTART),
         LABEL_REBALANCE => only("never"),
         _ if name.to_ascii_uppercase().starts_with(PREFIX) && !KNOWN.contains(&name) => {
-            let end = match meant(name, KNOWN) {
+            let end = match closest_match(name, KNOWN) {
                 Some(near) => format!("did you mean {near}?"),
                 None => format!("known labels are {}", KNOWN.join(", ")),
             };
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_without_an_effect_are_told() {
+    fn ineffective_labels_cause_warnings() {
         for (name, value, doubtful) in [
             ("BRAMBLE_RESIZE", "restart", false),
             ("BRAMBLE_RESIZE", "Restart", true),
@@ -90,7 +90,7 @@ mod tests {
             ("bramble_canary", "10%", true),
             ("HAPROXY_GROUP", "external", false),
         ] {
-            assert_eq!(doubt(name, value).is_some(), doubtful, "{name}={value}");
+            assert_eq!(label_warning(name, value).is_some(), doubtful, "{name}={value}");
         }
     }
 }

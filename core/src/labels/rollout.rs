@@ -19,16 +19,16 @@ const READY_AFTER_MS: u64 = 5000;
 
 /// The rollout options from an app's labels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct RolloutOptions {
     pub rollback_after_ms: Option<u64>,
-    canary: Option<Share>,
+    canary: Option<CanarySize>,
     blue_green: bool,
     ready_after_ms: Option<u64>,
 }
 
 /// The number of canaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Share {
+enum CanarySize {
     Count(u32),
     Percent(u32),
 }
@@ -40,11 +40,11 @@ pub struct BadLabel {
     pub message: String,
 }
 
-impl Asked {
+impl RolloutOptions {
     /// Returns the canary size, if it was given as a percentage.
     pub fn canary_percent(&self) -> Option<u32> {
         match self.canary {
-            Some(Share::Percent(percent)) => Some(percent),
+            Some(CanarySize::Percent(percent)) => Some(percent),
             _ => None,
         }
     }
@@ -53,8 +53,8 @@ impl Asked {
     pub fn kind(&self, instances: u32) -> RolloutKind {
         match self.canary {
             _ if self.blue_green => RolloutKind::BlueGreen,
-            Some(Share::Count(count)) => RolloutKind::Canary { count },
-            Some(Share::Percent(percent)) => {
+            Some(CanarySize::Count(count)) => RolloutKind::Canary { count },
+            Some(CanarySize::Percent(percent)) => {
                 let part = (u64::from(instances) * u64::from(percent)).div_ceil(100);
                 RolloutKind::Canary { count: u32::try_from(part).unwrap_or(u32::MAX) }
             }
@@ -64,9 +64,9 @@ impl Asked {
 }
 
 /// Parses an app's rollout labels. Invalid labels are ignored and returned separately.
-pub fn asked(app: &App) -> (Asked, Vec<BadLabel>) {
+pub fn rollout_options(app: &App) -> (RolloutOptions, Vec<BadLabel>) {
     let mut bad = Vec::new();
-    let mut asked = Asked::default();
+    let mut asked = RolloutOptions::default();
     let mut read = |label: &'static str, take: &mut dyn FnMut(&str) -> Result<(), String>| {
         let value = app.labels.get(label).map(|value| value.trim());
         if let Some(Err(message)) = value.map(take) {
@@ -81,9 +81,9 @@ pub fn asked(app: &App) -> (Asked, Vec<BadLabel>) {
         ms.map(|ms| asked.ready_after_ms = Some(ms))
     });
     read(LABEL_CANARY, &mut |value| share(value).map(|share| asked.canary = Some(share)));
-    read(LABEL_BLUE_GREEN, &mut |value| truth(value).map(|truth| asked.blue_green = truth));
+    read(LABEL_BLUE_GREEN, &mut |value| parse_bool(value).map(|truth| asked.blue_green = truth));
     if asked.blue_green
-        && let Some(message) = against_second_set(app, &asked)
+        && let Some(message) = blue_green_conflict(app, &asked)
     {
         asked.blue_green = false;
         bad.push(BadLabel { label: LABEL_BLUE_GREEN, message });
@@ -93,13 +93,13 @@ pub fn asked(app: &App) -> (Asked, Vec<BadLabel>) {
 
 /// How long a new instance of an app without checks has to run before it counts as working.
 pub(crate) fn ready_after_ms(state: &State, app: &App) -> u64 {
-    match state.level >= level::PROVING {
-        true => asked(app).0.ready_after_ms.unwrap_or(READY_AFTER_MS),
+    match state.level >= level::READY_AFTER {
+        true => rollout_options(app).0.ready_after_ms.unwrap_or(READY_AFTER_MS),
         false => 0,
     }
 }
 
-fn against_second_set(app: &App, asked: &Asked) -> Option<String> {
+fn blue_green_conflict(app: &App, asked: &RolloutOptions) -> Option<String> {
     if asked.canary.is_some() {
         return Some(format!("cannot be used together with {LABEL_CANARY}: choose one of them"));
     }
@@ -137,14 +137,14 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     })
 }
 
-fn share(text: &str) -> Result<Share, String> {
+fn share(text: &str) -> Result<CanarySize, String> {
     let number = |text: &str| {
         let plain = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
         text.parse::<u32>().ok().filter(|number| plain && *number > 0)
     };
     let share = match text.strip_suffix('%') {
-        Some(percent) => number(percent).filter(|n| *n <= 100).map(Share::Percent),
-        None => number(text).map(Share::Count),
+        Some(percent) => number(percent).filter(|n| *n <= 100).map(CanarySize::Percent),
+        None => number(text).map(CanarySize::Count),
     };
     share.ok_or_else(|| {
         "must be a percentage from 1% to 100% or an instance count of at least 1, for \
@@ -153,7 +153,7 @@ fn share(text: &str) -> Result<Share, String> {
     })
 }
 
-fn truth(text: &str) -> Result<bool, String> {
+fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" | "" => Ok(false),
@@ -193,7 +193,7 @@ mod tests {
             ("", None),
         ];
         for (text, ms) in rows {
-            let (asked, bad) = asked(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
+            let (asked, bad) = rollout_options(&with(&[(LABEL_ROLLBACK_AFTER, text)]));
             assert_eq!(asked.rollback_after_ms, ms, "{text:?}");
             assert_eq!(bad.len(), usize::from(ms.is_none()), "{text:?}");
             assert!(bad.iter().all(|bad| bad.label == LABEL_ROLLBACK_AFTER), "{text:?}");
@@ -221,7 +221,7 @@ mod tests {
             ("", 10, None),
         ];
         for (text, instances, expected) in rows {
-            let (asked, bad) = asked(&with(&[(LABEL_CANARY, text)]));
+            let (asked, bad) = rollout_options(&with(&[(LABEL_CANARY, text)]));
             let found = asked.kind(instances);
             assert_eq!(found, expected.unwrap_or(RolloutKind::Rolling), "{text:?} of {instances}");
             assert_eq!(bad.len(), usize::from(expected.is_none()), "{text:?}");
@@ -229,21 +229,21 @@ mod tests {
     }
 
     #[test]
-    fn a_second_set_is_asked_for_in_words() {
+    fn blue_green_label_accepts_boolean_words() {
         let rows = [("true", true), ("Yes", true), ("1", true), ("on", true)];
         let rows = rows.into_iter().chain([("false", false), ("0", false), ("", false)]);
         for (text, on) in rows {
-            let (asked, bad) = asked(&with(&[(LABEL_BLUE_GREEN, text)]));
+            let (asked, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, text)]));
             assert_eq!((asked.kind(2) == RolloutKind::BlueGreen, bad), (on, vec![]), "{text:?}");
         }
-        let (none, bad) = asked(&with(&[(LABEL_BLUE_GREEN, "green")]));
+        let (none, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "green")]));
         assert_eq!((none.kind(2), bad.len()), (RolloutKind::Rolling, 1));
         for (label, value, why) in [
             (LABEL_CANARY, "1", "choose one"),
             (LABEL_SINGLE_INSTANCE, "true", "a second instance"),
             (LABEL_DEVICES, "i2c:1", "the devices"),
         ] {
-            let (_, bad) = asked(&with(&[(LABEL_BLUE_GREEN, "true"), (label, value)]));
+            let (_, bad) = rollout_options(&with(&[(LABEL_BLUE_GREEN, "true"), (label, value)]));
             assert_eq!(bad.len(), 1, "{label}");
             assert_eq!(bad[0].label, LABEL_BLUE_GREEN);
             assert!(bad[0].message.contains(why), "{}", bad[0].message);

@@ -38,14 +38,14 @@ pub(super) fn change(
         true => state.agent_settings.remove(agent_id),
         false => state.agent_settings.insert(agent_id.clone(), settings),
     };
-    judge_places(state, agent_id);
+    mark_misplaced(state, agent_id);
     Ok(vec![Event::AgentChanged { agent_id: agent_id.clone() }])
 }
 
 /// Marks each task on an agent as misplaced if the agent is draining or no longer meets the
 /// requirements of the task's own version. Constraints between tasks are not rechecked, because
 /// neither task is more at fault than the other.
-pub(super) fn judge_places(state: &mut State, agent_id: &AgentId) {
+pub(super) fn mark_misplaced(state: &mut State, agent_id: &AgentId) {
     let ids: Vec<InstanceId> = state.tasks_on(agent_id).map(|(i, _)| i.id.clone()).collect();
     if ids.is_empty() {
         return;
@@ -59,9 +59,9 @@ pub(super) fn judge_places(state: &mut State, agent_id: &AgentId) {
             // A stopping task keeps its mark, which decides whether the task still counts.
             let instance = state.instances.get(&id).filter(|i| i.goal == Goal::Running)?;
             let task = instance.task.as_ref()?;
-            let broken = || judge.broken(state.assigned_app(instance)?, &task.host);
+            let broken = || judge.first_violation(state.assigned_app(instance)?, &task.host);
             let drained = draining.then(|| "its agent is drained".to_string());
-            let evened = || task.rebalanced.map(|_| drain::MOVES_TO_EVEN_OUT.to_string());
+            let evened = || task.rebalanced.map(|_| drain::REBALANCE_REASON.to_string());
             Some((id, drained.or_else(broken).or_else(evened)))
         })
         .collect();

@@ -9,14 +9,14 @@ use crate::event::Event;
 use crate::level;
 use crate::model::{
     APP_VERSIONS_BYTES_MAX, APP_VERSIONS_MAX, App, AppId, AppRecord, Deployment, DeploymentId,
-    Goal, Group, InstanceId, LaunchDelay, Plan, State, Time, Undo,
+    Goal, Group, InstanceId, LaunchDelay, Plan, RollbackOf, State, Time,
 };
-use crate::scaling::gives_way;
+use crate::scaling::is_preemptible;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The changes that one command asks for.
-pub(super) struct Request<'a> {
+pub(super) struct ChangeRequest<'a> {
     pub deployment_id: &'a DeploymentId,
     pub groups: &'a [GroupChange],
     pub apps: &'a [AppChange],
@@ -24,7 +24,7 @@ pub(super) struct Request<'a> {
     pub unlocks: Unlocks<'a>,
     /// The deployment that this one rolls back. Its apps get their old configurations back instead
     /// of new ones, so tasks that still run them stay.
-    pub undoes: Option<Undo>,
+    pub undoes: Option<RollbackOf>,
 }
 
 /// Deployments that a change cancels, besides those whose locks a forced change breaks.
@@ -45,22 +45,22 @@ pub(super) fn change(
 ) -> Result<Vec<Event>, Rejection> {
     let unlocks = Unlocks { replaces: None, unchanged: true };
     let request =
-        Request { deployment_id, groups: &[], apps: changes, force, unlocks, undoes: None };
+        ChangeRequest { deployment_id, groups: &[], apps: changes, force, unlocks, undoes: None };
     deploy_change(state, &request).map(|(_, events)| events)
 }
 
 /// Make all changes of a request as one deployment; returns its version too.
 pub(super) fn deploy_change(
     state: &mut State,
-    request: &Request<'_>,
+    request: &ChangeRequest<'_>,
 ) -> Result<(Time, Vec<Event>), Rejection> {
     let id = request.deployment_id;
-    let draft = settled(state, request.groups, request.apps, request.undoes.is_some())?;
+    let draft = resolved_draft(state, request.groups, request.apps, request.undoes.is_some())?;
     let changed = draft.changed(state);
     let replaces = request.unlocks.replaces.filter(|id| state.deployments.contains_key(id));
     let mut locks = state.locked_by(&changed);
     locks.retain(|id| Some(id) != replaces);
-    if !request.force && !locks.iter().all(|id| gives_way(state, id)) {
+    if !request.force && !locks.iter().all(|id| is_preemptible(state, id)) {
         return Err(Rejection::Locked(locks));
     }
     if request.force && request.unlocks.unchanged {
@@ -79,10 +79,10 @@ pub(super) fn deploy_change(
     let mut events = Vec::new();
     for id in locks {
         if let Some(deployment) = state.deployments.remove(&id) {
-            events.push(ended(id, deployment, request.undoes.as_ref()));
+            events.push(cancellation_event(id, deployment, request.undoes.as_ref()));
         }
     }
-    groups::remember(state, &draft, &changed);
+    groups::record_history(state, &draft, &changed);
     groups::put(state, draft.groups);
     let touched: Vec<AppId> = draft.apps.keys().cloned().collect();
     for (id, app) in draft.apps {
@@ -107,7 +107,11 @@ pub(super) fn deploy_change(
     Ok((version, events))
 }
 
-fn ended(id: DeploymentId, deployment: Arc<Deployment>, undoes: Option<&Undo>) -> Event {
+fn cancellation_event(
+    id: DeploymentId,
+    deployment: Arc<Deployment>,
+    undoes: Option<&RollbackOf>,
+) -> Event {
     match undoes.filter(|undo| undo.id == id) {
         Some(undo) => Event::DeploymentUndone { id, deployment, reason: undo.reason.clone() },
         None => Event::DeploymentCancelled { id, deployment },
@@ -115,7 +119,7 @@ fn ended(id: DeploymentId, deployment: Arc<Deployment>, undoes: Option<&Undo>) -
 }
 
 /// The draft of a command with its service ports and versions.
-fn settled(
+fn resolved_draft(
     state: &State,
     groups: &[GroupChange],
     apps: &[AppChange],
@@ -138,7 +142,7 @@ pub fn preview(
     groups: &[GroupChange],
     apps: &[AppChange],
 ) -> Result<Plan, Rejection> {
-    let draft = settled(state, groups, apps, false)?;
+    let draft = resolved_draft(state, groups, apps, false)?;
     Ok(deployment(state, &DeploymentId::new(""), &draft, None)?.plan)
 }
 
@@ -148,7 +152,7 @@ fn deployment(
     state: &State,
     id: &DeploymentId,
     draft: &Draft,
-    undoes: Option<Undo>,
+    undoes: Option<RollbackOf>,
 ) -> Result<Deployment, Rejection> {
     let (plan, original, target) = planned(scope::of(state, draft), draft)?;
     debug_assert_eq!(
@@ -303,7 +307,7 @@ fn prune_versions(state: &mut State, id: &AppId) {
     });
     if state.level >= level::LARGE_INPUT {
         let previous = record.versions.last().map(|app| app.version);
-        let needed = [previous, record.way_back().map(|app| app.version)];
+        let needed = [previous, record.rollback_target().map(|app| app.version)];
         let mut bytes: usize = record.versions.iter().map(|app| app.size_bytes()).sum();
         record.versions.retain(|app| {
             let keep = bytes <= APP_VERSIONS_BYTES_MAX as usize

@@ -3,7 +3,7 @@
 //! Offers are not in the log, so each placement is revalidated against the replicated state. This
 //! prevents overcommitting even if the scheduler had stale data.
 
-use crate::command::Placed;
+use crate::command::InstancePlacement;
 use crate::event::{Event, RefusedAssignment};
 use crate::model::{
     Agent, AgentId, App, Goal, HeldDevice, Protocol, Reservation, State, Task, TaskContainer,
@@ -12,7 +12,7 @@ use crate::model::{
 use crate::place;
 use std::collections::BTreeMap;
 
-pub(super) fn assign(state: &mut State, assignments: &[Placed]) -> Vec<Event> {
+pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Vec<Event> {
     let mut usage: BTreeMap<AgentId, Usage> = BTreeMap::new();
     let mut events = Vec::new();
     for placed in assignments {
@@ -46,7 +46,7 @@ pub(super) fn assign(state: &mut State, assignments: &[Placed]) -> Vec<Event> {
 /// The task that an instance gets, and the reservation, if this is its first task.
 fn check(
     state: &State,
-    placed: &Placed,
+    placed: &InstancePlacement,
     used: &Usage,
 ) -> Result<(Task, Option<Reservation>), RefusedAssignment> {
     let instance =
@@ -73,7 +73,7 @@ fn check(
     }
     let mut judge =
         place::AgentFit::new(state.place_attributes(&agent.id), state.roles_of(&agent.id));
-    if judge.broken(app, &agent.name).is_some() {
+    if judge.first_violation(app, &agent.name).is_some() {
         return Err(RefusedAssignment::Unsuitable);
     }
     let fresh = match &instance.reservation {
@@ -87,10 +87,10 @@ fn check(
     if !agent.total.minus(&used.resources).holds(&app.resources.plus(&volumes)) {
         return Err(RefusedAssignment::NotEnough);
     }
-    if !ports_hold(app, agent, used, &placed.ports) {
+    if !ports_are_valid(app, agent, used, &placed.ports) {
         return Err(RefusedAssignment::PortTaken);
     }
-    if !devices_hold(app, used, &placed.devices) {
+    if !devices_are_valid(app, used, &placed.devices) {
         return Err(RefusedAssignment::DeviceTaken);
     }
     let id = match app.pod {
@@ -100,7 +100,7 @@ fn check(
     Ok((task(state, id, agent, app, placed), fresh))
 }
 
-fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &Placed) -> Task {
+fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePlacement) -> Task {
     let containers = app.pod.iter().flat_map(|pod| &pod.containers);
     Task {
         ports: placed.ports.clone(),
@@ -115,7 +115,7 @@ fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &Placed) ->
 /// Checks that there is one device per request, and that none is held by another task or twice by
 /// this one. The state does not list an agent's devices, so the agent rejects a task whose device
 /// is gone.
-fn devices_hold(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
+fn devices_are_valid(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
     let free = |(at, device): (usize, &HeldDevice)| {
         let own = devices.iter().take(at);
         !used.devices.iter().chain(own).any(|held| held.excludes(device))
@@ -125,7 +125,7 @@ fn devices_hold(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
 
 /// Checks that there is one port per request (the fixed port, or one from the agent's ranges) and
 /// that no other task holds it. Two ports of one task may be equal only with different protocols.
-fn ports_hold(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> bool {
+fn ports_are_valid(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> bool {
     let requests = app.port_requests();
     if requests.len() != ports.len() {
         return false;

@@ -31,7 +31,7 @@ pub(super) fn advance(
         let deployment = deployment.clone();
         state.deployments.remove(id);
         if state.level >= level::HISTORY {
-            remember(state, deployment.target.apps.keys());
+            mark_known_good(state, deployment.target.apps.keys());
         }
         return Ok(vec![Event::DeploymentFinished { id: id.clone(), deployment }]);
     }
@@ -74,7 +74,7 @@ fn empty_steps(state: &State, deployment: &Deployment) -> u32 {
 }
 
 /// Record that the configurations of a finished deployment have worked.
-fn remember<'a>(state: &mut State, apps: impl Iterator<Item = &'a AppId>) {
+fn mark_known_good<'a>(state: &mut State, apps: impl Iterator<Item = &'a AppId>) {
     for id in apps {
         if state.works(id)
             && let Some(record) = state.apps.get_mut(id)

@@ -2,7 +2,7 @@
 
 use super::groups;
 use crate::command::{AppChange, GroupChange, Rejection};
-use crate::labels::{LABEL_PROJECT, is_for_scaling};
+use crate::labels::{LABEL_PROJECT, is_autoscale_label};
 use crate::level;
 use crate::model::{App, AppId, Goal, GroupId, GroupRecord, Instance, State, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,9 +156,9 @@ impl Draft {
             let restart = self.restarts.contains(id);
             if !app.has_config_of(old) {
                 let restores = restores || state.level >= level::HISTORY;
-                let again = if restores { config_again(state, app) } else { None };
+                let again = if restores { restored_config(state, app) } else { None };
                 let beside = |label: &str| {
-                    (state.level >= level::JOBS && is_for_scaling(label))
+                    (state.level >= level::JOBS && is_autoscale_label(label))
                         || (state.level >= level::PROJECT_LABEL && label == LABEL_PROJECT)
                 };
                 let resized = !restart && app.only_resizes(old, beside);
@@ -194,7 +194,7 @@ fn stamp(app: &mut App, [version, scaling, config, tasks]: [Time; 4]) {
 
 /// Returns when an earlier, identical configuration of the app was created, if still known, and the
 /// version since which its tasks differ only in size.
-fn config_again(state: &State, app: &App) -> Option<(Time, Time)> {
+fn restored_config(state: &State, app: &App) -> Option<(Time, Time)> {
     let record = state.apps.get(&app.id)?;
     let named = record.at_version(app.version).filter(|earlier| earlier.has_config_of(app));
     // Resubmitting an earlier definition also counts as a rollback while some of its tasks still

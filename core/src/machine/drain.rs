@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::model::{AgentId, Drain, Goal, State, TaskId};
 
 /// Why a task moves although its place is suitable.
-pub(super) const MOVES_TO_EVEN_OUT: &str = "another agent has more room";
+pub(super) const REBALANCE_REASON: &str = "another agent has more room";
 
 /// Stops scheduling on an agent and marks its tasks for migration.
 pub(super) fn drain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event>, Rejection> {
@@ -20,7 +20,7 @@ pub(super) fn drain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event>,
     }
     state.draining.insert(agent_id.clone(), Drain { since: state.now });
     state.arrived.remove(agent_id);
-    agents::judge_places(state, agent_id);
+    agents::mark_misplaced(state, agent_id);
     Ok(vec![Event::AgentDraining { agent_id: agent_id.clone(), draining: true }])
 }
 
@@ -32,7 +32,7 @@ pub(super) fn undrain(state: &mut State, agent_id: &AgentId) -> Result<Vec<Event
     if state.draining.remove(agent_id).is_none() {
         return Ok(Vec::new());
     }
-    agents::judge_places(state, agent_id);
+    agents::mark_misplaced(state, agent_id);
     if state.agents.get(agent_id).is_some_and(|agent| agent.reachable) {
         arrive(state, agent_id);
     }
@@ -57,7 +57,7 @@ pub(super) fn rebalance(state: &mut State, task_id: &TaskId) -> Vec<Event> {
     let task = wanted.and_then(|instance| instance.task.as_mut());
     if let Some(task) = task.filter(|task| task.id == *task_id && task.misplaced.is_none()) {
         task.rebalanced = Some(now);
-        task.misplaced = Some(MOVES_TO_EVEN_OUT.into());
+        task.misplaced = Some(REBALANCE_REASON.into());
     }
     Vec::new()
 }
@@ -70,7 +70,7 @@ pub(super) fn end_rebalance(state: &mut State, task_ids: &[TaskId]) -> Vec<Event
         let Some(task) = task.filter(|task| task.id == *task_id) else { continue };
         if task.rebalanced.take().is_some() {
             let agent_id = task.agent_id.clone();
-            agents::judge_places(state, &agent_id);
+            agents::mark_misplaced(state, &agent_id);
         }
     }
     Vec::new()

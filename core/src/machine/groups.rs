@@ -1,6 +1,6 @@
 //! Groups: how a command changes them and their history. The module `apps` changes their apps.
 
-use super::apps::{self, Request};
+use super::apps::{self, ChangeRequest};
 use super::draft::{Draft, current};
 use crate::command::{GroupChange, Rejection};
 use crate::event::Event;
@@ -18,7 +18,7 @@ type Groups = BTreeMap<GroupId, Option<GroupRecord>>;
 pub(super) fn change(
     state: &mut State,
     group: &GroupId,
-    request: &Request<'_>,
+    request: &ChangeRequest<'_>,
 ) -> Result<Vec<Event>, Rejection> {
     let (version, mut events) = apps::deploy_change(state, request)?;
     events.insert(0, Event::GroupChanged { group_id: group.clone(), version });
@@ -101,7 +101,7 @@ pub(super) fn check_paths(
 ) -> Result<(), Rejection> {
     for (id, _) in groups.iter().filter(|(_, record)| record.is_some()) {
         let own = AppId::new(id.as_str());
-        let around = GroupId::around(id.as_str()).map(AppId::new);
+        let around = GroupId::ancestors(id.as_str()).map(AppId::new);
         if let Some(app) = around.chain([own.clone()]).find(|a| current(state, apps, a).is_some()) {
             return Err(Rejection::PathTaken(app, own));
         }
@@ -146,7 +146,7 @@ pub(super) fn stamp(state: &State, draft: &mut Draft) {
     let version = draft.version;
     for (path, revives) in dead.iter().map(|p| (p, false)).chain(alive.iter().map(|p| (p, true))) {
         let own = draft.groups.contains_key(&GroupId::new(path.as_str())).then_some(path.as_str());
-        for around in GroupId::around(path).chain(own) {
+        for around in GroupId::ancestors(path).chain(own) {
             if current(state, &draft.apps, &AppId::new(around)).is_some() {
                 continue;
             }
@@ -176,7 +176,7 @@ pub(super) fn differing(original: &Group, target: &Group) -> BTreeSet<GroupId> {
 }
 
 /// Record what a draft is about to replace.
-pub(super) fn remember(state: &mut State, draft: &Draft, changed: &BTreeSet<AppId>) {
+pub(super) fn record_history(state: &mut State, draft: &Draft, changed: &BTreeSet<AppId>) {
     if changed.is_empty() && draft.groups.is_empty() {
         return;
     }

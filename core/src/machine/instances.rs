@@ -37,7 +37,7 @@ pub(super) fn add_stable(
     if !state.apps.contains_key(app_id) {
         return Err(Rejection::AppUnknown(app_id.clone()));
     }
-    let Some(rollout) = state.held(app_id) else { return Ok(Vec::new()) };
+    let Some(rollout) = state.staged_rollout(app_id) else { return Ok(Vec::new()) };
     let (version, wanted) = (rollout.stable, rollout.stable_instances);
     add_of(state, app_id, version, wanted, ids)
 }
@@ -97,7 +97,7 @@ fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
             events.extend(runs::stop(state, std::slice::from_ref(id), false));
             continue;
         }
-        instance.wiped |= wipe && state.level >= level::KEPT_DATA;
+        instance.wiped |= wipe && state.level >= level::RETAINED_DATA;
         let parks = !wipe && keeps_volumes(instance, &state.apps);
         let goal = if parks { Goal::Stopped } else { Goal::Decommissioned };
         if instance.goal == Goal::Decommissioned || instance.goal == goal {
@@ -136,7 +136,7 @@ pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
     let Some(instance) = state.instances.remove(id) else { return };
     state.inactive.remove(id);
     let app_id = instance.app_id.clone();
-    kept::part_with(state, instance);
+    kept::retain_or_release(state, instance);
     events.push(Event::InstanceRemoved { instance_id: id.clone(), app_id: app_id.clone() });
     if state.leaving.contains_key(&app_id) && state.instances_of(&app_id).next().is_none() {
         state.leaving.remove(&app_id);
@@ -145,7 +145,7 @@ pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>
 }
 
 /// Releases a volume by id, unless a task uses it or is about to.
-pub(super) fn give_up(
+pub(super) fn release_volume(
     state: &mut State,
     agent_id: &AgentId,
     id: &VolumeId,

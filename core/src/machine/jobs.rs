@@ -1,18 +1,18 @@
 //! Jobs: creating, changing and removing them, and starting their runs.
 
 use super::runs;
-use crate::command::{Deal, DueRun, Rejection};
+use crate::command::{DueAction, DueRun, Rejection};
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    App, Cause, JOBS_MAX, Job, JobName, JobRecord, RUNS_AT_ONCE_MAX, RunCounts,
-    SINGLE_RUNS_KEPT_MAX, State, Time, Trigger,
+    ACTIVE_RUNS_MAX, App, Cause, JOBS_MAX, Job, JobName, JobRecord, ONE_OFF_JOBS_RETAINED_MAX,
+    RunCounts, State, Time, Trigger,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Skipped starts that are listed for each job.
-const SKIPS_KEPT: usize = 10;
+const SKIPS_RETAINED: usize = 10;
 
 /// Create a job, or replace its definition.
 pub(super) fn put(
@@ -25,7 +25,7 @@ pub(super) fn put(
         return Err(Rejection::JobsTooEarly);
     }
     if job.trigger == Trigger::Single {
-        forget_single(state);
+        prune_one_off_jobs(state);
     }
     if !state.jobs.contains_key(&job.name) && state.jobs.len() >= JOBS_MAX as usize {
         return Err(Rejection::JobsFull { max: JOBS_MAX });
@@ -35,7 +35,7 @@ pub(super) fn put(
         if let Some(parent) = parents.iter().find(unknown) {
             return Err(Rejection::ParentUnknown { job: job.name.clone(), parent: parent.clone() });
         }
-        if waits_for(state, parents, &job.name) {
+        if depends_on(state, parents, &job.name) {
             return Err(Rejection::JobCycle(job.name.clone()));
         }
     }
@@ -83,7 +83,7 @@ pub(super) fn put(
 }
 
 /// Returns whether one of `parents` is `name` or depends on it.
-fn waits_for(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool {
+fn depends_on(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool {
     let mut seen = BTreeSet::new();
     let mut open: Vec<&JobName> = parents.iter().collect();
     while let Some(next) = open.pop() {
@@ -101,13 +101,13 @@ fn waits_for(state: &State, parents: &BTreeSet<JobName>, name: &JobName) -> bool
 }
 
 /// Prunes finished one-off jobs to make room for another.
-fn forget_single(state: &mut State) {
+fn prune_one_off_jobs(state: &mut State) {
     let over = |(name, record): (&JobName, &Arc<JobRecord>)| {
         let single = record.job.trigger == Trigger::Single && !record.runs.is_empty();
         (single && state.runs_of(name).is_empty()).then(|| (record.job.app.version, name.clone()))
     };
     let past: BTreeSet<(Time, JobName)> = state.jobs.iter().filter_map(over).collect();
-    let many = (past.len() + 1).saturating_sub(SINGLE_RUNS_KEPT_MAX as usize);
+    let many = (past.len() + 1).saturating_sub(ONE_OFF_JOBS_RETAINED_MAX as usize);
     for (_, name) in past.into_iter().take(many) {
         state.jobs.remove(&name);
     }
@@ -156,22 +156,22 @@ pub(super) fn start_due(state: &mut State, all: &[DueRun], at: Time) -> Vec<Even
         let again = had_run(state, name, *due);
         let lists = state.level >= level::JOB_QUEUE;
         let merged =
-            lists && *deal == Deal::Start && !again && runs::shared_run(state, name).is_some();
+            lists && *deal == DueAction::Start && !again && runs::shared_run(state, name).is_some();
         let Some(record) = state.jobs.get_mut(name).filter(|r| r.next == Some(*due)) else {
             continue;
         };
         let record = Arc::make_mut(record);
         record.next = *next;
-        match if merged { &Deal::Skip } else { deal } {
-            Deal::Start if again => continue,
-            Deal::Start => {}
-            Deal::Skip => {
+        match if merged { &DueAction::Skip } else { deal } {
+            DueAction::Start if again => continue,
+            DueAction::Start => {}
+            DueAction::Skip => {
                 record.counts.skipped = record.counts.skipped.saturating_add(1);
                 record.skips.extend(lists.then_some(*due));
-                record.skips.drain(..record.skips.len().saturating_sub(SKIPS_KEPT));
+                record.skips.drain(..record.skips.len().saturating_sub(SKIPS_RETAINED));
                 continue;
             }
-            Deal::Correct => continue,
+            DueAction::Correct => continue,
         }
         if let Some(left) = &mut record.left {
             *left = left.saturating_sub(1);
@@ -204,8 +204,8 @@ pub(super) fn run_now(
     let Some(record) = state.jobs.get(name) else {
         return Err(Rejection::JobUnknown(name.clone()));
     };
-    if state.runs_of(name).len() >= RUNS_AT_ONCE_MAX as usize {
-        return Err(Rejection::RunsFull { name: name.clone(), max: RUNS_AT_ONCE_MAX });
+    if state.runs_of(name).len() >= ACTIVE_RUNS_MAX as usize {
+        return Err(Rejection::RunsFull { name: name.clone(), max: ACTIVE_RUNS_MAX });
     }
     let app = app.map_or_else(|| record.job.app.clone(), |app| Arc::new(app.clone()));
     let now = state.now;

@@ -2,30 +2,30 @@
 
 use crate::level;
 use crate::model::{
-    AgentId, App, Goal, Instance, InstanceId, KEPT_DISK_PART, KeptData, Reservation, State, Time,
-    VolumeId,
+    AgentId, App, Goal, Instance, InstanceId, RETAINED_DISK_DIVISOR, Reservation, RetainedData,
+    State, Time, VolumeId,
 };
 use std::cmp::Reverse;
 
 /// Retains or releases the data of a removed instance.
-pub(super) fn part_with(state: &mut State, instance: Instance) {
+pub(super) fn retain_or_release(state: &mut State, instance: Instance) {
     let Some(reservation) = instance.reservation else { return };
-    if instance.wiped || state.level < level::KEPT_DATA {
-        return give_up(state, reservation);
+    if instance.wiped || state.level < level::RETAINED_DATA {
+        return release(state, reservation);
     }
     let agent_id = reservation.agent_id.clone();
-    let data = KeptData {
+    let data = RetainedData {
         app_id: instance.app_id,
         reservation,
         incarnation: instance.incarnation.saturating_add(u32::from(instance.task.is_some())),
         since: state.now,
     };
     state.kept.insert(instance.id, data);
-    make_room(state, &agent_id);
+    evict_oldest(state, &agent_id);
 }
 
 /// Tells the agent to delete the data. This is the only way in which data is deleted.
-pub(super) fn give_up(state: &mut State, reservation: Reservation) {
+pub(super) fn release(state: &mut State, reservation: Reservation) {
     let given_up = state.given_up.entry(reservation.agent_id).or_default();
     given_up.extend(reservation.volumes.into_iter().map(|v| (v.id, v.size_bytes)));
 }
@@ -33,14 +33,15 @@ pub(super) fn give_up(state: &mut State, reservation: Reservation) {
 /// Releases the retained data of an instance.
 pub(super) fn forget(state: &mut State, id: &InstanceId) {
     if let Some(data) = state.kept.remove(id) {
-        give_up(state, data.reservation);
+        release(state, data.reservation);
     }
 }
 
 /// Releases the oldest retained data on an agent while the total exceeds its share of the disk. The
 /// newest is always retained.
-fn make_room(state: &mut State, agent_id: &AgentId) {
-    let share = state.agents.get(agent_id).map(|agent| agent.total.disk_bytes / KEPT_DISK_PART);
+fn evict_oldest(state: &mut State, agent_id: &AgentId) {
+    let share =
+        state.agents.get(agent_id).map(|agent| agent.total.disk_bytes / RETAINED_DISK_DIVISOR);
     let here = state.kept.iter().filter(|(_, data)| data.reservation.agent_id == *agent_id);
     let mut here: Vec<_> = here
         .map(|(id, data)| (Reverse(data.since), id.clone(), data.reservation.resources()))
@@ -67,7 +68,7 @@ pub(super) fn revive(state: &mut State, id: &InstanceId) {
 /// Called when an app is created while instances of the removed app of the same name still stop:
 /// those with data that the new app can use are parked after that, and reused with their data.
 pub(super) fn inherit(state: &mut State, app: &App) {
-    if state.level < level::KEPT_DATA {
+    if state.level < level::RETAINED_DATA {
         return;
     }
     let agents = &state.agents;
@@ -81,6 +82,6 @@ pub(super) fn inherit(state: &mut State, app: &App) {
 
 /// Returns the instance whose retained data includes a volume.
 pub(super) fn owner(state: &State, volume: &VolumeId) -> Option<InstanceId> {
-    let holds = |data: &KeptData| data.reservation.volumes.iter().any(|v| v.id == *volume);
+    let holds = |data: &RetainedData| data.reservation.volumes.iter().any(|v| v.id == *volume);
     state.kept.iter().find(|(_, data)| holds(data)).map(|(id, _)| id.clone())
 }

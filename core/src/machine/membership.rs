@@ -4,9 +4,11 @@ use super::{agents, away, drain};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::level;
-use crate::model::{Agent, AgentId, Cluster, Node, NodeId, Reach, Sealed, SealedToken, State};
+use crate::model::{
+    AdvertisedAddress, Agent, AgentId, Cluster, Node, NodeId, Sealed, SealedToken, State,
+};
 
-pub(super) fn found(
+pub(super) fn bootstrap(
     state: &mut State,
     cluster: &Cluster,
     founder: &Node,
@@ -55,7 +57,7 @@ pub(super) fn rotate_token(
 }
 
 /// Stores the encrypted CA key and join token, which masters use to admit nodes.
-pub(super) fn keep_authority(
+pub(super) fn store_ca(
     state: &mut State,
     key_id: &str,
     authority: &Sealed,
@@ -77,11 +79,11 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     let was_here = state.agents.get(&agent.id).is_none_or(|known| known.reachable);
     let mut known = Agent { reachable: was_here, ..agent.clone() };
     if state.level < level::REACH {
-        known.reach = Reach::default();
+        known.reach = AdvertisedAddress::default();
     }
     let earlier = state.agents.insert(agent.id.clone(), known);
     if state.level >= level::SUBNETS {
-        state.give_subnet(&agent.id);
+        state.allocate_subnet(&agent.id);
     }
     if state.level >= level::REACH {
         rename_tasks(state, &agent.id);
@@ -89,8 +91,8 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
     if earlier.is_none() {
         drain::arrive(state, &agent.id);
     }
-    if earlier.is_some_and(|earlier| suits_others(&earlier, agent)) {
-        agents::judge_places(state, &agent.id);
+    if earlier.is_some_and(|earlier| affects_constraints(&earlier, agent)) {
+        agents::mark_misplaced(state, &agent.id);
     }
     let mut events = vec![Event::AgentRegistered { agent_id: agent.id.clone() }];
     events.extend(away::set_reachable(state, &agent.id, true)?);
@@ -98,7 +100,7 @@ pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Eve
 }
 
 /// Whether constraints may give another result for the agent than before.
-fn suits_others(earlier: &Agent, now: &Agent) -> bool {
+fn affects_constraints(earlier: &Agent, now: &Agent) -> bool {
     let seen = |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
     seen(earlier) != seen(now)
 }

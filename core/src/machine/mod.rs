@@ -42,7 +42,7 @@ use crate::command::{Command, Entry, Rejection};
 use crate::event::Event;
 use crate::level;
 use crate::model::State;
-use apps::{Request, Unlocks};
+use apps::{ChangeRequest, Unlocks};
 
 /// Apply one committed entry.
 ///
@@ -52,9 +52,9 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     // Cluster time never goes back: a new leader's clock may be behind the last one's.
     state.now = state.now.max(entry.now);
     state.applied_index = entry.index;
-    let mut events = follow(state, &entry.command)?;
+    let mut events = dispatch(state, &entry.command)?;
     if let Some(requester) = &entry.requester {
-        notes::note(state, &entry.command, requester, &events);
+        notes::record_request(state, &entry.command, requester, &events);
     }
     if let (Some(requester), Command::ChangeApps { changes, .. }) =
         (&entry.requester, &*entry.command)
@@ -67,9 +67,9 @@ pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> 
     Ok(events)
 }
 
-fn follow(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection> {
+fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection> {
     match command {
-        Command::Found { cluster, founder } => membership::found(state, cluster, founder),
+        Command::Found { cluster, founder } => membership::bootstrap(state, cluster, founder),
         Command::AdmitNode { node } => membership::admit(state, node),
         Command::RotateToken { join_secret_sha256, sealed } => {
             membership::rotate_token(state, join_secret_sha256, sealed.as_ref())
@@ -92,7 +92,7 @@ fn follow(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection>
             let (force, replaces) = (*force, replaces.as_ref());
             let unlocks = Unlocks { replaces, unchanged: false };
             let undoes = None;
-            let request = Request { deployment_id, groups, apps, force, unlocks, undoes };
+            let request = ChangeRequest { deployment_id, groups, apps, force, unlocks, undoes };
             groups::change(state, group, &request)
         }
         Command::EnforceRole { group, enforce } => groups::enforce_role(state, group, *enforce),
@@ -106,10 +106,10 @@ fn follow(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection>
         Command::AddCallback { url } => callbacks::add(state, url),
         Command::RemoveCallback { url } => Ok(callbacks::remove(state, url)),
         Command::KeepDataKey { id, node_id, copy } => {
-            secrets::keep_data_key(state, id, node_id, copy)
+            secrets::store_data_key(state, id, node_id, copy)
         }
         Command::KeepAuthority { key_id, authority, join_token } => {
-            membership::keep_authority(state, key_id, authority, join_token)
+            membership::store_ca(state, key_id, authority, join_token)
         }
         Command::PutSecret { name, key_id, value } => secrets::put(state, name, key_id, value),
         Command::RemoveSecret { name } => secrets::remove(state, name),
@@ -118,7 +118,7 @@ fn follow(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection>
         Command::ChangeAgent { agent_id, change } => agents::change(state, agent_id, change),
         Command::Resize { app_id, ids } => resize::begin(state, app_id, ids),
         Command::Wipe { ids } => Ok(instances::wipe(state, ids)),
-        Command::GiveUpVolume { agent_id, id } => instances::give_up(state, agent_id, id),
+        Command::GiveUpVolume { agent_id, id } => instances::release_volume(state, agent_id, id),
         Command::ForgetVolumes { agent_id, ids } => {
             instances::forget_volumes(state, agent_id, ids);
             Ok(Vec::new())

@@ -3,7 +3,7 @@
 use crate::command::{Command, Requester};
 use crate::event::Event;
 use crate::level;
-use crate::model::{AppId, AppNote, Deed, State};
+use crate::model::{AppId, AuditEntry, AuditRecord, State};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Audit records retained per app.
@@ -12,16 +12,21 @@ const NOTES_MAX: usize = 50;
 const SCALINGS_MAX: usize = 20;
 
 /// Records a request in the audit log of each affected app. `events` are the request's results.
-pub(super) fn note(state: &mut State, command: &Command, by: &Requester, events: &[Event]) {
-    if state.level < level::NOTES {
+pub(super) fn record_request(
+    state: &mut State,
+    command: &Command,
+    by: &Requester,
+    events: &[Event],
+) {
+    if state.level < level::AUDIT_LOG {
         return;
     }
-    let mut deeds: BTreeMap<AppId, Deed> = BTreeMap::new();
+    let mut deeds: BTreeMap<AppId, AuditEntry> = BTreeMap::new();
     match command {
         Command::ChangeApps { .. } | Command::ChangeGroup { .. } | Command::RollBack { .. } => {
             let deed = match command {
-                Command::RollBack { .. } => Deed::TakenBack,
-                _ => Deed::Deployed,
+                Command::RollBack { .. } => AuditEntry::TakenBack,
+                _ => AuditEntry::Deployed,
             };
             let started = events.iter().filter_map(|event| match event {
                 Event::DeploymentStarted { deployment, .. } => Some(deployment),
@@ -30,11 +35,11 @@ pub(super) fn note(state: &mut State, command: &Command, by: &Requester, events:
             deeds.extend(started.flat_map(|one| one.affected()).map(|app| (app, deed.clone())));
         }
         Command::StayStopped { app_id } => {
-            deeds.insert(app_id.clone(), Deed::Stopped { tasks: 0 });
+            deeds.insert(app_id.clone(), AuditEntry::Stopped { tasks: 0 });
         }
         Command::Promote { id } => {
             let apps = state.deployments.get(id).map(|one| one.affected());
-            deeds.extend(apps.into_iter().flatten().map(|app| (app, Deed::Promoted)));
+            deeds.extend(apps.into_iter().flatten().map(|app| (app, AuditEntry::Promoted)));
         }
         Command::Decommission { ids } => {
             // The instances may be gone by now; their ids begin with the app's.
@@ -42,8 +47,8 @@ pub(super) fn note(state: &mut State, command: &Command, by: &Requester, events:
                 let app = id.as_str().split_once(".instance-").map(|(app, _)| app);
                 let app = app.map(|app| AppId::new(format!("/{}", app.replace('_', "/"))));
                 let Some(app) = app else { continue };
-                if let Deed::Stopped { tasks } =
-                    deeds.entry(app).or_insert(Deed::Stopped { tasks: 0 })
+                if let AuditEntry::Stopped { tasks } =
+                    deeds.entry(app).or_insert(AuditEntry::Stopped { tasks: 0 })
                 {
                     *tasks += 1;
                 }
@@ -54,14 +59,14 @@ pub(super) fn note(state: &mut State, command: &Command, by: &Requester, events:
     let at = state.now;
     for (id, deed) in deeds {
         let Some(record) = state.apps.get_mut(&id) else { continue };
-        let note = AppNote { at, user: by.user.clone(), from: by.client_ip.clone(), deed };
+        let note = AuditRecord { at, user: by.user.clone(), from: by.client_ip.clone(), deed };
         add(&mut record.notes, note);
     }
 }
 
 /// Appends a record. Frequent autoscaling never displaces all other records.
-pub(super) fn add(notes: &mut VecDeque<AppNote>, note: AppNote) {
-    let scaled = |note: &AppNote| matches!(note.deed, Deed::Scaled { .. });
+pub(super) fn add(notes: &mut VecDeque<AuditRecord>, note: AuditRecord) {
+    let scaled = |note: &AuditRecord| matches!(note.deed, AuditEntry::Scaled { .. });
     notes.push_back(note);
     if notes.iter().filter(|note| scaled(note)).count() > SCALINGS_MAX {
         let oldest = notes.iter().position(scaled);

@@ -5,7 +5,7 @@ use super::{instances, runs};
 use crate::command::Rejection;
 use crate::event::Event;
 use crate::model::{
-    Instance, InstanceId, NewKeys, NodeId, NodeRole, PREVIOUS_MAX, REMOVED_MAX, Removed,
+    Instance, InstanceId, NewKeys, NodeId, NodeRole, NodeTombstone, PREVIOUS_CAS_MAX, REMOVED_MAX,
     SealedToken, State,
 };
 
@@ -30,9 +30,9 @@ pub(super) fn remove_node(
     }
     let mut events = rotate_token(state, digest, sealed)?;
     state.nodes.remove(node_id);
-    let removed = Removed { name: name.clone(), master: is_master, at: state.now };
+    let removed = NodeTombstone { name: name.clone(), master: is_master, at: state.now };
     state.removed.insert(node_id.clone(), removed);
-    forget_oldest(state);
+    prune_removed_nodes(state);
     if let Some(key) = &mut state.data_key {
         key.copies.remove(node_id);
     }
@@ -65,7 +65,7 @@ pub(super) fn remove_node(
     Ok(events)
 }
 
-fn forget_oldest(state: &mut State) {
+fn prune_removed_nodes(state: &mut State) {
     while state.removed.len() > REMOVED_MAX as usize {
         let oldest = state.removed.iter().min_by_key(|(id, removed)| (removed.at, (*id).clone()));
         let Some(oldest) = oldest.map(|(id, _)| id.clone()) else { return };
@@ -88,7 +88,7 @@ pub(super) fn replace_keys(state: &mut State, keys: &NewKeys) -> Result<Vec<Even
     let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
     let earlier = std::mem::replace(&mut cluster.ca_certificate, keys.ca_certificate.clone());
     cluster.previous.push(earlier);
-    if cluster.previous.len() > PREVIOUS_MAX as usize {
+    if cluster.previous.len() > PREVIOUS_CAS_MAX as usize {
         cluster.previous.remove(0);
     }
     cluster.authority = Some(keys.authority.clone());

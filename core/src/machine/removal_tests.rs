@@ -17,7 +17,7 @@ fn node(id: &str, role: NodeRole) -> Node {
 }
 
 /// Returns a state with two masters, an agent, and secret `s` encrypted with data key `k`.
-fn three() -> State {
+fn three_nodes() -> State {
     let mut state = State { now: Time(5), ..State::default() };
     for node in [node("a", NodeRole::Full), node("b", NodeRole::Master), node("c", NodeRole::Agent)]
     {
@@ -50,14 +50,14 @@ fn remove(state: &mut State, id: &str) -> Result<Vec<Event>, Rejection> {
 }
 
 #[test]
-fn a_removed_node_is_no_member_and_the_token_is_another() {
+fn removing_a_node_ends_its_membership_and_rotates_the_token() {
     for (id, due) in [("c", false), ("b", true)] {
-        let mut state = three();
+        let mut state = three_nodes();
         let events = remove(&mut state, id).expect("removed");
         let removed = Event::NodeRemoved { node_id: NodeId::new(id), name: format!("pi-{id}") };
         assert_eq!(events, [Event::TokenRotated, removed]);
         assert!(!state.nodes.contains_key(&NodeId::new(id)));
-        let known = Removed { name: format!("pi-{id}"), master: due, at: Time(5) };
+        let known = NodeTombstone { name: format!("pi-{id}"), master: due, at: Time(5) };
         assert_eq!(state.removed, [(NodeId::new(id), known)].into());
         let cluster = state.cluster.as_ref().expect("founded");
         assert_eq!(cluster.rotation_due, due, "{id}");
@@ -69,8 +69,8 @@ fn a_removed_node_is_no_member_and_the_token_is_another() {
 }
 
 #[test]
-fn what_cannot_be_removed_changes_nothing() {
-    let mut state = three();
+fn a_rejected_removal_changes_nothing() {
+    let mut state = three_nodes();
     remove(&mut state, "b").expect("one master is left");
     let rows = [
         ("a", "k", Rejection::LastMaster(NodeId::new("a"))),
@@ -86,8 +86,8 @@ fn what_cannot_be_removed_changes_nothing() {
 }
 
 #[test]
-fn everything_of_its_agent_goes_with_it() {
-    let mut state = three();
+fn removing_a_node_deletes_its_agent_state() {
+    let mut state = three_nodes();
     let agent_id = AgentId::new("c");
     let agent = Agent {
         id: agent_id.clone(),
@@ -122,10 +122,10 @@ fn everything_of_its_agent_goes_with_it() {
 }
 
 #[test]
-fn the_removed_are_forgotten_oldest_first() {
-    let mut state = three();
+fn tombstones_are_pruned_oldest_first() {
+    let mut state = three_nodes();
     for n in 0..REMOVED_MAX {
-        let removed = Removed { name: "x".into(), master: false, at: Time(u64::from(n) + 1) };
+        let removed = NodeTombstone { name: "x".into(), master: false, at: Time(u64::from(n) + 1) };
         state.removed.insert(NodeId::new(format!("n{n}")), removed);
     }
     state.now = Time(1 << 40);
@@ -150,7 +150,7 @@ fn keys(replaces: &str, version: u64) -> NewKeys {
 
 #[test]
 fn keys_are_replaced_all_at_once_or_not_at_all() {
-    let mut state = three();
+    let mut state = three_nodes();
     remove(&mut state, "b").expect("removed");
     let before = state.clone();
     assert_eq!(replace_keys(&mut state, &keys("l", 7)), Err(Rejection::OtherDataKey));
@@ -171,14 +171,14 @@ fn keys_are_replaced_all_at_once_or_not_at_all() {
 }
 
 #[test]
-fn earlier_authorities_are_bounded() {
-    let mut state = three();
-    for turn in 0..PREVIOUS_MAX + 2 {
+fn previous_cas_are_bounded() {
+    let mut state = three_nodes();
+    for turn in 0..PREVIOUS_CAS_MAX + 2 {
         let id = state.data_key.as_ref().expect("a key").id.clone();
         let mut keys = keys(&id, 7);
         keys.data_key.id = turn.to_string();
         replace_keys(&mut state, &keys).expect("replaced");
     }
     let previous = state.cluster.expect("founded").previous;
-    assert_eq!(previous.len(), PREVIOUS_MAX as usize);
+    assert_eq!(previous.len(), PREVIOUS_CAS_MAX as usize);
 }

@@ -1,14 +1,14 @@
 //! Rolls back a deployment with a new one that reverts its changes and nothing else (Marathon's
 //! contract, section 8).
 
-use super::apps::{self, Request, Unlocks};
+use super::apps::{self, ChangeRequest, Unlocks};
 use crate::command::{AppChange, GroupChange, Rejection};
 use crate::deploy;
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    App, AppId, Deployment, DeploymentId, GroupId, GroupRecord, RolloutKind, State, TakenBack,
-    Time, Undo, UndoReason,
+    App, AppId, Deployment, DeploymentId, GroupId, GroupRecord, RollbackOf, RollbackReason,
+    RollbackRecord, RolloutKind, State, Time,
 };
 
 /// Rolls back deployment `id` with the new deployment `deployment_id`.
@@ -16,21 +16,23 @@ pub(super) fn roll_back(
     state: &mut State,
     id: &DeploymentId,
     deployment_id: &DeploymentId,
-    reason: &UndoReason,
+    reason: &RollbackReason,
 ) -> Result<Vec<Event>, Rejection> {
     let deployment =
         state.deployments.get(id).ok_or_else(|| Rejection::DeploymentUnknown(id.clone()))?;
     let staged = || deployment.rollouts.values().any(|r| r.kind != RolloutKind::Rolling);
     match reason {
-        UndoReason::Withdrawn if !staged() => return Err(Rejection::NotStaged(id.clone())),
+        RollbackReason::Withdrawn if !staged() => return Err(Rejection::NotStaged(id.clone())),
         // The version may have become healthy after the deployer checked it.
-        UndoReason::Overdue { .. } if deploy::overdue(deployment, state, state.now).is_none() => {
+        RollbackReason::Overdue { .. }
+            if deploy::overdue(deployment, state, state.now).is_none() =>
+        {
             return Err(Rejection::NotOverdue(id.clone()));
         }
         _ => {}
     }
     let (apps, groups) = undo(state, deployment);
-    let undoes = Undo { id: id.clone(), reason: reason.clone() };
+    let undoes = RollbackOf { id: id.clone(), reason: reason.clone() };
     let unlocks = Unlocks { replaces: Some(id), unchanged: false };
     let regroups = !groups.is_empty();
     let before: Vec<(AppId, Time)> = apps
@@ -40,7 +42,7 @@ pub(super) fn roll_back(
             _ => None,
         })
         .collect();
-    let request = Request {
+    let request = ChangeRequest {
         deployment_id,
         groups: &groups,
         apps: &apps,
@@ -54,7 +56,7 @@ pub(super) fn roll_back(
             let (at, reason) = (state.now, reason.clone());
             if let Some(record) = state.apps.get_mut(&id) {
                 let by = record.app.version;
-                record.taken_back = Some(TakenBack { version, by, at, reason });
+                record.taken_back = Some(RollbackRecord { version, by, at, reason });
             }
         }
     }

@@ -3,11 +3,11 @@
 use crate::command::Rejection;
 use crate::deploy::review;
 use crate::event::Event;
-use crate::labels::asked;
+use crate::labels::rollout_options;
 use crate::level;
 use crate::model::{
-    ActionKind, App, AppId, AppRecord, Deployment, DeploymentId, Phase, Rollout, RolloutKind,
-    State, Time,
+    ActionKind, App, AppId, AppRecord, Deployment, DeploymentId, Rollout, RolloutKind,
+    RolloutPhase, State, Time,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ pub(super) fn of(state: &State, deployment: &Deployment) -> BTreeMap<AppId, Roll
             let id = &action.app_id;
             let old = deployment.original.apps.get(id)?;
             let new = deployment.target.apps.get(id)?;
-            Some((id.clone(), trial(state, old, new)?))
+            Some((id.clone(), new_rollout(state, old, new)?))
         })
         .collect()
 }
 
-fn trial(state: &State, old: &App, new: &App) -> Option<Rollout> {
+fn new_rollout(state: &State, old: &App, new: &App) -> Option<Rollout> {
     let same = old.has_config_of(new);
     // A version whose own rollout is unfinished is not a rollback target.
     let untrusted = state.rollout(&old.id).filter(|earlier| !earlier.is_trusted());
@@ -38,17 +38,17 @@ fn trial(state: &State, old: &App, new: &App) -> Option<Rollout> {
         None if same => return None,
         // The version that was scaled to zero serves requests during the rollout.
         None if state.apps.get(&old.id).is_some_and(|record| record.sleeps) => {
-            (worked(state, old), new.instances)
+            (stable_version(state, old), new.instances)
         }
-        None => (worked(state, old), old.instances),
+        None => (stable_version(state, old), old.instances),
     };
-    let (asked, _) = asked(new);
+    let (asked, _) = rollout_options(new);
     // If no instance runs, there are none to keep running.
     let kind = if stable_instances == 0 { RolloutKind::Rolling } else { asked.kind(new.instances) };
     let wanted = kind != RolloutKind::Rolling || asked.rollback_after_ms.is_some();
     wanted.then(|| Rollout {
         kind,
-        phase: Phase::Pending,
+        phase: RolloutPhase::Pending,
         stable,
         stable_instances,
         rollback_after_ms: asked.rollback_after_ms,
@@ -59,12 +59,12 @@ fn trial(state: &State, old: &App, new: &App) -> Option<Rollout> {
 
 /// Returns the rollback target for a change of `old`: `old` itself, unless it never worked and
 /// another version did.
-fn worked(state: &State, old: &App) -> Time {
+fn stable_version(state: &State, old: &App) -> Time {
     let record = state.apps.get(&old.id).filter(|_| state.level >= level::HISTORY);
     let fails = |record: &&AppRecord| {
         !record.worked.contains(&old.last_config_change) && !state.works(&old.id)
     };
-    record.filter(fails).and_then(AppRecord::way_back).map_or(old.version, |app| app.version)
+    record.filter(fails).and_then(AppRecord::rollback_target).map_or(old.version, |app| app.version)
 }
 
 /// Starts the rollouts of the deployment's current step.
@@ -73,9 +73,9 @@ pub(super) fn enter_step(deployment: &mut Deployment, now: Time) {
         deployment.current_actions().iter().map(|action| action.app_id.clone()).collect();
     for id in apps {
         let Some(rollout) = deployment.rollouts.get_mut(&id) else { continue };
-        if rollout.phase == Phase::Pending {
+        if rollout.phase == RolloutPhase::Pending {
             let staged = rollout.kind != RolloutKind::Rolling;
-            rollout.enter(if staged { Phase::Trying } else { Phase::Rolling }, now);
+            rollout.enter(if staged { RolloutPhase::Trying } else { RolloutPhase::Rolling }, now);
         }
     }
 }
@@ -86,9 +86,9 @@ pub(super) fn leave_step(deployment: &mut Deployment, now: Time) {
         deployment.current_actions().iter().map(|action| action.app_id.clone()).collect();
     for id in apps {
         if let Some(rollout) = deployment.rollouts.get_mut(&id)
-            && rollout.phase != Phase::Pending
+            && rollout.phase != RolloutPhase::Pending
         {
-            rollout.enter(Phase::Proven, now);
+            rollout.enter(RolloutPhase::Proven, now);
         }
     }
 }
@@ -106,11 +106,11 @@ pub(super) fn promote(state: &mut State, id: &DeploymentId) -> Result<Vec<Event>
         let rollouts = deployment.rollouts.iter().filter(move |(_, r)| r.phase == phase);
         rollouts.map(|(app_id, _)| app_id.clone()).collect::<Vec<AppId>>()
     };
-    let (still, waiting) = (in_phase(Phase::Trying), in_phase(Phase::Waiting));
+    let (still, waiting) = (in_phase(RolloutPhase::Trying), in_phase(RolloutPhase::Waiting));
     if !still.is_empty() || waiting.is_empty() {
         return Err(Rejection::NotWaiting { id: id.clone(), still });
     }
-    let promoted = waiting.into_iter().map(|app_id| (app_id, Phase::Rolling)).collect();
+    let promoted = waiting.into_iter().map(|app_id| (app_id, RolloutPhase::Rolling)).collect();
     Ok(enter(state, id, promoted))
 }
 
@@ -119,7 +119,7 @@ fn known<'a>(state: &'a State, id: &DeploymentId) -> Result<&'a Deployment, Reje
     known.ok_or_else(|| Rejection::DeploymentUnknown(id.clone()))
 }
 
-fn enter(state: &mut State, id: &DeploymentId, phases: Vec<(AppId, Phase)>) -> Vec<Event> {
+fn enter(state: &mut State, id: &DeploymentId, phases: Vec<(AppId, RolloutPhase)>) -> Vec<Event> {
     let now = state.now;
     let Some(deployment) = state.deployments.get_mut(id).map(Arc::make_mut) else {
         return Vec::new();

@@ -5,9 +5,9 @@ use crate::command::{Rejection, RunReport};
 use crate::event::Event;
 use crate::level;
 use crate::model::{
-    App, Cause, FailedTry, Goal, Instance, InstanceId, Job, JobName, LaunchDelay, Outcome, Owner,
-    PastRun, RUNS_AT_ONCE_MAX, Run, RunCounts, State, TOO_LONG, Task, TaskId, TaskState,
-    TaskStatus, Time, Trigger,
+    ACTIVE_RUNS_MAX, App, Cause, FailedAttempt, Goal, Instance, InstanceId, Job, JobName,
+    LaunchDelay, Outcome, Owner, PastRun, Run, RunCounts, State, TIME_LIMIT_MESSAGE, Task, TaskId,
+    TaskState, TaskStatus, Time, Trigger,
 };
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const NO_OUTCOME: &str = "its machine went away: it may have ended its work or n
 const DISABLED: &str = "its job was disabled before it started";
 
 /// A run's outcome, exit code and message.
-type End = (Outcome, Option<i32>, String);
+type RunResult = (Outcome, Option<i32>, String);
 
 /// Adds a run. If the job is not concurrent, the run is queued behind the others, and a scheduled
 /// or parent-triggered start is merged into an already queued run.
@@ -32,7 +32,7 @@ pub(super) fn add(
     if let Some(waiting) = shared_run(state, name).filter(|_| cause != Cause::Request) {
         return vec![Event::RunAdded { job: name.clone(), instance_id: waiting }];
     }
-    if state.runs_of(name).len() >= RUNS_AT_ONCE_MAX as usize {
+    if state.runs_of(name).len() >= ACTIVE_RUNS_MAX as usize {
         return Vec::new();
     }
     let run = Run {
@@ -91,7 +91,7 @@ pub(super) fn requeue(state: &mut State, before: &Job) -> Vec<Event> {
         let Owner::Job(run) = &mut instance.owner else { continue };
         if job.disabled && !before.disabled && run.cause != Cause::Request {
             let scheduled = run.cause == Cause::Schedule;
-            events.extend(over(state, &id, None, (Outcome::Killed, None, DISABLED.into())));
+            events.extend(finish(state, &id, None, (Outcome::Killed, None, DISABLED.into())));
             if let Some(record) = state.jobs.get_mut(&job.name).filter(|_| scheduled) {
                 let left = &mut Arc::make_mut(record).left;
                 *left = left.map(|left| left.saturating_add(1));
@@ -139,12 +139,12 @@ pub(super) fn task_ended(
     let reports = finished && state.jobs.get(&run.job).is_some_and(|record| record.job.reports_end);
     // After a power cut, for example: the task may have run, and nobody saw its end.
     let may_have_run = task.started_at.is_some() || task.state == TaskState::Killed;
-    let with = |outcome| (outcome, status.exit_code, ending(task, status));
+    let with = |outcome| (outcome, status.exit_code, exit_message(task, status));
     let end = match run.reported.take() {
         Some(code) if reports => as_reported(code),
         None if reports => (Outcome::Unreported, None, String::new()),
         _ if finished => with(Outcome::Succeeded),
-        _ if run.overdue => (Outcome::Failed, status.exit_code, TOO_LONG.into()),
+        _ if run.overdue => (Outcome::Failed, status.exit_code, TIME_LIMIT_MESSAGE.into()),
         _ if !wanted => with(Outcome::Killed),
         _ if may_have_run && status.exit_code.is_none() => with(Outcome::Unknown),
         _ => with(Outcome::Failed),
@@ -156,11 +156,11 @@ pub(super) fn task_ended(
             run.failed = Some(failed_try(task, message));
             Vec::new()
         }
-        end => over(state, id, Some(task), end),
+        end => finish(state, id, Some(task), end),
     }
 }
 
-fn as_reported(code: i32) -> End {
+fn as_reported(code: i32) -> RunResult {
     let outcome = if code == 0 { Outcome::Succeeded } else { Outcome::Failed };
     (outcome, Some(code), format!("status {code} was reported"))
 }
@@ -199,12 +199,12 @@ pub(super) fn report(
     Ok(Vec::new())
 }
 
-fn failed_try(task: &Task, message: String) -> FailedTry {
+fn failed_try(task: &Task, message: String) -> FailedAttempt {
     let (task_id, agent_id, host) = (task.id.clone(), task.agent_id.clone(), task.host.clone());
-    FailedTry { task_id, agent_id, host, message }
+    FailedAttempt { task_id, agent_id, host, message }
 }
 
-fn ending(task: &Task, status: &TaskStatus) -> String {
+fn exit_message(task: &Task, status: &TaskStatus) -> String {
     let said = status.last_words.trim().lines().last().unwrap_or_default();
     match said.is_empty() {
         true => task.message.clone(),
@@ -227,7 +227,7 @@ pub(super) fn lost(state: &mut State, id: &InstanceId) -> Vec<Event> {
         run.failed = task.as_ref().map(|task| failed_try(task, NO_OUTCOME.into()));
         return Vec::new();
     }
-    over(state, id, task.as_ref(), (Outcome::Unknown, None, NO_OUTCOME.into()))
+    finish(state, id, task.as_ref(), (Outcome::Unknown, None, NO_OUTCOME.into()))
 }
 
 /// Stops runs. A run without a task finishes immediately.
@@ -243,21 +243,21 @@ pub(super) fn stop(state: &mut State, ids: &[InstanceId], overdue: bool) -> Vec<
         Arc::make_mut(run).overdue = overdue;
         if instance.task.is_none() {
             let ended = match overdue {
-                true => (Outcome::Failed, None, TOO_LONG.into()),
+                true => (Outcome::Failed, None, TIME_LIMIT_MESSAGE.into()),
                 false => (Outcome::Killed, None, String::new()),
             };
-            events.extend(over(state, id, None, ended));
+            events.extend(finish(state, id, None, ended));
         }
     }
     events
 }
 
 /// Removes a run, records its result, and starts dependent jobs.
-fn over(
+fn finish(
     state: &mut State,
     id: &InstanceId,
     task: Option<&Task>,
-    (outcome, exit_code, message): End,
+    (outcome, exit_code, message): RunResult,
 ) -> Vec<Event> {
     let mut events = Vec::new();
     let Some(instance) = state.instances.get(id).cloned() else { return events };
@@ -279,7 +279,7 @@ fn over(
     };
     let name = run.job.clone();
     instances::remove(state, id, &mut events);
-    state.remember_run(&name, past.clone());
+    state.record_run(&name, past.clone());
     events.extend(count(state, &name, past));
     events
 }

@@ -5,8 +5,8 @@ use crate::command::{AppChange, Rejection};
 use crate::event::Event;
 use crate::labels::policy;
 use crate::level;
-use crate::model::{App, AppId, AppNote, AppRecord, Deed, DeploymentId, State, Time};
-use crate::scaling::scaled_itself;
+use crate::model::{App, AppId, AppRecord, AuditEntry, AuditRecord, DeploymentId, State, Time};
+use crate::scaling::was_autoscaled;
 use std::sync::Arc;
 
 /// Raises a changed app's instance count to what its current load needs, if the given count only
@@ -49,12 +49,12 @@ pub(super) fn scale(
     let app = App { instances, ..App::clone(&record.app) };
     // The load may change while instances start, so autoscaling overrides its own deployments, but
     // no others.
-    let force = scaled_itself(record);
+    let force = was_autoscaled(record);
     let mut events = apps::change(state, deployment_id, &[AppChange::Update(app)], force)?;
     if let Some(record) = state.apps.get_mut(app_id) {
-        let deed = Deed::Scaled { before, instances, reason: reason.to_string() };
+        let deed = AuditEntry::Scaled { before, instances, reason: reason.to_string() };
         let (at, from) = (record.app.version, String::new());
-        notes::add(&mut record.notes, AppNote { at, user: None, from, deed });
+        notes::add(&mut record.notes, AuditRecord { at, user: None, from, deed });
         record.sleeps = instances == 0;
     }
     let (app_id, reason) = (app_id.clone(), reason.to_string());

@@ -21,7 +21,7 @@ pub(super) fn of(state: &State, draft: &Draft) -> Group {
         }
     }
     let linked = |app: &App| {
-        let around = || GroupId::around(app.id.as_str()).chain([app.id.as_str()]);
+        let around = || GroupId::ancestors(app.id.as_str()).chain([app.id.as_str()]);
         !app.dependencies.is_empty()
             || (!links.is_empty() && around().any(|path| links.contains(path)))
     };

@@ -11,7 +11,7 @@ pub const SECRETS_MAX: u32 = 1000;
 /// agent's tasks must fit into one frame.
 pub const SECRETS_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-pub(super) fn keep_data_key(
+pub(super) fn store_data_key(
     state: &mut State,
     id: &str,
     node_id: &NodeId,
@@ -77,16 +77,16 @@ mod tests {
 
     fn keyed() -> State {
         let mut state = State { now: Time(5), ..State::default() };
-        keep_data_key(&mut state, "k", &NodeId::new("n"), &sealed(3)).expect("the first key");
+        store_data_key(&mut state, "k", &NodeId::new("n"), &sealed(3)).expect("the first key");
         state
     }
 
     #[test]
     fn there_is_one_data_key_with_a_copy_per_master() {
         let mut state = keyed();
-        let other = keep_data_key(&mut state, "l", &NodeId::new("m"), &sealed(3));
+        let other = store_data_key(&mut state, "l", &NodeId::new("m"), &sealed(3));
         assert_eq!(other, Err(Rejection::OtherDataKey));
-        keep_data_key(&mut state, "k", &NodeId::new("m"), &sealed(4)).expect("another copy");
+        store_data_key(&mut state, "k", &NodeId::new("m"), &sealed(4)).expect("another copy");
         let key = state.data_key.as_ref().expect("a key");
         assert_eq!((key.id.as_str(), key.copies.len()), ("k", 2));
         assert_eq!(put(&mut state, "a", "l", &sealed(1)), Err(Rejection::OtherDataKey));

@@ -34,7 +34,7 @@ pub(super) fn assign(
     let used: BTreeSet<u16> = own.chain(others).collect();
     let mut free = (SERVICE_PORT_BEGIN..=SERVICE_PORT_END).filter(|port| !used.contains(port));
     for app in changed.values_mut().flatten().filter(|app| app.service_ports().contains(&0)) {
-        for port in places(Arc::make_mut(app)).into_iter().filter(|p| **p == 0) {
+        for port in service_port_fields(Arc::make_mut(app)).into_iter().filter(|p| **p == 0) {
             *port = free.next().ok_or(Rejection::ServicePortsExhausted {
                 begin: SERVICE_PORT_BEGIN,
                 end: SERVICE_PORT_END,
@@ -46,7 +46,7 @@ pub(super) fn assign(
 
 fn keep_earlier(app: &mut App, earlier: &[u16]) {
     let mut own: BTreeSet<u16> = app.service_ports().into_iter().collect();
-    for (port, earlier) in places(app).into_iter().zip(earlier) {
+    for (port, earlier) in service_port_fields(app).into_iter().zip(earlier) {
         if *port == 0 && own.insert(*earlier) {
             *port = *earlier;
         }
@@ -54,7 +54,7 @@ fn keep_earlier(app: &mut App, earlier: &[u16]) {
 }
 
 /// The fields of an app that hold its service ports, in definition order.
-fn places(app: &mut App) -> Vec<&mut u16> {
+fn service_port_fields(app: &mut App) -> Vec<&mut u16> {
     if app.is_host_network() {
         return app.port_definitions.iter_mut().map(|p| &mut p.port).collect();
     }

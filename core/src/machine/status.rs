@@ -5,7 +5,7 @@ use crate::event::Event;
 use crate::level;
 use crate::model::{
     AppId, BackoffStrategy, Goal, HealthCheck, HealthResult, Instance, InstanceId, State, Task,
-    TaskContainer, TaskEnd, TaskFailure, TaskState, TaskStatus, Time,
+    TaskContainer, TaskExit, TaskFailure, TaskState, TaskStatus, Time,
 };
 
 pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
@@ -36,7 +36,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
         let (task_id, state_now, healthy) = (task.id.clone(), task.state, task.healthy);
         let changed = Box::new(instance.clone());
         let ended = if state_now.is_terminal() { instance.task.take() } else { None };
-        let failed_checks = turned_bad(state, &changed, &was_bad);
+        let failed_checks = newly_failing_checks(state, &changed, &was_bad);
         let id = changed.id.clone();
         events.push(Event::TaskStatusChanged {
             task_id,
@@ -50,7 +50,7 @@ pub(super) fn record(state: &mut State, statuses: &[TaskStatus]) -> Vec<Event> {
             changed_containers,
         });
         if let Some(task) = ended {
-            end(state, &id, &task, status, &mut events);
+            handle_exit(state, &id, &task, status, &mut events);
         }
     }
     events
@@ -61,7 +61,7 @@ fn is_bad(result: &HealthResult) -> bool {
 }
 
 /// The health checks that fail now and did not fail before.
-fn turned_bad(state: &State, instance: &Instance, was_bad: &[bool]) -> Vec<HealthCheck> {
+fn newly_failing_checks(state: &State, instance: &Instance, was_bad: &[bool]) -> Vec<HealthCheck> {
     let (Some(app), Some(task)) = (state.app_of(instance), &instance.task) else {
         return Vec::new();
     };
@@ -93,7 +93,7 @@ fn update(task: &mut Task, status: &TaskStatus, now: Time) -> Vec<String> {
     task.healthy = status.healthy;
     task.message.clone_from(&status.message);
     if let Some(report) = &status.probes {
-        task.probes.take(report, now);
+        task.probes.apply_report(report, now);
     }
     if status.ip.is_some() {
         task.ip.clone_from(&status.ip);
@@ -111,7 +111,7 @@ fn update(task: &mut Task, status: &TaskStatus, now: Time) -> Vec<String> {
     }
     for told in &status.containers {
         let known = task.containers.iter_mut().find(|c| c.status.name == told.name);
-        if known.is_some_and(|known| known.take(told, now)) {
+        if known.is_some_and(|known| known.apply_status(told, now)) {
             changed.push(told.name.clone());
         }
     }
@@ -119,7 +119,7 @@ fn update(task: &mut Task, status: &TaskStatus, now: Time) -> Vec<String> {
 }
 
 /// A task has ended: its instance waits for the next task, or is removed too.
-fn end(
+fn handle_exit(
     state: &mut State,
     id: &InstanceId,
     task: &Task,
@@ -135,9 +135,9 @@ fn end(
         return events.extend(runs::task_ended(state, id, task, status));
     }
     let (app_id, version, goal) = (instance.app_id.clone(), instance.version, instance.goal);
-    remember_failure(state, id, task, status);
+    record_failure(state, id, task, status);
     let later_restart = state.awaits_restart(&app_id);
-    let stable = state.held(&app_id).map(|rollout| rollout.stable);
+    let stable = state.staged_rollout(&app_id).map(|rollout| rollout.stable);
     let Some(record) = state.apps.get(&app_id) else {
         return instances::remove(state, id, events);
     };
@@ -169,7 +169,7 @@ fn delay_launch(state: &mut State, app_id: &AppId, strategy: &BackoffStrategy, b
 
 /// Keep the failure of a task for the user (Marathon's `lastTaskFailure`: not for a task that
 /// finished or that a user stopped).
-fn remember_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
+fn record_failure(state: &mut State, id: &InstanceId, task: &Task, status: &TaskStatus) {
     let (now, history) = (state.now, state.level >= level::HISTORY);
     let Some(instance) = state.instances.get(id) else { return };
     // A task with goal Running is killed only by its agent, and only for failing health checks.
@@ -182,7 +182,7 @@ fn remember_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Ta
         return;
     }
     let message = if unhealthy { unhealthy_text(task) } else { task.message.clone() };
-    let end = TaskEnd {
+    let end = TaskExit {
         task_id: task.id.clone(),
         agent_id: task.agent_id.clone(),
         host: task.host.clone(),
@@ -201,7 +201,7 @@ fn remember_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Ta
     };
     let Some(record) = record else { return };
     if history && wanted {
-        record.remember_end(end);
+        record.record_exit(end);
     }
     if !failed && !unhealthy {
         return;
@@ -209,7 +209,7 @@ fn remember_failure(state: &mut State, id: &InstanceId, task: &Task, status: &Ta
     record.last_failure = Some(TaskFailure {
         task_id: task.id.clone(),
         agent_id: task.agent_id.clone(),
-        host: task.reached_at().to_string(),
+        host: task.advertised_host().to_string(),
         state: task.state,
         message,
         at: now,

@@ -68,7 +68,7 @@ pub(super) fn change(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Grade, GroupId, Time, UserToken};
+    use crate::model::{GroupId, Role, Time, UserToken};
 
     #[test]
     fn users_and_tokens_come_change_and_go() {
@@ -77,7 +77,7 @@ mod tests {
         let token = |expires_at| UserToken { sha256: "ab".into(), created_at: Time(1), expires_at };
         let put = |password: Option<&str>| UserChange::Put {
             password: password.map(str::to_string),
-            rights: Some([(GroupId::root(), Grade::View)].into()),
+            rights: Some([(GroupId::root(), Role::View)].into()),
         };
         let add = |name: &str, end| UserChange::PutToken { name: name.into(), token: token(end) };
         assert_eq!(act("joe", add("ci", None)), Err(Rejection::UserUnknown("joe".into())));

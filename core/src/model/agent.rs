@@ -21,21 +21,21 @@ pub struct Agent {
     pub attributes: BTreeMap<String, String>,
     pub reachable: bool,
     #[serde(default)]
-    pub reach: Reach,
+    pub reach: AdvertisedAddress,
 }
 
 /// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while
 /// the agent has no network. Nodes never use it to reach each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reach {
+pub struct AdvertisedAddress {
     /// Marathon's `host`: the IP address, or the configured host name.
     pub host: String,
     pub ip: String,
 }
 
 /// The name under which [`State::place_attributes`](super::State::place_attributes) gives
-/// [`Reach::host`]: constraints by `hostname` match both names of an agent.
-pub const REACHED_AS: &str = "@host";
+/// [`AdvertisedAddress::host`]: constraints by `hostname` match both names of an agent.
+pub const ADVERTISED_HOST_ATTRIBUTE: &str = "@host";
 
 /// User-defined agent settings. They override what the agent reports and survive its restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

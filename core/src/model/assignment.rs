@@ -60,7 +60,7 @@ pub struct TaskSpec {
     pub secrets: Vec<TaskSecret>,
     /// How the agent treats the task while disconnected.
     #[serde(default)]
-    pub alone: AlonePolicy,
+    pub alone: DisconnectPolicy,
     /// Devices of the agent that the task gets.
     #[serde(default)]
     pub devices: Vec<TaskDevice>,
@@ -98,7 +98,7 @@ impl TaskSpec {
 
 /// How an agent treats a task while it cannot reach a master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlonePolicy {
+pub struct DisconnectPolicy {
     /// Delays between restarts by the agent itself.
     pub backoff: BackoffStrategy,
     /// The task must not run twice: it runs only while its agent holds a lease.
@@ -111,14 +111,14 @@ pub struct AlonePolicy {
     pub stop_after_ms: Option<u64>,
     /// Whether the task is restarted when it exits.
     #[serde(default)]
-    pub after_end: AfterEnd,
+    pub after_end: ExitPolicy,
     /// The executor enforces `stop_after_ms` too, by a longer lease, so that the task ends even
     /// without its agent. Older agents ignore this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,
 }
 
-impl AlonePolicy {
+impl DisconnectPolicy {
     pub fn needs_lease(&self) -> bool {
         self.leased || self.fenced
     }
@@ -132,7 +132,7 @@ impl AlonePolicy {
 
 /// Whether a task is restarted when it exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AfterEnd {
+pub enum ExitPolicy {
     /// Always restart (apps).
     #[default]
     Again,
@@ -140,14 +140,14 @@ pub enum AfterEnd {
     Retry { times: u32 },
 }
 
-impl Default for AlonePolicy {
+impl Default for DisconnectPolicy {
     fn default() -> Self {
         Self {
             backoff: BACKOFF_DEFAULT,
             leased: false,
             irreplaceable: false,
             stop_after_ms: None,
-            after_end: AfterEnd::Again,
+            after_end: ExitPolicy::Again,
             fenced: false,
         }
     }

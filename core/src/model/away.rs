@@ -4,7 +4,7 @@
 //! and everything here derives from that time. The time is replicated, so a new leader keeps the
 //! same deadlines.
 
-use super::lease::surely_over;
+use super::lease::certainly_expired_at;
 use super::{AgentId, Goal, Instance, InstanceId, State, Task, Time, UnreachableStrategy};
 
 /// Mesos' name for the state of a task on an unreachable agent.
@@ -15,7 +15,7 @@ pub const LABEL_ON_PARTITION: &str = "BRAMBLE_ON_PARTITION";
 
 /// The deadlines for an instance on an unreachable agent. `None` means never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct Toleration {
     /// From this time the instance does not count: another one is launched.
     pub inactive: Option<Time>,
     /// From this time the instance is forgotten, and its task is killed if the agent returns.
@@ -25,11 +25,11 @@ pub struct Patience {
 /// The feature level from which a killed run on an unreachable agent blocks the next one.
 const FENCED_RUNS_LEVEL: u32 = 5;
 
-const FOREVER: Patience = Patience { inactive: None, expunge: None };
+const FOREVER: Toleration = Toleration { inactive: None, expunge: None };
 
 impl State {
     /// Returns whether a task's agent is unreachable.
-    pub fn is_away(&self, task: &Task) -> bool {
+    pub fn is_unreachable(&self, task: &Task) -> bool {
         self.away.contains_key(&task.agent_id)
     }
 
@@ -40,7 +40,7 @@ impl State {
 
     /// Mesos' name of a task's state, as far as the master can know it.
     pub fn state_name(&self, task: &Task) -> &'static str {
-        let unknown = self.is_away(task) && !task.state.is_terminal();
+        let unknown = self.is_unreachable(task) && !task.state.is_terminal();
         if unknown { TASK_UNREACHABLE } else { task.state.as_str() }
     }
 
@@ -49,27 +49,27 @@ impl State {
     /// An instance that must not run twice (a singleton, or one with volumes) never gets a
     /// concurrent replacement. A singleton is expunged once its lease has certainly expired, or
     /// later if its app says so. An instance with volumes waits for the agent that has them.
-    pub fn patience(&self, instance: &Instance) -> Option<Patience> {
+    pub fn toleration(&self, instance: &Instance) -> Option<Toleration> {
         let task = instance.task.as_ref()?;
         let since = *self.away.get(&task.agent_id)?;
-        let now = Patience { inactive: Some(since), expunge: Some(since) };
+        let now = Toleration { inactive: Some(since), expunge: Some(since) };
         let Some(app) = self.app_of(instance) else { return Some(now) };
         if instance.reservation.is_some() || app.is_resident() {
             return Some(FOREVER);
         }
         let single = app.is_singleton();
-        let over = if single { surely_over(since) } else { since };
+        let over = if single { certainly_expired_at(since) } else { since };
         // The next run must wait for such a run, even after it was killed.
         let fenced = self.level >= FENCED_RUNS_LEVEL
             && !instance.owner.is_app()
             && app.labels.contains_key(LABEL_ON_PARTITION);
         if instance.goal != Goal::Running && !fenced {
             // The instance should stop, but its agent cannot be told so.
-            return Some(Patience { inactive: (!single).then_some(since), expunge: Some(over) });
+            return Some(Toleration { inactive: (!single).then_some(since), expunge: Some(over) });
         }
         Some(match app.unreachable {
             UnreachableStrategy::Disabled => FOREVER,
-            UnreachableStrategy::After { inactive_ms, expunge_ms } => Patience {
+            UnreachableStrategy::After { inactive_ms, expunge_ms } => Toleration {
                 inactive: (!single).then_some(since.plus_ms(inactive_ms)),
                 expunge: Some(since.plus_ms(expunge_ms).max(over)),
             },
@@ -77,11 +77,11 @@ impl State {
     }
 
     /// Returns the instances on unreachable agents with their tolerations, in id order.
-    pub fn absent(&self) -> impl Iterator<Item = (&Instance, Patience)> {
+    pub fn unreachable_instances(&self) -> impl Iterator<Item = (&Instance, Toleration)> {
         // Skip the scan in the common case that all agents are reachable.
         let some = !self.away.is_empty();
         let all = self.instances.values().filter(move |_| some);
-        all.filter_map(|instance| Some((instance, self.patience(instance)?)))
+        all.filter_map(|instance| Some((instance, self.toleration(instance)?)))
     }
 
     /// Instances with a task on an agent.

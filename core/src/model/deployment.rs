@@ -1,6 +1,6 @@
 //! Deployments: a change under way, in steps; the actions of one step run at the same time.
 
-use super::{App, AppId, DeploymentId, GroupId, GroupRecord, Rollout, Time, Undo};
+use super::{App, AppId, DeploymentId, GroupId, GroupRecord, RollbackOf, Rollout, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ pub struct Deployment {
     pub rollouts: BTreeMap<AppId, Rollout>,
     /// The deployment that this one rolls back.
     #[serde(default)]
-    pub undoes: Option<Undo>,
+    pub undoes: Option<RollbackOf>,
 }
 
 impl Deployment {

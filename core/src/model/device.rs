@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn parse_errors_name_the_problem() {
         let many = vec!["i2c:1"; TASK_DEVICES_MAX as usize + 1].join(",");
         let long = format!("serial:{}", "x".repeat(ID_BYTES_MAX));
         let rows = [
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_both_share_is_held_twice() {
+    fn only_shared_devices_are_held_twice() {
         let held = |key: &str, shared| HeldDevice { key: key.into(), shared };
         assert!(held("a", false).excludes(&held("a", false)));
         assert!(held("a", true).excludes(&held("a", false)));

@@ -15,7 +15,7 @@ pub struct Drain {
 
 /// Why an agent with free capacity is ineligible for an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Closed {
+pub enum Ineligibility {
     /// It is drained.
     Draining,
     /// A task of the app moves away from it, and the new task must not be placed there again.
@@ -29,13 +29,13 @@ impl State {
     }
 
     /// Agents that take no task of an app even if they have room.
-    pub fn closed_to(&self, app_id: &AppId) -> BTreeMap<AgentId, Closed> {
+    pub fn ineligible_agents(&self, app_id: &AppId) -> BTreeMap<AgentId, Ineligibility> {
         // Almost always no task moves to balance the load; then the tasks are not searched.
         let some = self.rebalanced_at > Time(0);
         let own = self.instances_of(app_id).filter(|_| some).filter_map(|i| i.task.as_ref());
         let leaving = own.filter(|task| task.rebalanced.is_some());
-        let leaving = leaving.map(|task| (task.agent_id.clone(), Closed::Leaving));
-        let draining = self.draining.keys().map(|id| (id.clone(), Closed::Draining));
+        let leaving = leaving.map(|task| (task.agent_id.clone(), Ineligibility::Leaving));
+        let draining = self.draining.keys().map(|id| (id.clone(), Ineligibility::Draining));
         leaving.chain(draining).collect()
     }
 

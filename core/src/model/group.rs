@@ -42,7 +42,7 @@ impl Group {
     /// Add the groups that exist only through the paths of apps.
     fn imply(&mut self) {
         for (id, app) in &self.apps {
-            for path in GroupId::around(id.as_str()) {
+            for path in GroupId::ancestors(id.as_str()) {
                 let group = GroupId::new(path);
                 let implied = || GroupRecord { version: app.version, ..GroupRecord::default() };
                 self.groups.entry(group).or_insert_with(implied);
@@ -154,7 +154,7 @@ mod tests {
             ("/a/b/c", &["/", "/a", "/a/b"], Some("/a/b")),
         ];
         for (path, around, parent) in rows {
-            assert_eq!(GroupId::around(path).collect::<Vec<_>>(), around, "{path}");
+            assert_eq!(GroupId::ancestors(path).collect::<Vec<_>>(), around, "{path}");
             assert_eq!(GroupId::parent_of(path), parent.map(GroupId::new), "{path}");
         }
         assert_eq!(GroupId::root().prefix(), "/");

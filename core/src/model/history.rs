@@ -1,23 +1,23 @@
 //! An app's history: task exits, the nodes on which it failed, and the configurations that worked.
 
-use super::{AgentId, App, AppRecord, TaskId, TaskState, Time, UndoReason};
+use super::{AgentId, App, AppRecord, RollbackReason, TaskId, TaskState, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Number of recent task exits retained per app.
-pub const ENDS_MAX: u32 = 5;
+pub const EXITS_MAX: u32 = 5;
 /// After this many failures in a row on one agent, others are preferred: a single failure may be
 /// chance.
 pub const FAILURES_TO_AVOID: u32 = 2;
 /// For how long an agent is avoided after the last failure there.
 const AVOIDED_FOR_MS: u64 = 10 * 60 * 1000;
 /// A task that ran for so long did not fail because of its agent.
-const RAN_WELL_MS: u64 = 60 * 1000;
+const STABLE_RUNTIME_MS: u64 = 60 * 1000;
 
 /// The exit of a task that no user or master had stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskEnd {
+pub struct TaskExit {
     pub task_id: TaskId,
     pub agent_id: AgentId,
     pub host: String,
@@ -44,13 +44,13 @@ pub struct Failures {
 
 /// A change that was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TakenBack {
+pub struct RollbackRecord {
     /// The version that was rolled back.
     pub version: Time,
     /// The version that replaced it.
     pub by: Time,
     pub at: Time,
-    pub reason: UndoReason,
+    pub reason: RollbackReason,
 }
 
 impl AppRecord {
@@ -71,15 +71,16 @@ impl AppRecord {
     }
 
     /// Records the exit of a task that should have kept running.
-    pub(crate) fn remember_end(&mut self, end: TaskEnd) {
+    pub(crate) fn record_exit(&mut self, end: TaskExit) {
         if end.state != TaskState::Finished {
             let failures = self.failures.entry(end.agent_id.clone()).or_default();
-            let ran_well = end.started_at.is_some_and(|at| end.at.since_ms(at) >= RAN_WELL_MS);
+            let ran_well =
+                end.started_at.is_some_and(|at| end.at.since_ms(at) >= STABLE_RUNTIME_MS);
             let before = if ran_well { 0 } else { failures.count };
             *failures = Failures { count: before.saturating_add(1), last: end.at };
         }
         self.ends.push(end);
-        let surplus = self.ends.len().saturating_sub(ENDS_MAX as usize);
+        let surplus = self.ends.len().saturating_sub(EXITS_MAX as usize);
         self.ends.drain(..surplus);
     }
 
@@ -95,7 +96,7 @@ impl AppRecord {
 
     /// Returns the latest version with a different configuration that worked. If no configuration
     /// is known to have worked, returns the latest different one.
-    pub fn way_back(&self) -> Option<&App> {
+    pub fn rollback_target(&self) -> Option<&App> {
         // A restart also makes a version, but with the same configuration.
         let config = self.app.last_config_change;
         let others = || {

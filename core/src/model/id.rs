@@ -87,7 +87,7 @@ impl GroupId {
     }
 
     /// Returns the ancestor groups of an app or group path, root first.
-    pub fn around(path: &str) -> impl Iterator<Item = &str> {
+    pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
         let cuts = path.char_indices().filter(|(at, c)| *c == '/' && *at > 0);
         let root = (path != "/").then_some("/");
         root.into_iter().chain(cuts.map(|(at, _)| &path[..at]))
@@ -95,7 +95,7 @@ impl GroupId {
 
     /// Returns the parent group of `path`; the root has none.
     pub fn parent_of(path: &str) -> Option<Self> {
-        Self::around(path).last().map(Self::new)
+        Self::ancestors(path).last().map(Self::new)
     }
 }
 

@@ -18,7 +18,7 @@ pub struct ImageName {
 
 /// An image's name with the parts that Docker adds by default: `nginx` is
 /// `docker.io/library/nginx:latest`.
-pub fn whole_name(reference: &str) -> String {
+pub fn qualified_name(reference: &str) -> String {
     let (name, version) = match reference.split_once('@') {
         // With a digest, the tag has no effect.
         Some((name, digest)) => (without_tag(name).0, format!("@{digest}")),
@@ -49,7 +49,7 @@ impl App {
         let docker = self.container.iter().filter_map(|container| container.docker.as_ref());
         let of_pod = self.pod.iter().flat_map(|pod| &pod.containers);
         let of_pod = of_pod.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
-        docker.map(|docker| docker.image.as_str()).chain(of_pod).map(whole_name)
+        docker.map(|docker| docker.image.as_str()).chain(of_pod).map(qualified_name)
     }
 }
 
@@ -64,7 +64,7 @@ impl State {
 
     /// The digests that an image of this name has, if one was loaded into the cluster.
     pub fn image_digests(&self, reference: &str) -> Vec<String> {
-        let known = self.image_names.get(&whole_name(reference));
+        let known = self.image_names.get(&qualified_name(reference));
         known.map(|image| image.digests.iter().cloned().collect()).unwrap_or_default()
     }
 }
@@ -83,7 +83,7 @@ mod tests {
             ("pi4.local:5000/a/b:1", "pi4.local:5000/a/b:1"),
             ("web:1@sha256:ab", "docker.io/library/web@sha256:ab"),
         ] {
-            assert_eq!(whole_name(written), whole);
+            assert_eq!(qualified_name(written), whole);
         }
     }
 }

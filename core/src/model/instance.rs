@@ -1,8 +1,8 @@
 //! Instances and their tasks.
 
 use super::{
-    AgentId, AppId, HeldDevice, InstanceId, Owner, ProbeReport, Reach, Reservation, Resize,
-    Resources, SizeReport, TaskId, TaskProbes, Time,
+    AdvertisedAddress, AgentId, AppId, HeldDevice, InstanceId, Owner, ProbeReport, Reservation,
+    Resize, Resources, SizeReport, TaskId, TaskProbes, Time,
 };
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +69,7 @@ pub struct Task {
     pub host: String,
     /// The address at which other hosts reach the task's ports.
     #[serde(default)]
-    pub reach: Reach,
+    pub reach: AdvertisedAddress,
     /// Host ports, in definition order (a mapping without host port takes none).
     pub ports: Vec<u16>,
     pub resources: Resources,
@@ -114,7 +114,7 @@ impl Task {
             id,
             agent_id,
             host: host.to_string(),
-            reach: Reach::default(),
+            reach: AdvertisedAddress::default(),
             ports: Vec::new(),
             resources: Resources::default(),
             state: TaskState::Staging,
@@ -135,7 +135,7 @@ impl Task {
     }
 
     /// Marathon's `host`: the name that clients connect to.
-    pub fn reached_at(&self) -> &str {
+    pub fn advertised_host(&self) -> &str {
         if self.reach.host.is_empty() { &self.host } else { &self.reach.host }
     }
 }
@@ -166,7 +166,7 @@ impl TaskContainer {
     }
 
     /// Apply an agent's report at `now`; returns whether the state has changed.
-    pub fn take(&mut self, told: &ContainerStatus, now: Time) -> bool {
+    pub fn apply_status(&mut self, told: &ContainerStatus, now: Time) -> bool {
         let was = self.status.state;
         let state = was.max(told.state);
         let status = ContainerStatus { state, ..told.clone() };

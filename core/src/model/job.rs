@@ -13,13 +13,13 @@ use std::sync::Arc;
 /// Largest number of jobs.
 pub const JOBS_MAX: u32 = 20_000;
 /// Maximum number of active runs per job. Further starts wait.
-pub const RUNS_AT_ONCE_MAX: u32 = 100;
+pub const ACTIVE_RUNS_MAX: u32 = 100;
 /// Past runs retained across all jobs.
-const RUNS_KEPT_MAX: usize = 20_000;
+const RUNS_RETAINED_MAX: usize = 20_000;
 /// Maximum and minimum number of past runs retained per job.
-const RUNS_KEPT_OF_JOB: (usize, usize) = (50, 3);
+const RUNS_RETAINED_PER_JOB: (usize, usize) = (50, 3);
 /// Finished one-off jobs that are retained.
-pub const SINGLE_RUNS_KEPT_MAX: u32 = 100;
+pub const ONE_OFF_JOBS_RETAINED_MAX: u32 = 100;
 /// Maximum length of a run's stored exit message.
 const MESSAGE_CHARS_MAX: usize = 300;
 /// The beginning of the paths of jobs among apps. No app can have it: `@` is not allowed in its id.
@@ -62,7 +62,7 @@ impl fmt::Display for JobName {
 
 impl InstanceId {
     /// The id prefix of all job runs.
-    pub const OF_JOBS: &str = "@jobs_";
+    pub const JOB_PREFIX: &str = "@jobs_";
 }
 
 impl AppId {
@@ -81,8 +81,8 @@ pub struct Job {
     pub app: Arc<App>,
     /// How often a run that failed is started again; the delay is the backoff of `app`.
     pub retries: u32,
-    pub missed: Missed,
-    /// With [`Missed::Skip`]: a start that is later than this many milliseconds is left out.
+    pub missed: MissedRunPolicy,
+    /// With [`MissedRunPolicy::Skip`]: a start that is later than this many milliseconds is left out.
     pub late_ms: u64,
     pub disabled: bool,
     /// Whether a run may start while another one is under way. If not, one run may wait for it.
@@ -111,11 +111,11 @@ pub const RETRY_DELAY_MS: u64 = 60_000;
 /// Milliseconds by which a start may be late, unless the job says something else (Chronos).
 pub const LATE_MS: u64 = 60_000;
 /// How long a run's node may be unreachable before the outcome counts as unknown.
-const AWAY_MS: u64 = 60_000;
+const UNREACHABLE_TIMEOUT_MS: u64 = 60_000;
 /// Default seconds for which a run of a job that is not concurrent continues without a master.
 pub const DISCONNECT_S: u64 = 60;
 /// The message of a run that was stopped because of its job's time limit.
-pub const TOO_LONG: &str = "it took longer than its job allows (maxCompletionTime)";
+pub const TIME_LIMIT_MESSAGE: &str = "it took longer than its job allows (maxCompletionTime)";
 
 impl Job {
     /// Creates a job with default settings. `app` defines its runs.
@@ -123,13 +123,16 @@ impl Job {
         app.id = name.path();
         app.backoff =
             BackoffStrategy { initial_ms: RETRY_DELAY_MS, factor_ppm: PPM, max_ms: RETRY_DELAY_MS };
-        app.unreachable = UnreachableStrategy::After { inactive_ms: AWAY_MS, expunge_ms: AWAY_MS };
+        app.unreachable = UnreachableStrategy::After {
+            inactive_ms: UNREACHABLE_TIMEOUT_MS,
+            expunge_ms: UNREACHABLE_TIMEOUT_MS,
+        };
         Self {
             name,
             trigger,
             app: Arc::new(app),
             retries: 0,
-            missed: Missed::Once,
+            missed: MissedRunPolicy::Once,
             late_ms: LATE_MS,
             disabled: false,
             concurrent: false,
@@ -188,7 +191,7 @@ pub enum Rule {
 
 /// How to handle starts that were missed because there was no leader or the clock jumped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Missed {
+pub enum MissedRunPolicy {
     /// They are left out once they are late, also if they had to wait for the previous run.
     Skip,
     /// One run for all of them, at once (Chronos).
@@ -280,7 +283,7 @@ pub struct Run {
     /// The run exceeded its time limit, so its exit counts as a failure.
     pub overdue: bool,
     /// The last try that failed.
-    pub failed: Option<FailedTry>,
+    pub failed: Option<FailedAttempt>,
     /// The status code that was reported for the present try.
     pub reported: Option<i32>,
     /// Elements that it says it has processed.
@@ -289,7 +292,7 @@ pub struct Run {
 
 /// A failed attempt of a run that is still active.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailedTry {
+pub struct FailedAttempt {
     pub task_id: TaskId,
     pub agent_id: AgentId,
     pub host: String,
@@ -377,9 +380,9 @@ impl State {
     }
 
     /// Records a finished run and prunes the oldest ones.
-    pub(crate) fn remember_run(&mut self, name: &JobName, mut run: PastRun) {
-        let (most, least) = RUNS_KEPT_OF_JOB;
-        let kept = (RUNS_KEPT_MAX / self.jobs.len().max(1)).clamp(least, most);
+    pub(crate) fn record_run(&mut self, name: &JobName, mut run: PastRun) {
+        let (most, least) = RUNS_RETAINED_PER_JOB;
+        let kept = (RUNS_RETAINED_MAX / self.jobs.len().max(1)).clamp(least, most);
         if let Some((end, _)) = run.message.char_indices().nth(MESSAGE_CHARS_MAX) {
             run.message.truncate(end);
         }

@@ -23,10 +23,10 @@ pub const LEASE_GRACE_MS: u64 = 2_000;
 
 /// The minimum time that a task runs without a master before it is asked to stop. The last renewal
 /// may be a full renewal interval old.
-pub const SURELY_RUNS_MS: u64 = LEASE_MS - LEASE_RENEW_MS - LEASE_GRACE_MS;
+pub const GUARANTEED_RUNTIME_MS: u64 = LEASE_MS - LEASE_RENEW_MS - LEASE_GRACE_MS;
 
 /// Returns when all leases have certainly expired on an agent that is unreachable since `away`.
-pub fn surely_over(away: Time) -> Time {
+pub fn certainly_expired_at(away: Time) -> Time {
     away.plus_ms(LEASE_MS + LEASE_MARGIN_MS)
 }
 
@@ -37,7 +37,7 @@ pub fn may_begin(until_ms: u64, now_ms: u64) -> bool {
 }
 
 /// When a task is asked to stop, and when it is killed, under a lease until `until_ms`.
-pub fn ends(until_ms: u64) -> (u64, u64) {
+pub fn stop_and_kill_times(until_ms: u64) -> (u64, u64) {
     (until_ms.saturating_sub(LEASE_GRACE_MS), until_ms)
 }
 
@@ -52,8 +52,8 @@ mod tests {
         {
             assert_eq!(may_begin(until, now), may, "{until} {now}");
         }
-        assert_eq!(ends(10_000), (8_000, 10_000));
-        assert_eq!(ends(1_000), (0, 1_000));
+        assert_eq!(stop_and_kill_times(10_000), (8_000, 10_000));
+        assert_eq!(stop_and_kill_times(1_000), (0, 1_000));
     }
 
     proptest! {
@@ -75,7 +75,7 @@ mod tests {
             let elected = asked + proven_after + elected_after;
             let killed = asked + LEASE_MS * 1000 / agent_rate;
             let away = elected + timeout;
-            let waited = surely_over(Time(0)).0;
+            let waited = certainly_expired_at(Time(0)).0;
             let replaced = away + waited * 1000 / leader_rate;
             prop_assert!(killed < replaced, "{killed} {replaced}");
         }

@@ -51,7 +51,7 @@ pub struct Cluster {
 
 /// A node that was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Removed {
+pub struct NodeTombstone {
     /// Its last name.
     pub name: String,
     /// Whether it was a master.
@@ -60,7 +60,7 @@ pub struct Removed {
 }
 
 /// Number of previous CAs retained. A node that was offline for more rotations has to rejoin.
-pub const PREVIOUS_MAX: u32 = 8;
+pub const PREVIOUS_CAS_MAX: u32 = 8;
 /// How many removed nodes are recorded, the latest ones. An older one still cannot connect, because
 /// it is no member; only its error message is less clear.
 pub const REMOVED_MAX: u32 = 1024;

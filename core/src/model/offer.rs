@@ -2,7 +2,7 @@
 //! stored in Raft.
 
 use super::{
-    AgentId, App, Closed, HeldDevice, InstanceId, OfferedDevice, Permission, PortRange,
+    AgentId, App, HeldDevice, Ineligibility, InstanceId, OfferedDevice, Permission, PortRange,
     Reservation, Resources, Vitals,
 };
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ pub struct Demand<'a> {
     /// Secrets that the app needs and the cluster does not have, by name.
     pub missing_secrets: Vec<String>,
     /// Agents that take no task of this app even if they have room.
-    pub closed: BTreeMap<AgentId, Closed>,
+    pub closed: BTreeMap<AgentId, Ineligibility>,
     /// Agents where the app failed before, with the number of failures: others are preferred.
     pub avoided: BTreeMap<AgentId, u32>,
 }

@@ -32,7 +32,7 @@ impl Permission {
     }
 }
 
-fn of_machine(fetch: &Fetch) -> bool {
+fn is_host_file(fetch: &Fetch) -> bool {
     fetch.uri.starts_with('/') || fetch.uri.starts_with("file:")
 }
 
@@ -40,12 +40,12 @@ impl App {
     /// Returns the permissions that the app needs from a node.
     pub fn permissions(&self) -> BTreeSet<Permission> {
         let mut needs = BTreeSet::new();
-        let mut files = self.fetch.iter().any(of_machine);
+        let mut files = self.fetch.iter().any(is_host_file);
         if let Some(pod) = &self.pod {
             let mounts = || pod.containers.iter().flat_map(|container| &container.volume_mounts);
             let host = |v: &&PodVolume| matches!(v.source, VolumeSource::Host(_));
             files |= pod.volumes.iter().filter(host).any(|v| mounts().any(|m| m.name == v.name));
-            files |= pod.containers.iter().flat_map(|c| &c.artifacts).any(of_machine);
+            files |= pod.containers.iter().flat_map(|c| &c.artifacts).any(is_host_file);
         }
         if let Some(container) = &self.container {
             files |= container.volumes.iter().any(|volume| match volume {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_owner_must_allow_follows_from_the_definition() {
+    fn required_permissions_follow_from_the_definition() {
         let host = |host_path: &str| {
             let (container_path, mode) = ("/data".into(), VolumeMode::ReadWrite);
             vec![Volume::Host { container_path, host_path: host_path.into(), mode }]

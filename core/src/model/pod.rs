@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_become_what_agents_are_told() {
+    fn pod_commands_convert_to_task_commands() {
         let argv = |words: &[&str]| PodCommand::Argv(words.iter().map(|w| w.to_string()).collect());
         let rows = [
             (PodCommand::Shell("a b".into()), None, TaskCommand::Shell("a b".into())),

@@ -30,11 +30,11 @@ pub struct ReadinessResult {
     pub name: String,
     pub ready: bool,
     /// Only if the check asks to preserve it.
-    pub last_response: Option<HttpAnswer>,
+    pub last_response: Option<ProbeResponse>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HttpAnswer {
+pub struct ProbeResponse {
     pub status: u16,
     pub content_type: String,
     /// Cut to a bounded length.
@@ -72,10 +72,10 @@ pub struct HealthResult {
 
 impl TaskProbes {
     /// Apply an agent's report at `now`.
-    pub fn take(&mut self, report: &ProbeReport, now: Time) {
+    pub fn apply_report(&mut self, report: &ProbeReport, now: Time) {
         self.health.resize_with(report.health.len(), HealthResult::default);
         for (known, told) in self.health.iter_mut().zip(&report.health) {
-            known.take(told, now);
+            known.apply_report(told, now);
         }
         self.readiness.clone_from(&report.readiness);
         self.check = report.check;
@@ -88,7 +88,7 @@ impl TaskProbes {
 }
 
 impl HealthResult {
-    fn take(&mut self, told: &HealthReport, now: Time) {
+    fn apply_report(&mut self, told: &HealthReport, now: Time) {
         let turned = self.alive != told.alive;
         self.alive = told.alive;
         self.consecutive_failures = told.consecutive_failures;
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_turns() {
+    fn times_record_transitions() {
         let mut probes = TaskProbes::default();
         let steps = [
             (report(None, 0, None), 1),
@@ -128,7 +128,7 @@ mod tests {
             (report(Some(true), 0, None), 6),
         ];
         for (report, at) in steps {
-            probes.take(&report, Time(at));
+            probes.apply_report(&report, Time(at));
         }
         let expected = HealthResult {
             alive: Some(true),

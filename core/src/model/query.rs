@@ -150,7 +150,7 @@ impl State {
         let mut attributes = self.attributes_of(agent_id);
         let reach = self.agents.get(agent_id).map(|agent| &agent.reach.host);
         if let Some(host) = reach.filter(|host| !host.is_empty()) {
-            attributes.insert(REACHED_AS.into(), host.clone());
+            attributes.insert(ADVERTISED_HOST_ATTRIBUTE.into(), host.clone());
         }
         attributes
     }
@@ -199,8 +199,8 @@ impl State {
     }
 
     /// Returns an app's rollout while the stable version still runs next to the new one.
-    pub fn held(&self, app_id: &AppId) -> Option<&Rollout> {
-        self.rollout(app_id).filter(|rollout| rollout.is_held())
+    pub fn staged_rollout(&self, app_id: &AppId) -> Option<&Rollout> {
+        self.rollout(app_id).filter(|rollout| rollout.is_staged())
     }
 
     /// Whether an instance has the configuration that its app has now.
@@ -217,7 +217,7 @@ impl State {
         if record.is_current(instance.version) {
             return record.delay;
         }
-        self.held(&instance.app_id).map_or(record.delay, |rollout| rollout.stable_delay)
+        self.staged_rollout(&instance.app_id).map_or(record.delay, |rollout| rollout.stable_delay)
     }
 
     /// Deployments that lock any of these apps, in id order.
@@ -243,7 +243,7 @@ impl State {
     pub fn counts(&self, app_id: &AppId) -> TaskCounts {
         let mut counts = TaskCounts::default();
         let tasks = self.instances_of(app_id).filter_map(|i| i.task.as_ref());
-        for task in tasks.filter(|task| !self.is_away(task)) {
+        for task in tasks.filter(|task| !self.is_unreachable(task)) {
             match task.state {
                 TaskState::Staging | TaskState::Starting => counts.staged += 1,
                 TaskState::Running => counts.running += 1,
@@ -273,8 +273,8 @@ impl State {
         waiting.sort_by_key(|(i, _)| (i.reservation.is_none(), i.since));
         let apps: BTreeSet<&AppId> = waiting.iter().map(|(i, _)| &i.app_id).collect();
         let places = self.places_of(&apps);
-        let closed: BTreeMap<&AppId, BTreeMap<AgentId, Closed>> =
-            apps.iter().map(|id| (*id, self.closed_to(id))).collect();
+        let closed: BTreeMap<&AppId, BTreeMap<AgentId, Ineligibility>> =
+            apps.iter().map(|id| (*id, self.ineligible_agents(id))).collect();
         let avoided: BTreeMap<&AppId, BTreeMap<AgentId, u32>> =
             apps.iter().filter_map(|id| Some((*id, self.apps.get(*id)?.avoided(now)))).collect();
         let same_config = |app_id: &AppId, one: Time, other: Time| {
@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_of_an_app_are_found_without_a_look_at_others() {
+    fn instances_of_an_app_are_found_without_a_full_scan() {
         let mut state = State::default();
         // The ids of the last two apps' instances begin like those of `/a1`.
         let apps = (0..1000).map(|n| format!("/a{n}"));

@@ -33,7 +33,7 @@ pub struct LocalVolume {
 
 /// The retained data of a removed instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptData {
+pub struct RetainedData {
     pub app_id: AppId,
     pub reservation: Reservation,
     /// Number of the next task if the instance is reused.
@@ -43,15 +43,15 @@ pub struct KeptData {
 }
 
 /// How long the data of a removed instance is retained.
-pub const KEPT_FOR_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+pub const DATA_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Retained data may use an agent's disk size divided by this. Beyond that, the oldest data is
 /// deleted first.
-pub const KEPT_DISK_PART: u64 = 4;
+pub const RETAINED_DISK_DIVISOR: u64 = 4;
 
-impl KeptData {
+impl RetainedData {
     /// Returns when the data expires.
-    pub fn until(&self) -> Time {
-        self.since.plus_ms(KEPT_FOR_MS)
+    pub fn expires_at(&self) -> Time {
+        self.since.plus_ms(DATA_RETENTION_MS)
     }
 }
 

@@ -41,8 +41,8 @@ pub enum Unresizable {
     /// More has changed than the size.
     NewTask,
     NotRunning,
-    AgentAway,
-    NoRoom,
+    AgentUnreachable,
+    NoCapacity,
     /// A constraint of the new configuration forbids the task's agent.
     Constraint,
     /// The agent has tried and failed.
@@ -55,8 +55,8 @@ impl Unresizable {
         match self {
             Unresizable::NewTask => "more than its size has changed".into(),
             Unresizable::NotRunning => "it is not running yet".into(),
-            Unresizable::AgentAway => "its agent is unreachable".into(),
-            Unresizable::NoRoom => "its agent has no capacity for the new size".into(),
+            Unresizable::AgentUnreachable => "its agent is unreachable".into(),
+            Unresizable::NoCapacity => "its agent has no capacity for the new size".into(),
             Unresizable::Constraint => "its agent no longer satisfies a constraint".into(),
             Unresizable::Refused(why) => why.clone(),
         }

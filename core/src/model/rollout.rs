@@ -29,7 +29,7 @@ pub enum RolloutKind {
 
 /// The progress of a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum RolloutPhase {
     /// Its step has not begun.
     Pending,
     /// The canaries or the green set are starting.
@@ -46,7 +46,7 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
     pub kind: RolloutKind,
-    pub phase: Phase,
+    pub phase: RolloutPhase,
     /// The rollback target: the last version without an unfinished rollout of its own.
     pub stable: Time,
     /// The desired instance count of the stable version.
@@ -61,29 +61,31 @@ pub struct Rollout {
 
 impl Rollout {
     /// Returns whether canaries or a green set are starting or running next to the stable version.
-    pub fn is_held(&self) -> bool {
-        self.kind != RolloutKind::Rolling && matches!(self.phase, Phase::Trying | Phase::Waiting)
+    pub fn is_staged(&self) -> bool {
+        self.kind != RolloutKind::Rolling
+            && matches!(self.phase, RolloutPhase::Trying | RolloutPhase::Waiting)
     }
 
     /// Returns whether this version may become a rollback target: it was promoted, or became
     /// healthy before its deadline.
     pub fn is_trusted(&self) -> bool {
-        self.deadline.is_none() && matches!(self.phase, Phase::Rolling | Phase::Proven)
+        self.deadline.is_none()
+            && matches!(self.phase, RolloutPhase::Rolling | RolloutPhase::Proven)
     }
 
     /// Returns the desired count of new instances in the current phase, given the app's final count
     /// `instances`.
-    pub fn fresh(&self, instances: u32) -> u32 {
+    pub fn desired_new_instances(&self, instances: u32) -> u32 {
         match self.kind {
-            RolloutKind::Canary { count } if self.is_held() => count.max(1).min(instances),
+            RolloutKind::Canary { count } if self.is_staged() => count.max(1).min(instances),
             _ => instances,
         }
     }
 
     /// Enter a phase at `now`; the two phases in which instances have to become healthy have a
     /// deadline.
-    pub fn enter(&mut self, phase: Phase, now: Time) {
-        let limited = matches!(phase, Phase::Trying | Phase::Rolling);
+    pub fn enter(&mut self, phase: RolloutPhase, now: Time) {
+        let limited = matches!(phase, RolloutPhase::Trying | RolloutPhase::Rolling);
         self.deadline = self.rollback_after_ms.filter(|_| limited).map(|ms| now.plus_ms(ms));
         self.phase = phase;
     }
@@ -91,14 +93,14 @@ impl Rollout {
 
 /// Identifies a deployment that another one rolls back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Undo {
+pub struct RollbackOf {
     pub id: DeploymentId,
-    pub reason: UndoReason,
+    pub reason: RollbackReason,
 }
 
 /// Why a deployment was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UndoReason {
+pub enum RollbackReason {
     /// By a user; this is possible for every deployment.
     Requested,
     /// By a user, instead of promoting it.
@@ -107,12 +109,12 @@ pub enum UndoReason {
     Overdue { app_id: AppId, after_ms: u64 },
 }
 
-impl fmt::Display for UndoReason {
+impl fmt::Display for RollbackReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UndoReason::Requested => f.write_str("The deployment was rolled back"),
-            UndoReason::Withdrawn => f.write_str("The deployment was withdrawn"),
-            UndoReason::Overdue { app_id, after_ms } => {
+            RollbackReason::Requested => f.write_str("The deployment was rolled back"),
+            RollbackReason::Withdrawn => f.write_str("The deployment was withdrawn"),
+            RollbackReason::Overdue { app_id, after_ms } => {
                 let seconds = after_ms / 1000;
                 write!(f, "The new version of {app_id} was not healthy within {seconds} s")
             }

@@ -3,7 +3,7 @@
 use super::{App, Goal, Instance, State, Task, TaskState, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum InstanceStanding {
+pub enum PodInstanceState {
     /// Not placed yet.
     Pending,
     /// Starting.
@@ -15,41 +15,41 @@ pub enum InstanceStanding {
     Terminal,
 }
 
-impl InstanceStanding {
+impl PodInstanceState {
     /// Marathon's name.
     pub fn as_str(self) -> &'static str {
         match self {
-            InstanceStanding::Pending => "PENDING",
-            InstanceStanding::Staging => "STAGING",
-            InstanceStanding::Stable => "STABLE",
-            InstanceStanding::Degraded => "DEGRADED",
-            InstanceStanding::Terminal => "TERMINAL",
+            PodInstanceState::Pending => "PENDING",
+            PodInstanceState::Staging => "STAGING",
+            PodInstanceState::Stable => "STABLE",
+            PodInstanceState::Degraded => "DEGRADED",
+            PodInstanceState::Terminal => "TERMINAL",
         }
     }
 }
 
 impl Instance {
     /// The status of this instance of `app`.
-    pub fn standing(&self, state: &State, app: &App) -> InstanceStanding {
+    pub fn pod_state(&self, state: &State, app: &App) -> PodInstanceState {
         if self.goal != Goal::Running {
-            return InstanceStanding::Terminal;
+            return PodInstanceState::Terminal;
         }
-        let Some(task) = &self.task else { return InstanceStanding::Pending };
+        let Some(task) = &self.task else { return PodInstanceState::Pending };
         if state.agents.get(&task.agent_id).is_some_and(|agent| !agent.reachable) {
-            return InstanceStanding::Degraded;
+            return PodInstanceState::Degraded;
         }
         match task.state {
-            TaskState::Staging | TaskState::Starting => InstanceStanding::Staging,
-            TaskState::Running if task.healthy == Some(false) => InstanceStanding::Degraded,
-            TaskState::Running if app.is_ready(task) => InstanceStanding::Stable,
+            TaskState::Staging | TaskState::Starting => PodInstanceState::Staging,
+            TaskState::Running if task.healthy == Some(false) => PodInstanceState::Degraded,
+            TaskState::Running if app.is_ready(task) => PodInstanceState::Stable,
             // Its checks have not succeeded yet.
-            TaskState::Running => InstanceStanding::Staging,
-            _ => InstanceStanding::Terminal,
+            TaskState::Running => PodInstanceState::Staging,
+            _ => PodInstanceState::Terminal,
         }
     }
 
     /// Since when it has this status, as far as is known.
-    pub fn standing_since(&self) -> Time {
+    pub fn pod_state_since(&self) -> Time {
         let Some(task) = &self.task else { return self.since };
         let began = task.started_at.unwrap_or(task.staged_at);
         task.containers.iter().map(|c| c.since).fold(began, Time::max)
@@ -81,8 +81,8 @@ mod tests {
     }
 
     #[test]
-    fn instances_stand_as_their_tasks_do() {
-        use InstanceStanding::{Degraded, Pending, Stable, Staging, Terminal};
+    fn instance_state_follows_the_task() {
+        use PodInstanceState::{Degraded, Pending, Stable, Staging, Terminal};
         let plain = App::with_defaults(AppId::new("/p"));
         let check = HealthCheck {
             kind: HealthCheckKind::Tcp,
@@ -112,7 +112,7 @@ mod tests {
             (&plain, Goal::Decommissioned, run(None), Terminal),
         ];
         for (app, goal, task, expected) in rows {
-            let found = instance(goal, task).standing(&State::default(), app);
+            let found = instance(goal, task).pod_state(&State::default(), app);
             assert_eq!(found, expected, "{goal:?} {task:?}");
         }
     }

@@ -3,8 +3,8 @@
 use super::{
     Agent, AgentId, AgentSettings, App, AppId, Cluster, DataKey, Deployment, DeploymentId, Drain,
     Failures, GroupChangeRecord, GroupId, GroupRecord, ImageName, Instance, InstanceId, JobName,
-    JobRecord, KeptData, Node, NodeId, Removed, SecretRecord, TakenBack, TaskEnd, TaskFailure,
-    Time, User, VolumeId,
+    JobRecord, Node, NodeId, NodeTombstone, RetainedData, RollbackRecord, SecretRecord, TaskExit,
+    TaskFailure, Time, User, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,7 +23,7 @@ pub struct State {
     pub nodes: BTreeMap<NodeId, Node>,
     /// Removed nodes. A node that is admitted again is deleted from this list.
     #[serde(default)]
-    pub removed: BTreeMap<NodeId, Removed>,
+    pub removed: BTreeMap<NodeId, NodeTombstone>,
     pub agents: BTreeMap<AgentId, Agent>,
     /// Unreachable agents, with the time at which each became unreachable.
     #[serde(default)]
@@ -76,7 +76,7 @@ pub struct State {
     pub image_names: BTreeMap<String, ImageName>,
     /// Retained data of removed instances. An app gets it back if it is recreated.
     #[serde(default)]
-    pub kept: BTreeMap<InstanceId, KeptData>,
+    pub kept: BTreeMap<InstanceId, RetainedData>,
     /// Each agent's part of the address range for containers.
     #[serde(default)]
     pub subnets: BTreeMap<AgentId, u16>,
@@ -113,7 +113,7 @@ pub struct AppRecord {
     pub last_failure: Option<TaskFailure>,
     /// Unexpected task exits, oldest first.
     #[serde(default)]
-    pub ends: Vec<TaskEnd>,
+    pub ends: Vec<TaskExit>,
     /// The agents on which the present configuration failed.
     #[serde(default)]
     pub failures: BTreeMap<AgentId, Failures>,
@@ -122,10 +122,10 @@ pub struct AppRecord {
     pub worked: BTreeSet<Time>,
     /// The last change that was rolled back.
     #[serde(default)]
-    pub taken_back: Option<TakenBack>,
+    pub taken_back: Option<RollbackRecord>,
     /// The audit log, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    pub notes: VecDeque<AppNote>,
+    pub notes: VecDeque<AuditRecord>,
     /// The app has scaled to zero, and the next request starts it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sleeps: bool,
@@ -133,17 +133,17 @@ pub struct AppRecord {
 
 /// A record in an app's audit log: a user action or an autoscaling event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppNote {
+pub struct AuditRecord {
     pub at: Time,
     /// `None` for a local client or if no authentication was required.
     pub user: Option<String>,
     /// The client's address.
     pub from: String,
-    pub deed: Deed,
+    pub deed: AuditEntry,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Deed {
+pub enum AuditEntry {
     /// Created, updated or restarted. The new version equals the record's time.
     Deployed,
     TakenBack,

@@ -23,7 +23,7 @@ impl State {
     }
 
     /// Allocates the lowest free subnet to an agent, unless it already has one.
-    pub(crate) fn give_subnet(&mut self, agent_id: &AgentId) {
+    pub(crate) fn allocate_subnet(&mut self, agent_id: &AgentId) {
         if self.subnets.contains_key(agent_id) {
             return;
         }

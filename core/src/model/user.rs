@@ -10,7 +10,7 @@ const USER_NAME_BYTES_MAX: usize = 64;
 /// A user's role in a group. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Grade {
+pub enum Role {
     /// See apps, and the output of their tasks.
     View,
     /// Change apps and their data.
@@ -20,13 +20,13 @@ pub enum Grade {
 }
 
 /// A user's roles by group. Each role also applies to everything below its group.
-pub type Rights = BTreeMap<GroupId, Grade>;
+pub type Permissions = BTreeMap<GroupId, Role>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The argon2 hash; `None` if the user has only tokens.
     pub password: Option<String>,
-    pub rights: Rights,
+    pub rights: Permissions,
     /// Tokens by name.
     pub tokens: BTreeMap<String, UserToken>,
     pub created_at: Time,
@@ -61,7 +61,7 @@ impl UserToken {
 impl User {
     /// Identifies this revision of the user. A recreated user with the same name has a different
     /// one.
-    pub fn edition(&self) -> (Time, u64) {
+    pub fn revision(&self) -> (Time, u64) {
         (self.created_at, self.version)
     }
 }
@@ -76,7 +76,7 @@ pub fn is_user_name(name: &str) -> bool {
 }
 
 /// Returns the role that these permissions grant at the path of an app, group or secret.
-pub fn grade_at(rights: &Rights, path: &str) -> Option<Grade> {
+pub fn role_at(rights: &Permissions, path: &str) -> Option<Role> {
     let holds = |group: &str| {
         let rest = path.trim_start_matches('/').strip_prefix(group.trim_matches('/'));
         group == "/" || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -85,21 +85,21 @@ pub fn grade_at(rights: &Rights, path: &str) -> Option<Grade> {
 }
 
 impl State {
-    /// Like [`State::seen_with`], and with the user's own record.
-    pub fn seen_by(&self, name: &str, rights: &Rights) -> State {
-        let mut seen = self.seen_with(rights);
+    /// Like [`State::filtered_for`], and with the user's own record.
+    pub fn filtered_for_user(&self, name: &str, rights: &Permissions) -> State {
+        let mut seen = self.filtered_for(rights);
         seen.users.extend(self.users.get(name).map(|user| (name.to_string(), user.clone())));
         seen
     }
 
     /// Returns the state as visible with these permissions: only the user's apps and secrets.
-    pub fn seen_with(&self, rights: &Rights) -> State {
-        let sees = |path: &str| grade_at(rights, path).is_some();
+    pub fn filtered_for(&self, rights: &Permissions) -> State {
+        let sees = |path: &str| role_at(rights, path).is_some();
         let app = |id: &AppId| sees(id.as_str());
         // Ancestor groups stay visible, because they are part of an app's path.
         let leads_to = |group: &GroupId| {
             let around = |own: &GroupId| {
-                GroupId::around(own.as_str()).any(|around| around == group.as_str())
+                GroupId::ancestors(own.as_str()).any(|around| around == group.as_str())
             };
             sees(group.as_str()) || rights.keys().any(around)
         };
@@ -123,31 +123,31 @@ impl State {
 mod tests {
     use super::*;
 
-    fn rights(all: &[(&str, Grade)]) -> Rights {
+    fn permissions(all: &[(&str, Role)]) -> Permissions {
         all.iter().map(|(group, grade)| (GroupId::new(*group), *grade)).collect()
     }
 
     #[test]
-    fn rights_hold_for_everything_below_their_group() {
-        let joe = rights(&[("/shop", Grade::Operate), ("/shop/db", Grade::View)]);
+    fn permissions_apply_to_everything_below_their_group() {
+        let joe = permissions(&[("/shop", Role::Operate), ("/shop/db", Role::View)]);
         for (path, grade) in [
-            ("/shop", Some(Grade::Operate)),
-            ("/shop/web", Some(Grade::Operate)),
-            ("/shop/db/one", Some(Grade::Operate)),
-            ("shop/password", Some(Grade::Operate)),
+            ("/shop", Some(Role::Operate)),
+            ("/shop/web", Some(Role::Operate)),
+            ("/shop/db/one", Some(Role::Operate)),
+            ("shop/password", Some(Role::Operate)),
             ("/shopping", None),
             ("/", None),
             ("", None),
         ] {
-            assert_eq!(grade_at(&joe, path), grade, "{path}");
+            assert_eq!(role_at(&joe, path), grade, "{path}");
         }
-        let all = rights(&[("/", Grade::View)]);
-        assert_eq!(grade_at(&all, "/"), Some(Grade::View));
-        assert_eq!(grade_at(&all, "/a/b"), Some(Grade::View));
+        let all = permissions(&[("/", Role::View)]);
+        assert_eq!(role_at(&all, "/"), Some(Role::View));
+        assert_eq!(role_at(&all, "/a/b"), Some(Role::View));
     }
 
     #[test]
-    fn names_stay_words() {
+    fn user_names_are_validated() {
         for (name, good) in [
             ("joe", true),
             ("joe@example.com", true),

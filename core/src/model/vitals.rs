@@ -9,9 +9,9 @@ pub struct Vitals {
     /// The temperature of its hottest thermal zone, in whole degrees Celsius.
     pub temperature_c: Option<i32>,
     /// Whether its supply voltage is too low.
-    pub undervoltage: Option<Trouble>,
+    pub undervoltage: Option<Occurrence>,
     /// Whether its CPU is slowed down because of heat or low voltage.
-    pub throttled: Option<Trouble>,
+    pub throttled: Option<Occurrence>,
     /// How much of its SD card's life is used, in percent, as the card estimates it.
     pub wear_percent: Option<u8>,
     /// GiB written to its disks since boot.
@@ -29,20 +29,20 @@ pub struct Vitals {
 
 /// Whether a problem exists now, or existed earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Trouble {
+pub enum Occurrence {
     Never,
     /// At some time since boot, but not now.
     Earlier,
     Now,
 }
 
-impl Trouble {
+impl Occurrence {
     /// The text shown to users.
     pub fn as_str(self) -> &'static str {
         match self {
-            Trouble::Never => "never",
-            Trouble::Earlier => "earlier",
-            Trouble::Now => "now",
+            Occurrence::Never => "never",
+            Occurrence::Earlier => "earlier",
+            Occurrence::Now => "now",
         }
     }
 }

@@ -2,9 +2,9 @@
 //! and checks whether an agent still suits a running task.
 
 use super::constraint::{self, Host, Rules, Tally};
-use super::{INSTANCES_CONSIDERED_MAX, Policy, Reason, accepts_role, place, with_what_is_known};
+use super::{INSTANCES_CONSIDERED_MAX, Policy, Reason, accepts_role, enrich_offers, place};
 use crate::model::{
-    Agent, AgentId, App, AppId, Closed, Demand, Goal, Instance, InstanceId, Offer, Operator,
+    Agent, AgentId, App, AppId, Demand, Goal, Ineligibility, Instance, InstanceId, Offer, Operator,
     Resources, State, Task, TaskPlace, Time, Usage, Vitals, without_ports,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ impl AgentFit {
 
     /// The first requirement of an app that the agent does not meet, as text; `None` if it meets
     /// all. Only requirements on the agent itself count, not those that compare the app's tasks.
-    pub fn broken(&mut self, app: &App, host: &str) -> Option<String> {
+    pub fn first_violation(&mut self, app: &App, host: &str) -> Option<String> {
         if !accepts_role(app, &self.roles) {
             return Some("its agent lends to none of the app's roles".into());
         }
@@ -35,7 +35,7 @@ impl AgentFit {
             Operator::Unique | Operator::GroupBy | Operator::MaxPer => false,
         });
         let mut own = own;
-        let broken = own.find(|rule| !self.rules.hold(rule, host, &nobody))?;
+        let broken = own.find(|rule| !self.rules.is_satisfied(rule, host, &nobody))?;
         Some(format!("constraint [{}] does not hold there any more", constraint::text(broken)))
     }
 }
@@ -48,11 +48,11 @@ pub(crate) struct CapacityPlan<'a> {
     /// Host ports promised, by agent.
     ports: BTreeMap<AgentId, Vec<u16>>,
     /// Where instances without a task would be placed.
-    landings: Vec<Landing<'a>>,
+    landings: Vec<PlannedPlacement<'a>>,
 }
 
 /// A simulated placement of an instance without a task.
-pub(crate) struct Landing<'a> {
+pub(crate) struct PlannedPlacement<'a> {
     pub app: &'a App,
     pub agent_id: AgentId,
     pub need: Resources,
@@ -60,12 +60,12 @@ pub(crate) struct Landing<'a> {
 
 /// The result of reserving capacity.
 #[derive(Default)]
-pub(crate) struct Promise {
+pub(crate) struct ReserveOutcome {
     /// How many instances of the app without a task would be placed, including those of earlier
     /// requests.
     pub landing: u32,
     /// Why one more does not fit on each agent; empty if all requested instances fit.
-    pub in_the_way: Vec<(AgentId, Vec<Reason>)>,
+    pub blockers: Vec<(AgentId, Vec<Reason>)>,
 }
 
 impl<'a> CapacityPlan<'a> {
@@ -81,8 +81,8 @@ impl<'a> CapacityPlan<'a> {
     }
 
     /// Reserve room in the plan for `count` more instances of an app in the state.
-    pub fn promise(&mut self, app: &'a App, count: u32) -> Promise {
-        let demand = one_more(self.state, app, None);
+    pub fn reserve(&mut self, app: &'a App, count: u32) -> ReserveOutcome {
+        let demand = extra_demand(self.state, app, None);
         let placed = self.landings.iter().filter(|landing| landing.app.id == app.id);
         let placed = placed.map(|landing| self.place_on(&landing.agent_id));
         let placed: Vec<TaskPlace> = demand.placed.iter().cloned().chain(placed).collect();
@@ -92,15 +92,15 @@ impl<'a> CapacityPlan<'a> {
             .collect();
         let in_the_way = self.place(&demands);
         let landing = self.landings.iter().filter(|landing| landing.app.id == app.id).count();
-        Promise { landing: u32::try_from(landing).unwrap_or(u32::MAX), in_the_way }
+        ReserveOutcome { landing: u32::try_from(landing).unwrap_or(u32::MAX), blockers: in_the_way }
     }
 
     /// Returns where the scheduler would place a task that has to leave its agent. Reserves
     /// nothing.
-    pub fn landing_of(&self, app: &'a App, leaves: &Instance) -> Option<AgentId> {
-        let mut demand = one_more(self.state, app, Some(&leaves.id));
+    pub fn destination_of(&self, app: &'a App, leaves: &Instance) -> Option<AgentId> {
+        let mut demand = extra_demand(self.state, app, Some(&leaves.id));
         let from = leaves.task.as_ref()?.agent_id.clone();
-        demand.closed.insert(from, Closed::Leaving);
+        demand.closed.insert(from, Ineligibility::Leaving);
         let demands = [demand];
         let offers = self.offers_to(&demands);
         let placement = place(&offers, &demands, &Policy::default());
@@ -108,7 +108,7 @@ impl<'a> CapacityPlan<'a> {
     }
 
     /// Where instances without a task would be placed.
-    pub fn landings(&self) -> &[Landing<'a>] {
+    pub fn placements(&self) -> &[PlannedPlacement<'a>] {
         &self.landings
     }
 
@@ -128,13 +128,13 @@ impl<'a> CapacityPlan<'a> {
                 offer.free = offer.free.minus(&need);
             }
             self.ports.entry(agent_id.clone()).or_default().extend(placed.ports);
-            self.landings.push(Landing { app: demand.app, agent_id, need });
+            self.landings.push(PlannedPlacement { app: demand.app, agent_id, need });
         }
         placement.refused.into_iter().last().map(|refused| refused.per_agent).unwrap_or_default()
     }
 
     fn offers_to(&self, demands: &[Demand<'_>]) -> Vec<Offer> {
-        let mut offers = with_what_is_known(self.state, self.offers.clone(), demands);
+        let mut offers = enrich_offers(self.state, self.offers.clone(), demands);
         for offer in &mut offers {
             if let Some(promised) = self.ports.get(&offer.agent_id) {
                 offer.ports = without_ports(&offer.ports, promised);
@@ -151,7 +151,7 @@ impl<'a> CapacityPlan<'a> {
 
 /// A demand for one more instance of an app, beside its tasks that stay: all except the misplaced
 /// ones and the one that `leaves`.
-fn one_more<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>) -> Demand<'a> {
+fn extra_demand<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>) -> Demand<'a> {
     let stays = |i: &&Instance| i.goal == Goal::Running && Some(&i.id) != leaves;
     let tasks = state.instances_of(&app.id).filter(stays).filter_map(|i| i.task.as_ref());
     let mut tasks: Vec<&Task> = tasks.filter(|task| task.misplaced.is_none()).collect();
@@ -162,7 +162,7 @@ fn one_more<'a>(state: &'a State, app: &'a App, leaves: Option<&InstanceId>) -> 
         reservation: None,
         placed: tasks.into_iter().map(|task| state.place_of(task)).collect(),
         missing_secrets: state.missing_secrets(app),
-        closed: state.closed_to(&app.id),
+        closed: state.ineligible_agents(&app.id),
         avoided: BTreeMap::new(),
     }
 }
@@ -183,7 +183,7 @@ fn missing(state: &State) -> Vec<Demand<'_>> {
         if missing == 0 || record.app.is_resident() {
             continue;
         }
-        let demand = one_more(state, &record.app, None);
+        let demand = extra_demand(state, &record.app, None);
         demands.extend((0..missing).map(|n| Demand {
             instance_id: InstanceId::compose(id, &format!("missing-{n}")),
             ..demand.clone()

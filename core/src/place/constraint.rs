@@ -1,6 +1,6 @@
 //! Placement constraints (Marathon's contract, section 7).
 
-use crate::model::{Constraint, Operator, REACHED_AS, TaskPlace};
+use crate::model::{ADVERTISED_HOST_ATTRIBUTE, Constraint, Operator, TaskPlace};
 use crate::pattern::Pattern;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -65,7 +65,7 @@ pub(super) struct Rules {
 
 impl Rules {
     /// Whether an agent may take one more task of the app whose tasks are in `tally`.
-    pub fn hold(&mut self, rule: &Constraint, host: Host<'_>, tally: &Tally) -> bool {
+    pub fn is_satisfied(&mut self, rule: &Constraint, host: Host<'_>, tally: &Tally) -> bool {
         let wanted = rule.value.as_deref().filter(|v| !v.is_empty());
         let Some(value) = field_value(&rule.field, host.name, host.attributes) else {
             return rule.operator == Operator::Unlike;
@@ -73,7 +73,7 @@ impl Rules {
         let value = value.as_ref();
         // An agent has two names, and a constraint may use either.
         let other = match rule.field.as_str() {
-            "hostname" | "@hostname" => host.attributes.get(REACHED_AS),
+            "hostname" | "@hostname" => host.attributes.get(ADVERTISED_HOST_ATTRIBUTE),
             _ => None,
         };
         let names = || std::iter::once(value).chain(other.map(String::as_str));

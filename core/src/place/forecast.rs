@@ -3,7 +3,7 @@
 //! This module answers "where would it run?" and "why is it not running?". It uses only the
 //! scheduler's rules and changes nothing.
 
-use super::{Offer, Policy, Reason, place, with_what_is_known, without_reserved};
+use super::{Offer, Policy, Reason, enrich_offers, place, without_reserved};
 use crate::model::{
     AgentId, App, AppId, Demand, Goal, Instance, InstanceId, PortRange, Reservation, State,
     TaskPlace,
@@ -18,14 +18,14 @@ pub const INSTANCES_CONSIDERED_MAX: u32 = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forecast {
     /// Instances that need a place.
-    pub wanted: u32,
+    pub desired: u32,
     /// How many of them each agent would get.
-    pub landings: BTreeMap<AgentId, u32>,
+    pub placements: BTreeMap<AgentId, u32>,
     /// Instances that would get no place.
     pub unplaced: u32,
     /// Why one more does not fit on each agent, in the order of [`Reason::FUNNEL`]; empty if all
     /// get a place.
-    pub in_the_way: Vec<(AgentId, Vec<Reason>)>,
+    pub blockers: Vec<(AgentId, Vec<Reason>)>,
     /// Agents without a current offer, because they are unreachable or reconnecting.
     pub silent: Vec<AgentId>,
 }
@@ -35,21 +35,21 @@ pub struct Forecast {
 pub fn forecast(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     let (kept, replaced) = split(state, app);
     let wanted = app.instances.saturating_sub(count(&kept));
-    considered(state, offers, app, (kept, replaced), wanted)
+    simulate(state, offers, app, (kept, replaced), wanted)
 }
 
 /// Predict where the instances that wait now would be placed. Tasks that a change replaces keep
 /// their resources until they are stopped: the new instances wait at the same time.
-pub fn present(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
+pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
     let placed = state.instances_of(&app.id).filter(|i| i.task.is_some());
     let (kept, stopping): (Vec<_>, Vec<_>) = placed.partition(|i| i.goal == Goal::Running);
     let waiting = state.instances_of(&app.id).filter(|i| i.is_waiting()).count();
     let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
     let wanted = waiting.max(app.instances.saturating_sub(count(&kept)));
-    considered(state, offers, app, (kept, stopping), wanted)
+    simulate(state, offers, app, (kept, stopping), wanted)
 }
 
-fn considered(
+fn simulate(
     state: &State,
     offers: Vec<Offer>,
     app: &App,
@@ -59,16 +59,16 @@ fn considered(
     let mut offers = without_reserved(state, offers);
     let silent = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
     let silent = silent.cloned().collect();
-    let mut forecast = Forecast { silent, wanted, ..Forecast::default() };
-    give_back(&mut offers, &going);
+    let mut forecast = Forecast { silent, desired: wanted, ..Forecast::default() };
+    return_resources(&mut offers, &going);
     // Like the scheduler, consider only tasks of this configuration for constraints.
     let moves = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
     let current = kept.iter().copied().filter(|i| state.is_current(i) && !moves(i));
     let current: Vec<&Instance> = current.collect();
     let placed = places(state, &current);
     let mut reservations = idle(state, app, &kept);
-    let (missing, closed) = (state.missing_secrets(app), state.closed_to(&app.id));
-    let demands: Vec<Demand<'_>> = (0..forecast.wanted.min(INSTANCES_CONSIDERED_MAX))
+    let (missing, closed) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
+    let demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
         .map(|number| Demand {
             instance_id: InstanceId::compose(&app.id, &number.to_string()),
             app,
@@ -79,14 +79,14 @@ fn considered(
             avoided: BTreeMap::new(),
         })
         .collect();
-    let offers = with_what_is_known(&without(state, &app.id, &kept), offers, &demands);
+    let offers = enrich_offers(&without(state, &app.id, &kept), offers, &demands);
     let placement = place(&offers, &demands, &Policy::default());
     for decision in &placement.decisions {
-        *forecast.landings.entry(decision.agent_id.clone()).or_default() += 1;
+        *forecast.placements.entry(decision.agent_id.clone()).or_default() += 1;
     }
     forecast.unplaced = u32::try_from(placement.refused.len()).unwrap_or(u32::MAX);
     // When the last instance was refused, the cluster was at its fullest.
-    forecast.in_the_way =
+    forecast.blockers =
         placement.refused.into_iter().last().map(|r| r.per_agent).unwrap_or_default();
     forecast
 }
@@ -113,7 +113,7 @@ fn idle<'a>(
         .filter(|r| r.fits(app))
 }
 
-fn give_back(offers: &mut [Offer], instances: &[&Instance]) {
+fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
     for task in instances.iter().filter_map(|i| i.task.as_ref()) {
         let Some(offer) = offers.iter_mut().find(|o| o.agent_id == task.agent_id) else { continue };
         offer.free = offer.free.plus(&task.resources);

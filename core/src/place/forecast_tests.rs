@@ -47,8 +47,8 @@ fn app(instances: u32) -> App {
     }
 }
 
-fn landed(forecast: &Forecast) -> Vec<(&str, u32)> {
-    forecast.landings.iter().map(|(agent, count)| (agent.as_str(), *count)).collect()
+fn placement_counts(forecast: &Forecast) -> Vec<(&str, u32)> {
+    forecast.placements.iter().map(|(agent, count)| (agent.as_str(), *count)).collect()
 }
 
 /// Adds the app to the state with one running task on each named agent.
@@ -73,19 +73,19 @@ fn running(state: &mut State, app: &App, agents: &[&str]) {
 }
 
 #[test]
-fn a_new_app_lands_where_there_is_room() {
+fn a_new_app_is_placed_where_there_is_capacity() {
     let state = state(&["a", "b", "gone"]);
     let offers = vec![offer("a", 2000), offer("b", 1500)];
     let found = forecast(&state, offers.clone(), &app(3));
-    assert_eq!(landed(&found), [("a", 2), ("b", 1)]);
-    assert_eq!((found.wanted, found.unplaced), (3, 0));
-    assert!(found.in_the_way.is_empty());
+    assert_eq!(placement_counts(&found), [("a", 2), ("b", 1)]);
+    assert_eq!((found.desired, found.unplaced), (3, 0));
+    assert!(found.blockers.is_empty());
     assert_eq!(found.silent, [AgentId::new("gone")]);
 
     let found = forecast(&state, offers, &app(4));
-    assert_eq!((landed(&found), found.unplaced), (vec![("a", 2), ("b", 1)], 1));
+    assert_eq!((placement_counts(&found), found.unplaced), (vec![("a", 2), ("b", 1)], 1));
     let reasons: Vec<String> = found
-        .in_the_way
+        .blockers
         .iter()
         .map(|(agent, reasons)| format!("{agent}: {}", reasons[0].smallest_change()))
         .collect();
@@ -93,17 +93,17 @@ fn a_new_app_lands_where_there_is_room() {
 }
 
 #[test]
-fn scaling_asks_only_for_what_is_missing() {
+fn scaling_places_only_the_missing_instances() {
     let mut state = state(&["a"]);
     running(&mut state, &app(1), &["a"]);
     let found = forecast(&state, vec![offer("a", 1000)], &app(3));
-    assert_eq!((found.wanted, landed(&found), found.unplaced), (2, vec![("a", 1)], 1));
+    assert_eq!((found.desired, placement_counts(&found), found.unplaced), (2, vec![("a", 1)], 1));
     let found = forecast(&state, vec![offer("a", 0)], &app(1));
-    assert_eq!((found.wanted, found.unplaced), (0, 0));
+    assert_eq!((found.desired, found.unplaced), (0, 0));
 }
 
 #[test]
-fn a_new_configuration_takes_the_place_of_the_old() {
+fn a_new_configuration_reuses_the_resources_of_the_old() {
     let mut state = state(&["a"]);
     let old = app(1);
     running(&mut state, &old, &["a"]);
@@ -116,21 +116,21 @@ fn a_new_configuration_takes_the_place_of_the_old() {
     }];
     new.require_ports = true;
     let found = forecast(&state, vec![offer("a", 0)], &new);
-    assert_eq!((found.wanted, landed(&found)), (1, vec![("a", 1)]));
+    assert_eq!((found.desired, placement_counts(&found)), (1, vec![("a", 1)]));
     let found = forecast(&state, vec![offer("a", 0)], &App { instances: 2, ..new });
     assert_eq!(found.unplaced, 1);
-    assert!(matches!(found.in_the_way[0].1[0], Reason::InsufficientCpus { .. }));
+    assert!(matches!(found.blockers[0].1[0], Reason::InsufficientCpus { .. }));
 }
 
 #[test]
-fn constraints_count_what_already_runs() {
+fn constraints_count_running_tasks() {
     let mut state = state(&["a", "b"]);
     let unique = Constraint { field: "hostname".into(), operator: Operator::Unique, value: None };
     let wanted = App { constraints: vec![unique], ..app(3) };
     running(&mut state, &wanted, &["a"]);
     let found = forecast(&state, vec![offer("a", 4000), offer("b", 4000)], &wanted);
-    assert_eq!((landed(&found), found.unplaced), (vec![("b", 1)], 1));
-    for (_, reasons) in &found.in_the_way {
+    assert_eq!((placement_counts(&found), found.unplaced), (vec![("b", 1)], 1));
+    for (_, reasons) in &found.blockers {
         assert_eq!(
             reasons[0].smallest_change(),
             "change or remove the constraint [hostname UNIQUE]"
@@ -141,11 +141,11 @@ fn constraints_count_what_already_runs() {
 #[test]
 fn a_mistyped_count_is_bounded() {
     let found = forecast(&state(&["a"]), vec![offer("a", 1000)], &app(u32::MAX));
-    assert_eq!((found.wanted, found.unplaced), (u32::MAX, INSTANCES_CONSIDERED_MAX - 1));
+    assert_eq!((found.desired, found.unplaced), (u32::MAX, INSTANCES_CONSIDERED_MAX - 1));
 }
 
 #[test]
-fn what_a_change_replaces_holds_its_place_until_it_is_told_to_stop() {
+fn a_replaced_task_holds_its_resources_until_it_is_stopping() {
     let mut state = state(&["a"]);
     let old = App { version: Time(1), ..app(1) };
     running(&mut state, &old, &["a"]);
@@ -156,16 +156,16 @@ fn what_a_change_replaces_holds_its_place_until_it_is_told_to_stop() {
     record.versions = vec![old.into()];
     let offers = vec![offer("a", 500)];
     // First the forecast of the definition, then the present state.
-    assert_eq!(landed(&forecast(&state, offers.clone(), &new)), [("a", 1)]);
+    assert_eq!(placement_counts(&forecast(&state, offers.clone(), &new)), [("a", 1)]);
     let mut waiting = state.instances.values().next().expect("it runs").clone();
     waiting.id = InstanceId::compose(&new.id, "new");
     (waiting.version, waiting.task) = (Time(2), None);
     state.instances.insert(waiting.id.clone(), waiting);
-    let found = present(&state, offers.clone(), &new);
-    assert_eq!((found.wanted, found.unplaced), (1, 1));
-    assert_eq!(found.in_the_way[0].1[0].smallest_change(), "set cpus to 0.5 or less, or free 0.5");
+    let found = forecast_pending(&state, offers.clone(), &new);
+    assert_eq!((found.desired, found.unplaced), (1, 1));
+    assert_eq!(found.blockers[0].1[0].smallest_change(), "set cpus to 0.5 or less, or free 0.5");
     // A task that is being stopped counts as gone.
     let old = state.instances.values_mut().find(|i| i.task.is_some()).expect("it runs");
     old.goal = Goal::Decommissioned;
-    assert_eq!(landed(&present(&state, offers, &new)), [("a", 1)]);
+    assert_eq!(placement_counts(&forecast_pending(&state, offers, &new)), [("a", 1)]);
 }

@@ -12,18 +12,18 @@ mod reason;
 mod reserved;
 mod run;
 
-pub use crate::command::Placed;
+pub use crate::command::InstancePlacement;
 pub(crate) use capacity_plan::{AgentFit, CapacityPlan};
 pub(crate) use constraint::field_value;
-pub use forecast::{Forecast, INSTANCES_CONSIDERED_MAX, forecast, present};
-pub use ports::with_what_is_known;
+pub use forecast::{Forecast, INSTANCES_CONSIDERED_MAX, forecast, forecast_pending};
+pub use ports::enrich_offers;
 pub use reason::Reason;
 pub use reserved::without_reserved;
-pub use run::why_a_run_waits;
+pub use run::run_pending_reason;
 
 use crate::model::{
-    AgentId, App, AppId, Closed, Demand, InstanceId, Offer, ROLE_ANY, Resources, State, TaskPlace,
-    Time,
+    AgentId, App, AppId, Demand, Ineligibility, InstanceId, Offer, ROLE_ANY, Resources, State,
+    TaskPlace, Time,
 };
 use constraint::{Host, Rules, Tally};
 use devices::FreeDevices;
@@ -41,13 +41,13 @@ pub struct Policy {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    pub decisions: Vec<Placed>,
-    pub refused: Vec<Refused>,
+    pub decisions: Vec<InstancePlacement>,
+    pub refused: Vec<Unplaced>,
 }
 
 /// An instance that could not be placed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct Unplaced {
     pub instance_id: InstanceId,
     pub app_id: AppId,
     /// The agent of every offer with all reasons against it, in the order of [`Reason::FUNNEL`].
@@ -55,7 +55,7 @@ pub struct Refused {
 }
 
 /// An offer and its remaining room.
-struct Open<'a> {
+struct OpenOffer<'a> {
     offer: &'a Offer,
     free: Resources,
     ports: FreePorts,
@@ -70,9 +70,9 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
     // A port that one demand asks for by number is not given to another one that takes any port.
     let named: BTreeSet<u16> =
         demands.iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
-    let mut open: Vec<Open<'_>> = offers
+    let mut open: Vec<OpenOffer<'_>> = offers
         .iter()
-        .map(|offer| Open {
+        .map(|offer| OpenOffer {
             offer,
             free: offer.free,
             ports: FreePorts::new(offer, &named, policy.port_seed),
@@ -91,14 +91,14 @@ pub fn place(offers: &[Offer], demands: &[Demand<'_>], policy: &Policy) -> Place
                 let chosen = &mut open[index];
                 chosen.free = chosen.free.minus(&demand.need());
                 tally.add(&chosen.offer.hostname, &chosen.offer.attributes);
-                placement.decisions.push(Placed {
+                placement.decisions.push(InstancePlacement {
                     instance_id: demand.instance_id.clone(),
                     agent_id: chosen.offer.agent_id.clone(),
                     ports: chosen.ports.take(&demand.app.port_requests()),
                     devices: chosen.devices.take(&demand.app.devices()),
                 });
             }
-            Err(per_agent) => placement.refused.push(Refused {
+            Err(per_agent) => placement.refused.push(Unplaced {
                 instance_id: demand.instance_id.clone(),
                 app_id: demand.app.id.clone(),
                 per_agent,
@@ -120,7 +120,7 @@ pub fn of_reachable_agents(state: &State, mut offers: Vec<Offer>) -> Vec<Offer> 
 type Objections = Vec<(AgentId, Vec<Reason>)>;
 
 fn choose(
-    open: &[Open<'_>],
+    open: &[OpenOffer<'_>],
     demand: &Demand<'_>,
     tally: &Tally,
     rules: &mut Rules,
@@ -139,7 +139,7 @@ fn choose(
             let key = (
                 demand.avoided.get(&offer.agent_id),
                 tally.tasks_on(&offer.hostname),
-                Reverse(freedom(&candidate.free, &most)),
+                Reverse(free_score(&candidate.free, &most)),
                 &offer.agent_id,
             );
             if best.as_ref().is_none_or(|(least, _)| key < *least) {
@@ -170,19 +170,19 @@ pub(crate) fn accepts(app: &App, place: &TaskPlace, placed: &[TaskPlace]) -> boo
     let tally = Tally::of(placed.iter());
     let host = Host { name: &place.0, attributes: &place.1 };
     let mut rules = Rules::default();
-    app.constraints.iter().all(|rule| rules.hold(rule, host, &tally))
+    app.constraints.iter().all(|rule| rules.is_satisfied(rule, host, &tally))
 }
 
 /// How much is free, as the sum of the shares of CPU and memory, relative to the agent with most
 /// free.
-fn freedom(free: &Resources, most: &Resources) -> u128 {
+fn free_score(free: &Resources, most: &Resources) -> u128 {
     let share = |part: u64, whole: u64| u128::from(part) * 1_000_000 / u128::from(whole.max(1));
     share(free.cpus_milli, most.cpus_milli) + share(free.mem_bytes, most.mem_bytes)
 }
 
 /// All reasons against an offer, in the order of Marathon's funnel.
 fn reasons_against(
-    open: &Open<'_>,
+    open: &OpenOffer<'_>,
     demand: &Demand<'_>,
     tally: &Tally,
     rules: &mut Rules,
@@ -197,7 +197,7 @@ fn reasons_against(
     }
     let host = Host { name: &open.offer.hostname, attributes: &open.offer.attributes };
     for constraint in &app.constraints {
-        if !rules.hold(constraint, host, tally) {
+        if !rules.is_satisfied(constraint, host, tally) {
             reasons.push(Reason::UnfulfilledConstraint { rule: constraint::text(constraint) });
         }
     }
@@ -208,7 +208,7 @@ fn reasons_against(
         reasons.extend(refused.map(|it| Reason::Forbidden { permission: *it, host: host.clone() }));
     }
     if app.id.is_job() && !open.offer.knows_jobs {
-        reasons.push(Reason::KnowsNoJobs { host: open.offer.hostname.clone() });
+        reasons.push(Reason::JobsUnsupported { host: open.offer.hostname.clone() });
     }
     let missing = demand.missing_secrets.iter();
     reasons.extend(missing.map(|name| Reason::SecretMissing { name: name.clone() }));
@@ -216,10 +216,10 @@ fn reasons_against(
         reasons.push(Reason::NoCorrespondingReservationFound { host: kept.host.clone() });
     }
     match demand.closed.get(&open.offer.agent_id) {
-        Some(Closed::Draining) => {
+        Some(Ineligibility::Draining) => {
             reasons.push(Reason::AgentMaintenance { host: open.offer.hostname.clone() });
         }
-        Some(Closed::Leaving) => reasons.push(Reason::TaskLeaves),
+        Some(Ineligibility::Leaving) => reasons.push(Reason::TaskMigrating),
         None => {}
     }
     let (need, free) = (demand.need(), &open.free);

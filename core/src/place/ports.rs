@@ -81,11 +81,7 @@ fn nth(ranges: &[PortRange], mut index: u64) -> Option<u16> {
 }
 
 /// Adds data from the state to offers: user-defined attributes and roles, and fixed ports.
-pub fn with_what_is_known(
-    state: &State,
-    mut offers: Vec<Offer>,
-    demands: &[Demand<'_>],
-) -> Vec<Offer> {
+pub fn enrich_offers(state: &State, mut offers: Vec<Offer>, demands: &[Demand<'_>]) -> Vec<Offer> {
     for offer in &mut offers {
         offer.roles = state.roles_of(&offer.agent_id);
         if state.agents.contains_key(&offer.agent_id) {

@@ -33,7 +33,7 @@ pub enum Reason {
         host: String,
     },
     /// Marathon has no name for this; it is reported as an unfulfilled constraint, for a while.
-    TaskLeaves,
+    TaskMigrating,
     InsufficientCpus {
         need_milli: u64,
         free_milli: u64,
@@ -64,7 +64,7 @@ pub enum Reason {
         taken: bool,
     },
     /// The agent runs an older version, which would restart a finished job run.
-    KnowsNoJobs {
+    JobsUnsupported {
         host: String,
     },
     DeclinedScarceResources,
@@ -93,8 +93,8 @@ impl Reason {
             | Reason::Forbidden { .. }
             | Reason::SecretMissing { .. }
             | Reason::DeviceMissing { .. }
-            | Reason::KnowsNoJobs { .. }
-            | Reason::TaskLeaves => "UnfulfilledConstraint",
+            | Reason::JobsUnsupported { .. }
+            | Reason::TaskMigrating => "UnfulfilledConstraint",
             Reason::NoCorrespondingReservationFound { .. } => "NoCorrespondingReservationFound",
             Reason::AgentMaintenance { .. } => "AgentMaintenance",
             Reason::InsufficientCpus { .. } => "InsufficientCpus",
@@ -127,18 +127,18 @@ impl Reason {
                 format!("the instance's volumes are on {host}")
             }
             Reason::AgentMaintenance { .. } => "node is draining".to_string(),
-            Reason::TaskLeaves => "a task of the app is migrating off this node".to_string(),
+            Reason::TaskMigrating => "a task of the app is migrating off this node".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
-                short("cpus", *need_milli, *free_milli, 1000, "")
+                describe_shortage("cpus", *need_milli, *free_milli, 1000, "")
             }
             Reason::InsufficientMemory { need_bytes, free_bytes } => {
-                short("memory", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
+                describe_shortage("memory", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
             }
             Reason::InsufficientDisk { need_bytes, free_bytes } => {
-                short("disk", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
+                describe_shortage("disk", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
             }
             Reason::InsufficientGpus { need, free } => {
-                short("gpus", u64::from(*need), u64::from(*free), 1, "")
+                describe_shortage("gpus", u64::from(*need), u64::from(*free), 1, "")
             }
             Reason::InsufficientPorts { wanted, missing, .. } if missing.is_empty() => {
                 format!("not enough free host ports (needs {wanted})")
@@ -153,7 +153,7 @@ impl Reason {
             Reason::DeviceMissing { id, taken: true } => {
                 format!("device {id} is in use by another task")
             }
-            Reason::KnowsNoJobs { .. } => {
+            Reason::JobsUnsupported { .. } => {
                 "this version of bramble does not support jobs".to_string()
             }
             Reason::DeclinedScarceResources => {
@@ -187,18 +187,18 @@ impl Reason {
                 )
             }
             Reason::AgentMaintenance { host } => format!("bramble undrain {host}"),
-            Reason::TaskLeaves => "wait for the migration to finish".to_string(),
+            Reason::TaskMigrating => "wait for the migration to finish".to_string(),
             Reason::InsufficientCpus { need_milli, free_milli } => {
-                less("cpus", *need_milli, *free_milli, 1000, "")
+                shortage_remedy("cpus", *need_milli, *free_milli, 1000, "")
             }
             Reason::InsufficientMemory { need_bytes, free_bytes } => {
-                less("mem", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
+                shortage_remedy("mem", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
             }
             Reason::InsufficientDisk { need_bytes, free_bytes } => {
-                less("disk", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
+                shortage_remedy("disk", *need_bytes, *free_bytes, BYTES_PER_MIB, " MiB")
             }
             Reason::InsufficientGpus { need, free } => {
-                less("gpus", u64::from(*need), u64::from(*free), 1, "")
+                shortage_remedy("gpus", u64::from(*need), u64::from(*free), 1, "")
             }
             Reason::InsufficientPorts { missing, .. } if missing.is_empty() => {
                 "request fewer host ports".to_string()
@@ -215,7 +215,7 @@ impl Reason {
             Reason::DeviceMissing { .. } => {
                 "connect another device, or stop the task that uses it".to_string()
             }
-            Reason::KnowsNoJobs { host } => format!("update bramble on {host}"),
+            Reason::JobsUnsupported { host } => format!("update bramble on {host}"),
             Reason::DeclinedScarceResources => "request the scarce resource".to_string(),
         }
     }
@@ -230,7 +230,7 @@ fn list(roles: &[String]) -> String {
 }
 
 /// The text for both ways out: lower the demand to the free amount, or free the missing amount.
-fn less(field: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
+fn shortage_remedy(field: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
     let missing = up(need.saturating_sub(free), unit);
     // Rounded down, so that the demand fits.
     let fits = down(free, unit);
@@ -240,7 +240,7 @@ fn less(field: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
     format!("set {field} to {fits} or less, or free {missing}{name}")
 }
 
-fn short(what: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
+fn describe_shortage(what: &str, need: u64, free: u64, unit: u64, name: &str) -> String {
     let missing = up(need.saturating_sub(free), unit);
     format!(
         "{what}: needs {}{name}, {}{name} free, {missing}{name} short",
@@ -312,7 +312,7 @@ mod tests {
             ),
             (Reason::SecretMissing { name: "a/b".into() }, "secret 'a/b' does not exist"),
             (Reason::AgentMaintenance { host: "n1".into() }, "node is draining"),
-            (Reason::TaskLeaves, "a task of the app is migrating off this node"),
+            (Reason::TaskMigrating, "a task of the app is migrating off this node"),
             (
                 Reason::DeviceMissing { id: "usb:10c4:ea60".into(), taken: false },
                 "device usb:10c4:ea60 not found",

@@ -1,10 +1,10 @@
 //! Explains to users why a job run is pending.
 
-use super::{Offer, present};
+use super::{Offer, forecast_pending};
 use crate::model::{Instance, State, Time};
 
 /// Empty for a run that has a task, or gets one now.
-pub fn why_a_run_waits(state: &State, offers: Vec<Offer>, one: &Instance, now: Time) -> String {
+pub fn run_pending_reason(state: &State, offers: Vec<Offer>, one: &Instance, now: Time) -> String {
     let Some(run) = one.owner.run().filter(|_| one.task.is_none()) else { return String::new() };
     if let Some(failed) = &run.failed {
         let number = one.incarnation.saturating_sub(1);
@@ -20,12 +20,12 @@ pub fn why_a_run_waits(state: &State, offers: Vec<Offer>, one: &Instance, now: T
     if let Some(secret) = state.missing_secrets(&run.app).first() {
         return format!("waiting for the missing secret {secret}");
     }
-    let outlook = present(state, offers, &run.app);
+    let outlook = forecast_pending(state, offers, &run.app);
     if outlook.unplaced == 0 {
         return String::new();
     }
     let name = |id| state.agents.get(id).map_or("", |agent| agent.name.as_str());
-    let reasons = outlook.in_the_way.iter().map(|(id, reasons)| {
+    let reasons = outlook.blockers.iter().map(|(id, reasons)| {
         let reasons: Vec<String> = reasons.iter().map(super::Reason::describe).collect();
         format!("{}: {}", name(id), reasons.join(", "))
     });

@@ -48,7 +48,8 @@ fn constraints_follow_the_contract() {
         let tally = Tally::of(placed.iter());
         let racks = [attributes(&[("rack", "a")]), attributes(&[("rack", "b")]), attributes(&[])];
         let rule = rule("rack", *operator, *value);
-        let hold = |a| Rules::default().hold(&rule, Host { name: "h", attributes: a }, &tally);
+        let hold =
+            |a| Rules::default().is_satisfied(&rule, Host { name: "h", attributes: a }, &tally);
         assert_eq!(racks.each_ref().map(hold), *accepted, "{rule:?} {placed:?}");
     }
 }
@@ -88,7 +89,7 @@ fn values_are_compared_as_they_are_printed() {
         let here = attributes(&[("a", attribute)]);
         let host = Host { name: "h", attributes: &here };
         let rule = rule("a", *operator, *value);
-        let held = Rules::default().hold(&rule, host, &Tally::of(placed.iter()));
+        let held = Rules::default().is_satisfied(&rule, host, &Tally::of(placed.iter()));
         assert_eq!(held, *accepted, "{attribute} {rule:?} {earlier:?}");
     }
 }
@@ -112,8 +113,11 @@ fn an_agent_without_the_field_is_accepted_by_unlike_alone() {
     ] {
         for field in ["rack", "@region", "@zone"] {
             let host = Host { name: "h", attributes: &none };
-            let held =
-                Rules::default().hold(&rule(field, operator, value), host, &Tally::default());
+            let held = Rules::default().is_satisfied(
+                &rule(field, operator, value),
+                host,
+                &Tally::default(),
+            );
             assert_eq!(held, operator == Unlike, "{field} {operator:?}");
         }
     }
@@ -168,9 +172,9 @@ fn expressions_match_the_whole_value() {
     ] {
         let host = Host { name: "h", attributes: &host };
         let like = rule("rack", Operator::Like, Some(pattern));
-        assert_eq!(Rules::default().hold(&like, host, &none), matches, "{pattern}");
+        assert_eq!(Rules::default().is_satisfied(&like, host, &none), matches, "{pattern}");
         let unlike = rule("rack", Operator::Unlike, Some(pattern));
-        assert_eq!(Rules::default().hold(&unlike, host, &none), !matches, "{pattern}");
+        assert_eq!(Rules::default().is_satisfied(&unlike, host, &none), !matches, "{pattern}");
     }
 }
 
@@ -196,7 +200,7 @@ fn fields_name_host_place_or_attribute() {
     ] {
         let host = Host { name: "h1", attributes: &attributes };
         let rule = rule(field, Operator::Is, Some(value));
-        assert_eq!(Rules::default().hold(&rule, host, &none), holds, "{field} IS {value}");
+        assert_eq!(Rules::default().is_satisfied(&rule, host, &none), holds, "{field} IS {value}");
     }
 }
 
@@ -247,7 +251,7 @@ fn hosts(placement: &Placement) -> Vec<&str> {
 }
 
 #[test]
-fn tasks_spread_then_go_where_most_is_free() {
+fn tasks_spread_then_prefer_the_most_free_resources() {
     let offers = [offer("n1", 100, 100), offer("n2", 300, 300), offer("n3", 200, 200)];
     let (a, b) = (leak(small("/a")), leak(small("/b")));
     let placement = place(&offers, &demands(&[a, a, a, a, b]), &Policy::default());
@@ -258,7 +262,7 @@ fn tasks_spread_then_go_where_most_is_free() {
 }
 
 #[test]
-fn an_app_goes_where_its_owner_allows_what_it_needs() {
+fn an_app_is_placed_only_on_agents_that_grant_its_permissions() {
     let mut careful = offer("n1", 300, 300);
     careful.forbids = [Permission::HostVolumes, Permission::Privileged].into();
     let open = offer("n2", 100, 100);
@@ -320,7 +324,7 @@ fn with_ports(id: &str, require_ports: bool, ports: &[(u16, Protocol)]) -> &'sta
 }
 
 #[test]
-fn ports_are_given_by_name_and_in_turn() {
+fn fixed_and_dynamic_ports_are_allocated() {
     use Protocol::*;
     let dynamic = with_ports("/d", false, &[(10_000, Tcp), (10_001, Udp)]);
     let pinned = with_ports("/p", true, &[(101, Tcp)]);
@@ -344,7 +348,7 @@ fn ports_are_given_by_name_and_in_turn() {
 }
 
 #[test]
-fn fixed_ports_outside_the_range_are_had_unless_a_task_holds_them() {
+fn fixed_ports_outside_the_range_are_available_unless_a_task_holds_them() {
     let outside = with_ports("/o", true, &[(80, Protocol::Tcp), (102, Protocol::Tcp)]);
     let mut state = State::default();
     let total = Resources { cpus_milli: 1000, mem_bytes: 1000, disk_bytes: 1000, gpus: 0 };
@@ -361,7 +365,7 @@ fn fixed_ports_outside_the_range_are_had_unless_a_task_holds_them() {
     let demands = demands(&[outside]);
     let mut listening = offer("n1", 1000, 1000);
     listening.ports = vec![PortRange { begin: 100, end: 101 }];
-    let with = |offer: Offer| with_what_is_known(&state, vec![offer], &demands).remove(0).ports;
+    let with = |offer: Offer| enrich_offers(&state, vec![offer], &demands).remove(0).ports;
     let extra = PortRange { begin: 80, end: 80 };
     assert_eq!(with(offer("n1", 1, 1)), [extra, PortRange { begin: 100, end: 103 }]);
     // A process listens on 102, inside the range: the agent's offer counts.

@@ -39,15 +39,15 @@ pub struct HttpRoute {
 
 /// The data with which gateways respond to an ACME HTTP challenge (RFC 8555, section 8.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostProof {
+pub struct AcmeChallenge {
     pub host: String,
     /// The thumbprint of the cluster's ACME account key.
     pub thumbprint: String,
 }
 
-impl HostProof {
+impl AcmeChallenge {
     /// Returns the response to a request, if it is this challenge.
-    pub fn answer(&self, host: &str, path: &str) -> Option<String> {
+    pub fn respond(&self, host: &str, path: &str) -> Option<String> {
         let token = path.strip_prefix("/.well-known/acme-challenge/")?;
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
         let asked = host == self.host && !token.is_empty() && token.chars().all(good);
@@ -151,7 +151,7 @@ fn user(text: &str) -> HttpUser {
 
 /// A route with its app and target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Routed<T> {
+pub struct RouteEntry<T> {
     pub route: Arc<HttpRoute>,
     pub app: AppId,
     pub target: T,
@@ -159,7 +159,7 @@ pub struct Routed<T> {
 
 /// The routes of a cluster by host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpRoutes<T>(BTreeMap<String, Vec<Routed<T>>>);
+pub struct HttpRoutes<T>(BTreeMap<String, Vec<RouteEntry<T>>>);
 
 impl<T> Default for HttpRoutes<T> {
     fn default() -> Self {
@@ -168,7 +168,7 @@ impl<T> Default for HttpRoutes<T> {
 }
 
 impl<T: Clone> HttpRoutes<T> {
-    pub fn add(&mut self, routed: &Routed<T>) {
+    pub fn add(&mut self, routed: &RouteEntry<T>) {
         for host in &routed.route.hosts {
             self.0.entry(host.clone()).or_default().push(routed.clone());
         }
@@ -196,8 +196,8 @@ impl<T: Clone> HttpRoutes<T> {
     }
 
     /// Finds the route for a request: the highest weight wins, then the longest path prefix.
-    pub fn find(&self, host: &str, path: &str) -> Option<&Routed<T>> {
-        let mut best: Option<(&Routed<T>, usize)> = None;
+    pub fn find(&self, host: &str, path: &str) -> Option<&RouteEntry<T>> {
+        let mut best: Option<(&RouteEntry<T>, usize)> = None;
         for routed in self.0.get(host)? {
             let Some(length) = routed.route.matches(path) else { continue };
             match best {
@@ -257,7 +257,7 @@ mod tests {
         let mut add = |app: &str, labels: &[(&str, &str)]| {
             let labels = [&[("VHOST", "a.com")], labels].concat();
             let route = route(&labels).expect("a route").into();
-            routes.add(&Routed { route, app: AppId::new(app), target: () });
+            routes.add(&RouteEntry { route, app: AppId::new(app), target: () });
         };
         add("/all", &[]);
         add("/a", &[("PATH", "/")]);

@@ -8,16 +8,16 @@ mod ports;
 mod trial;
 
 pub use cidr::Cidr;
-pub use http::{HostProof, HttpRoute, HttpRoutes, HttpUser, Routed};
-pub use names::{Names, SrvTarget, ZONE, fingerprint, label_of, name_of};
-pub use ports::{Balance, OpenTo, PortOptions, Vip};
+pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
+pub use names::{DnsRecords, SrvTarget, ZONE, fingerprint, label_of, name_of};
+pub use ports::{Balance, PortExposure, PortOptions, Vip};
 pub(crate) use ports::{can_be_woken, options};
 
 use crate::model::{
     AgentId, AppId, AppRecord, Goal, Instance, Protocol, State, Task, TaskId, TaskState, Time,
 };
 use ::core::net::{IpAddr, Ipv4Addr};
-use ports::Holders;
+use ports::PortOwners;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct ServiceTable {
     pub nodes: Arc<Vec<NodeAddress>>,
     /// Set while a certificate order is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proof: Option<HostProof>,
+    pub proof: Option<AcmeChallenge>,
 }
 
 /// A node whose address is known.
@@ -156,7 +156,7 @@ pub fn services(
         }
     }
     for deployment in state.deployments.values() {
-        for (id, rollout) in deployment.rollouts.iter().filter(|(_, rollout)| rollout.is_held()) {
+        for (id, rollout) in deployment.rollouts.iter().filter(|(_, rollout)| rollout.is_staged()) {
             if let (Some(tasks), Some(record)) = (backends.get_mut(id), state.apps.get(id)) {
                 trial::weigh(&record.app, rollout, tasks);
             }
@@ -164,7 +164,7 @@ pub fn services(
     }
     let of_app = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
     let ports: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
-    let holders = Holders::of(state, &ports);
+    let holders = PortOwners::of(state, &ports);
     let mut table = BTreeMap::new();
     for (id, own) in &ports {
         let mut ports = own.clone();
@@ -182,7 +182,7 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
     let of_app = |(id, record): (_, &AppRecord)| (id, ports::ports(&record.app));
     let all: BTreeMap<&AppId, Vec<ServicePort>> = state.apps.iter().map(of_app).collect();
     let mut own = all.get(id).cloned().unwrap_or_default();
-    let holders = Holders::of(state, &all);
+    let holders = PortOwners::of(state, &all);
     own.iter_mut().for_each(|port| port.taken = holders.taken(id, port));
     own
 }
@@ -190,7 +190,7 @@ pub fn ports_of(state: &State, id: &AppId) -> Vec<ServicePort> {
 /// A running task, and when it will be ready if only time is missing.
 fn backend(state: &State, instance: &Instance, now: Time) -> Option<(Backend, Option<Time>)> {
     let task = instance.task.as_ref().filter(|task| task.state == TaskState::Running)?;
-    if state.is_away(task) {
+    if state.is_unreachable(task) {
         return None;
     }
     // A node without a network is disconnected, and reaches its tasks on loopback.

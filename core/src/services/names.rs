@@ -27,19 +27,19 @@ pub struct SrvTarget {
 
 /// The DNS records of a service table.
 #[derive(Debug, Default)]
-pub struct Names {
+pub struct DnsRecords {
     table: ServiceTable,
     /// Two apps may share a name (`/a/b` and `/b-a`), which then resolves to both.
     apps: BTreeMap<String, Vec<AppId>>,
 }
 
-impl Names {
-    pub fn of(table: ServiceTable) -> Names {
+impl DnsRecords {
+    pub fn of(table: ServiceTable) -> DnsRecords {
         let mut apps: BTreeMap<String, Vec<AppId>> = BTreeMap::new();
         for id in table.services.keys() {
             apps.entry(label_of(id)).or_default().push(id.clone());
         }
-        Names { table, apps }
+        DnsRecords { table, apps }
     }
 
     /// The table that the names are of.

@@ -19,7 +19,7 @@ type Labels = BTreeMap<String, String>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PortOptions {
-    pub open_to: OpenTo,
+    pub open_to: PortExposure,
     pub balance: Balance,
     /// Send the client's address to the task (PROXY protocol, version 1).
     pub tells_client: bool,
@@ -40,7 +40,7 @@ fn is_false(value: &bool) -> bool {
 
 /// Which clients a service port accepts, from most to least permissive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum OpenTo {
+pub enum PortExposure {
     #[default]
     Network,
     /// The nodes and their containers.
@@ -48,14 +48,14 @@ pub enum OpenTo {
     Nobody,
 }
 
-impl FromStr for OpenTo {
+impl FromStr for PortExposure {
     type Err = ();
 
-    fn from_str(text: &str) -> Result<OpenTo, ()> {
+    fn from_str(text: &str) -> Result<PortExposure, ()> {
         match text {
-            "network" => Ok(OpenTo::Network),
-            "cluster" => Ok(OpenTo::Cluster),
-            "off" => Ok(OpenTo::Nobody),
+            "network" => Ok(PortExposure::Network),
+            "cluster" => Ok(PortExposure::Cluster),
+            "off" => Ok(PortExposure::Nobody),
             _ => Err(()),
         }
     }
@@ -174,7 +174,7 @@ pub(crate) fn can_be_woken(app: &App) -> bool {
     ports(app).iter().any(|port| {
         // An app gets its service ports after validation; a pod has none.
         let is_led = app.pod.is_none() || port.http.is_some() || !port.vips.is_empty();
-        is_led && port.protocol != Protocol::Udp && port.options.open_to != OpenTo::Nobody
+        is_led && port.protocol != Protocol::Udp && port.options.open_to != PortExposure::Nobody
     })
 }
 
@@ -201,33 +201,33 @@ fn labelled_ports(app: &App) -> Vec<ServicePort> {
 
 /// The owner of each service port, for resolving conflicts.
 #[derive(Default)]
-pub(super) struct Holders<'a>(BTreeMap<(bool, u16), Holder<'a>>);
+pub(super) struct PortOwners<'a>(BTreeMap<(bool, u16), PortOwner<'a>>);
 
-struct Holder<'a> {
+struct PortOwner<'a> {
     since: Time,
     app: &'a AppId,
     vip: Option<&'a Vip>,
 }
 
-impl<'a> Holders<'a> {
+impl<'a> PortOwners<'a> {
     /// The oldest app keeps a port. Apps that name the same virtual address share it.
-    pub fn of(state: &State, ports: &'a BTreeMap<&'a AppId, Vec<ServicePort>>) -> Holders<'a> {
-        let mut holders = Holders::default();
+    pub fn of(state: &State, ports: &'a BTreeMap<&'a AppId, Vec<ServicePort>>) -> PortOwners<'a> {
+        let mut holders = PortOwners::default();
         for (app, ports) in ports {
             let Some(record) = state.apps.get(*app) else { continue };
             let since = record.versions.first().unwrap_or(&record.app).version;
             for (port, number) in
                 ports.iter().flat_map(|port| port.numbers().map(move |n| (port, n)))
             {
-                if port.options.open_to == OpenTo::Nobody {
+                if port.options.open_to == PortExposure::Nobody {
                     continue;
                 }
                 let vip = port.vips.iter().find(|vip| vip.port == number);
                 for udp in transports(port.protocol) {
                     let holder = holders.0.entry((udp, number));
-                    let holder = holder.or_insert(Holder { since, app, vip });
+                    let holder = holder.or_insert(PortOwner { since, app, vip });
                     if since < holder.since {
-                        *holder = Holder { since, app, vip };
+                        *holder = PortOwner { since, app, vip };
                     }
                 }
             }

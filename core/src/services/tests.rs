@@ -10,7 +10,7 @@ fn port(name: Option<&str>, protocol: Protocol) -> ServicePort {
     ServicePort::new(name, protocol, 10_000)
 }
 
-fn names() -> Names {
+fn names() -> DnsRecords {
     use Readiness::{Draining, Ready, Starting};
     let web = Service {
         ports: vec![port(Some("http"), Protocol::Tcp), port(Some("Log"), Protocol::Udp)],
@@ -36,11 +36,15 @@ fn names() -> Names {
     };
     let nodes =
         vec![node(1, true, true, false), node(2, false, true, true), node(3, true, false, false)];
-    Names::of(ServiceTable { services: services.into(), nodes: nodes.into(), ..<_>::default() })
+    DnsRecords::of(ServiceTable {
+        services: services.into(),
+        nodes: nodes.into(),
+        ..<_>::default()
+    })
 }
 
 #[test]
-fn names_lead_to_what_is_ready() {
+fn names_resolve_to_ready_backends() {
     let names = names();
     let found = |name: &str| {
         let addresses = names.addresses(name)?;
@@ -79,7 +83,7 @@ fn virtual_addresses_have_names() {
     let port = ServicePort { vips, ..port(None, Protocol::Tcp) };
     let service = Service { ports: vec![port], backends: Vec::new() };
     let services = [(AppId::new("/db"), service.into())].into();
-    let names = Names::of(ServiceTable { services, ..<_>::default() });
+    let names = DnsRecords::of(ServiceTable { services, ..<_>::default() });
     assert!(names.is_vip("DB.prod.marathon.l4lb.thisdcos.directory."));
     for other in ["db.marathon.l4lb.thisdcos.directory", "db.prod.marathon.mesos", "db.prod", ""] {
         assert!(!names.is_vip(other), "{other}");
@@ -116,7 +120,7 @@ fn ports_are_found_by_app_and_by_name() {
 }
 
 #[test]
-fn a_name_is_made_of_the_path_from_its_end() {
+fn a_dns_label_is_the_reversed_app_path() {
     let long = format!("/{}/x", "y".repeat(80));
     let rows = [
         ("/web", "web".to_string()),
@@ -131,7 +135,7 @@ fn a_name_is_made_of_the_path_from_its_end() {
     let backend = backend("t", "10.0.0.9", &[1], Readiness::Ready);
     let service = Service { ports: vec![port(None, Protocol::Tcp)], backends: vec![backend] };
     let services = [(AppId::new(long.as_str()), Arc::new(service))].into();
-    let names = Names::of(ServiceTable { services, ..<_>::default() });
+    let names = DnsRecords::of(ServiceTable { services, ..<_>::default() });
     let target = names.targets(&format!("_x-{}._tcp.marathon.mesos", "y".repeat(61)));
     let target = target.expect("the app is known").remove(0);
     assert!(target.name.split('.').all(|part| part.len() <= 63), "{}", target.name);
@@ -139,7 +143,7 @@ fn a_name_is_made_of_the_path_from_its_end() {
 }
 
 #[test]
-fn clients_of_an_app_that_goes_to_zero_wait_at_the_gateways_for_a_task_that_serves() {
+fn a_scale_to_zero_app_resolves_to_the_gateways_until_a_task_serves() {
     use Readiness::{Draining, Ready, Starting};
     for (readiness, awaits_checks, expected) in [
         (None, false, "[10.0.0.1, 10.0.0.3]"),
@@ -155,7 +159,7 @@ fn clients_of_an_app_that_goes_to_zero_wait_at_the_gateways_for_a_task_that_serv
             backends: readiness.map(task).into_iter().collect(),
         };
         let services = [(AppId::new("/a"), service.into())].into();
-        let names = Names::of(ServiceTable { services, ..names().table().clone() });
+        let names = DnsRecords::of(ServiceTable { services, ..names().table().clone() });
         let found = names.addresses("a.marathon.mesos").expect("the name");
         assert_eq!(format!("{found:?}"), expected, "{readiness:?}");
     }

@@ -2,7 +2,7 @@
 //! it is promoted.
 
 use super::{Backend, Readiness};
-use crate::labels::asked;
+use crate::labels::rollout_options;
 use crate::model::{App, Rollout, RolloutKind};
 
 const WHOLE: u32 = 100;
@@ -20,7 +20,7 @@ pub(super) fn weigh(app: &App, rollout: &Rollout, tasks: &mut [Versioned]) {
             }
         }
         RolloutKind::Canary { .. } => {
-            let Some(percent) = asked(app).0.canary_percent() else { return };
+            let Some(percent) = rollout_options(app).0.canary_percent() else { return };
             let ready = |wanted: bool| {
                 let ready =
                     |(task, new): &&Versioned| *new == wanted && task.readiness == Readiness::Ready;

@@ -19,7 +19,7 @@ pub(super) fn environment(run: &Run, instance: &Instance, task: &Task) -> Vec<(S
         [
             ("mesos_task_id", id.clone()),
             ("MESOS_TASK_ID", id),
-            ("HOST", task.reached_at().to_string()),
+            ("HOST", task.advertised_host().to_string()),
             ("CHRONOS_JOB_NAME", run.job.to_string()),
             ("CHRONOS_JOB_OWNER", run.owner.clone()),
             ("CHRONOS_JOB_RUN_TIME", run.due.0.to_string()),

@@ -2,7 +2,8 @@
 //! (Marathon's contract, section 9).
 
 use super::{
-    KILL_GRACE_DEFAULT_MS, alone, common, limit, resource_variables, shared_memory, variable_name,
+    KILL_GRACE_DEFAULT_MS, common, disconnect_policy, limit, resource_variables, shared_memory,
+    variable_name,
 };
 use crate::model::{
     App, Check, CheckProbe, EnvValue, HealthCheck, HealthCheckKind, LocalVolume, Pod, PodCheck,
@@ -26,7 +27,7 @@ pub(super) fn spec(app: &App, pod: &Pod, kept: &[LocalVolume], task: &Task) -> T
         kill_grace_ms: grace.unwrap_or(KILL_GRACE_DEFAULT_MS),
         host_ports: task.ports.clone(),
         pod: containers,
-        alone: alone(app),
+        alone: disconnect_policy(app),
         ..blank()
     }
 }

@@ -58,7 +58,7 @@ fn pod(containers: Vec<PodContainer>) -> App {
     }
 }
 
-fn told(app: &App, ports: &[u16]) -> Assignment {
+fn pod_assignment(app: &App, ports: &[u16]) -> Assignment {
     let id = InstanceId::compose(&app.id, "u1");
     let task = Task {
         ports: ports.to_vec(),
@@ -85,7 +85,7 @@ fn containers_share_the_network_and_know_all_endpoints() {
         container_of("b", vec![endpoint("same", Some(0), Some(9000))]),
     ]);
     app.labels = [("tier".to_string(), "x".to_string())].into();
-    let assignment = told(&app, &[31_005, 9000]);
+    let assignment = pod_assignment(&app, &[31_005, 9000]);
     assert_eq!(assignment.task_id.0, "prod_pair.instance-u1._pod.2");
     let spec = assignment.spec;
     let published = |host_port, container_port| PublishedPort {
@@ -143,7 +143,7 @@ fn a_containers_own_values_win() {
     let mut app = pod(vec![own, container_of("b", vec![])]);
     app.env = plain(&[("A", "pod"), ("B", "pod"), ("C", "pod")]);
     app.user = Some("nobody".into());
-    let spec = told(&app, &[]).spec;
+    let spec = pod_assignment(&app, &[]).spec;
     assert_eq!(spec.kill_grace_ms, 9000, "the longest");
     let [a, b] = spec.pod.as_slice() else { panic!("{:?}", spec.pod) };
     let own: Vec<String> =
@@ -187,7 +187,7 @@ fn mounts_go_where_their_volumes_are() {
         volume("etc", VolumeSource::Host("/etc".into())),
         volume("key", VolumeSource::Secret("s".into())),
     ];
-    let spec = told(&app, &[]).spec;
+    let spec = pod_assignment(&app, &[]).spec;
     let shared =
         |path: &str, mode| SharedMount { volume: "v".into(), container_path: path.into(), mode };
     assert_eq!(spec.pod[0].shared, [shared("data", VolumeMode::ReadWrite)]);
@@ -206,7 +206,7 @@ fn mounts_go_where_their_volumes_are() {
 }
 
 #[test]
-fn checks_name_real_ports() {
+fn checks_resolve_endpoints_to_ports() {
     let http = |endpoint: &str, https| PodProbe::Http {
         endpoint: endpoint.into(),
         path: Some("/up".into()),
@@ -238,7 +238,7 @@ fn checks_name_real_ports() {
             Some(PodCheck { probe: probe.clone(), interval_ms: 2, timeout_ms: 3, delay_ms: 4 });
         let app = pod(vec![container_of("first", vec![]), checked]);
         assert!(app.has_health_checks());
-        let spec = &told(&app, &[31_001]).spec.pod[1].spec;
+        let spec = &pod_assignment(&app, &[31_001]).spec.pod[1].spec;
         let found = spec.health_checks.first();
         let shown = found.map(|c| (c.kind, c.port, c.command.as_deref()));
         assert_eq!(shown, expected, "{probe:?}");

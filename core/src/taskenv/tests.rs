@@ -93,7 +93,7 @@ fn the_environment_of_a_plain_task() {
 }
 
 /// Returns the variables of `app` that the plain app does not have.
-fn beyond(app: &App, ports: &[u16]) -> Vec<String> {
+fn extra_variables(app: &App, ports: &[u16]) -> Vec<String> {
     let plain = env(&base(), &[]);
     env(app, ports).into_iter().filter(|line| !plain.contains(line)).collect()
 }
@@ -103,7 +103,7 @@ fn ports_by_index_number_and_name() {
     let mut host = base();
     host.port_definitions = vec![definition(10_000, Some("http-api")), definition(0, None)];
     assert_eq!(
-        beyond(&host, &[31_001, 31_007]),
+        extra_variables(&host, &[31_001, 31_007]),
         [
             "PORT=31001",
             "PORT0=31001",
@@ -122,7 +122,7 @@ fn ports_by_index_number_and_name() {
         mapping(0, Some(0), Protocol::Udp),
     ]));
     assert_eq!(
-        beyond(&bridge, &[31_001, 31_002]),
+        extra_variables(&bridge, &[31_001, 31_002]),
         [
             "MARATHON_APP_DOCKER_IMAGE=nginx",
             "PORT=31001",
@@ -141,7 +141,7 @@ fn ports_by_index_number_and_name() {
 }
 
 #[test]
-fn ports_that_are_nowhere_on_the_host_are_told_and_checked() {
+fn unpublished_ports_appear_in_the_environment_and_checks() {
     let mut app = base();
     app.networks = vec![Network::Container { name: None, labels: BTreeMap::new() }];
     app.container = Some(docker(vec![
@@ -149,7 +149,7 @@ fn ports_that_are_nowhere_on_the_host_are_told_and_checked() {
         mapping(0, None, Protocol::Tcp),
         mapping(80, Some(0), Protocol::Tcp),
     ]));
-    let told = beyond(&app, &[31_002]);
+    let told = extra_variables(&app, &[31_002]);
     assert!(told.contains(&"PORTS=5000,31001,31002".to_string()), "{told:?}");
     let spec = assignment(&app, &instance(&app, &[31_002])).expect("it has a task").spec;
     assert_eq!((spec.check_ports, spec.host_ports), (vec![5000, 31_001, 80], vec![31_002]));
@@ -171,7 +171,7 @@ fn labels_and_the_users_own_values() {
     ]);
     app.port_definitions = vec![definition(9000, None)];
     assert_eq!(
-        beyond(&app, &[31_000]),
+        extra_variables(&app, &[31_000]),
         [
             "HOST=mine".to_string(),
             "MARATHON_APP_LABELS=A_B_C OK_2".to_string(),
@@ -238,7 +238,7 @@ fn an_assignment_carries_everything() {
 }
 
 #[test]
-fn commands_and_ceilings() {
+fn commands_and_limits() {
     let of = |app: &App| assignment(app, &instance(app, &[])).expect("it has a task").spec;
     let mut app = base();
     let spec = of(&app);

@@ -11,7 +11,7 @@ const URI_CHARS_MAX: usize = 1024;
 const CMD_CHARS_MIN: usize = 2;
 
 pub(super) fn check(app: &App, found: &mut Violations) {
-    what_runs(app, found);
+    cmd_or_image(app, found);
     no_nul(app, found);
     environment(&app.env, &app.secrets, "/env", found);
     secrets(app, found);
@@ -37,10 +37,10 @@ pub(super) fn roles(app: &App, found: &mut Violations) {
 pub(super) fn user(user: Option<&String>, path: &str, found: &mut Violations) {
     let Some(user) = user else { return };
     found.require(!user.is_empty(), path, "must not be an empty string");
-    clean(user, path, found);
+    reject_nul(user, path, found);
 }
 
-fn what_runs(app: &App, found: &mut Violations) {
+fn cmd_or_image(app: &App, found: &mut Violations) {
     let has_cmd = app.cmd.is_some();
     let has_args = app.args.as_ref().is_some_and(|a| !a.is_empty());
     let has_image = app.container.as_ref().is_some_and(|c| c.docker.is_some());
@@ -58,14 +58,14 @@ fn what_runs(app: &App, found: &mut Violations) {
 }
 
 /// The kernel takes NUL-ended strings: a command that contains a NUL could never start.
-pub(super) fn clean(text: &str, path: impl Into<String>, found: &mut Violations) {
+pub(super) fn reject_nul(text: &str, path: impl Into<String>, found: &mut Violations) {
     found.require(!text.contains('\0'), path, "must not contain a NUL character");
 }
 
 fn no_nul(app: &App, found: &mut Violations) {
-    clean(app.cmd.as_deref().unwrap_or_default(), "/cmd", found);
+    reject_nul(app.cmd.as_deref().unwrap_or_default(), "/cmd", found);
     for (i, arg) in app.args.iter().flatten().enumerate() {
-        clean(arg, format!("/args({i})"), found);
+        reject_nul(arg, format!("/args({i})"), found);
     }
 }
 

@@ -80,7 +80,7 @@ pub(super) fn new_options(old: Option<&App>, new: &App, found: &mut Violations) 
     let known = old.map(options).unwrap_or_default();
     for (i, option) in options(new).iter().enumerate().filter(|(_, option)| !known.contains(option))
     {
-        if let Err(error) = docker::check_without_effect(option) {
+        if let Err(error) = docker::validate_ignored_option(option) {
             found.add(format!("/container/docker/parameters({i})"), error.to_string());
         }
     }

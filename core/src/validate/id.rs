@@ -20,7 +20,7 @@ const SEGMENT_REGEX: &str = "^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z
 /// # Errors
 /// The messages of all rules that the id breaks.
 pub fn resolve(text: &str, base: &str) -> Result<AppId, Vec<String>> {
-    let id = walked(text, base)?;
+    let id = normalize(text, base)?;
     let broken = id_violations(&id);
     if broken.is_empty() { Ok(AppId(id)) } else { Err(broken) }
 }
@@ -31,7 +31,7 @@ pub fn resolve(text: &str, base: &str) -> Result<AppId, Vec<String>> {
 /// # Errors
 /// The messages of all rules that the id breaks.
 pub fn resolve_path(text: &str, base: &str) -> Result<String, Vec<String>> {
-    let path = walked(text, base)?;
+    let path = normalize(text, base)?;
     if path.split('/').filter(|s| !s.is_empty()).all(is_segment) {
         return Ok(path);
     }
@@ -39,7 +39,7 @@ pub fn resolve_path(text: &str, base: &str) -> Result<String, Vec<String>> {
 }
 
 /// The absolute path that `text` stands for; only its length is checked.
-fn walked(text: &str, base: &str) -> Result<String, Vec<String>> {
+fn normalize(text: &str, base: &str) -> Result<String, Vec<String>> {
     if text.len() > APP_ID_BYTES_MAX {
         return Err(vec![too_long(text.len())]);
     }

@@ -26,7 +26,7 @@ const NAME_FORM: &str = "must fully match regular expression '^[a-z0-9]([-a-z0-9
 const EXISTS: &str = "must refer to an existing secret";
 
 /// Paths of fields that an app has, and where a pod has the same field.
-const PLACES: [(&str, &str); 6] = [
+const POD_FIELD_PATHS: [(&str, &str); 6] = [
     ("/instances", "/scaling/instances"),
     ("/upgradeStrategy", "/scheduling/upgrade"),
     ("/backoffFactor", "/scheduling/backoff/backoffFactor"),
@@ -44,7 +44,7 @@ pub(super) fn check(app: &App, pod: &Pod, found: &mut Violations) {
     rollout::check(app, &mut common);
     partition::check(app, &mut common);
     found.0.extend(common.0.into_iter().map(|mut violation| {
-        let place = PLACES.iter().find(|(of_app, _)| violation.path.starts_with(of_app));
+        let place = POD_FIELD_PATHS.iter().find(|(of_app, _)| violation.path.starts_with(of_app));
         if let Some((of_app, of_pod)) = place {
             violation.path = format!("{of_pod}{}", &violation.path[of_app.len()..]);
         }
@@ -148,7 +148,7 @@ fn one_container(
         &name,
         format!("must be, with the pod's id, at most {NAMES_BYTES_MAX} characters long"),
     );
-    what_runs(container, path, found);
+    exec_or_image(container, path, found);
     amounts(container, path, found);
     command::user(container.user.as_ref(), &format!("{path}/user"), found);
     let env = format!("{path}/environment");
@@ -170,29 +170,29 @@ fn one_container(
     }
 }
 
-fn what_runs(container: &PodContainer, path: &str, found: &mut Violations) {
+fn exec_or_image(container: &PodContainer, path: &str, found: &mut Violations) {
     found.require(
         container.exec.is_some() || container.image.is_some(),
         path,
         "must have an exec, an image, or both",
     );
     if let Some(exec) = &container.exec {
-        a_command(&exec.command, &format!("{path}/exec/command"), found);
+        check_command(&exec.command, &format!("{path}/exec/command"), found);
     }
 }
 
-fn a_command(command: &PodCommand, path: &str, found: &mut Violations) {
+fn check_command(command: &PodCommand, path: &str, found: &mut Violations) {
     match command {
         PodCommand::Shell(line) => {
             let at = format!("{path}/shell");
             found.require(!line.is_empty(), &at, "must not be empty");
-            command::clean(line, at, found);
+            command::reject_nul(line, at, found);
         }
         PodCommand::Argv(words) => {
             let filled = words.first().is_some_and(|word| !word.is_empty());
             found.require(filled, format!("{path}/argv"), "must not be empty");
             for (i, word) in words.iter().enumerate() {
-                command::clean(word, format!("{path}/argv({i})"), found);
+                command::reject_nul(word, format!("{path}/argv({i})"), found);
             }
         }
     }
@@ -257,13 +257,14 @@ fn one_endpoint(app: &App, endpoint: &Endpoint, path: &str, found: &mut Violatio
 }
 
 /// A path without `./` at its beginning and slashes at its end.
-fn place(mount_path: &str) -> &str {
+fn normalized_mount_path(mount_path: &str) -> &str {
     let path = mount_path.trim_end_matches('/');
     path.strip_prefix("./").unwrap_or(path)
 }
 
 fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violations) {
-    let paths = container.volume_mounts.iter().map(|mount| place(&mount.mount_path));
+    let paths =
+        container.volume_mounts.iter().map(|mount| normalized_mount_path(&mount.mount_path));
     found.require(
         all_unique(paths),
         format!("{path}/volumeMounts"),
@@ -277,7 +278,8 @@ fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violation
             "must not be empty",
         );
         found.require(
-            mount.mount_path.is_empty() || !RESERVED_PATHS.contains(&place(&mount.mount_path)),
+            mount.mount_path.is_empty()
+                || !RESERVED_PATHS.contains(&normalized_mount_path(&mount.mount_path)),
             format!("{path}/mountPath"),
             "must not be the root directory, stdout or stderr",
         );
@@ -307,7 +309,7 @@ fn mounts(pod: &Pod, container: &PodContainer, path: &str, found: &mut Violation
 fn probe(container: &PodContainer, probe: &PodProbe, path: &str, found: &mut Violations) {
     let (key, endpoint) = match probe {
         PodProbe::Exec { command } => {
-            return a_command(command, &format!("{path}/exec/command"), found);
+            return check_command(command, &format!("{path}/exec/command"), found);
         }
         PodProbe::Http { endpoint, .. } => ("http", endpoint),
         PodProbe::Tcp { endpoint } => ("tcp", endpoint),

@@ -1,11 +1,11 @@
 //! Validates the canary, blue/green, automatic rollback and autoscaling labels.
 
 use super::Violations;
-use crate::labels::{asked, policy};
+use crate::labels::{policy, rollout_options};
 use crate::model::App;
 
 pub(super) fn check(app: &App, found: &mut Violations) {
-    for bad in asked(app).1.into_iter().chain(policy(app).1) {
+    for bad in rollout_options(app).1.into_iter().chain(policy(app).1) {
         found.add(format!("/labels/{}", bad.label), bad.message);
     }
 }

@@ -8,7 +8,7 @@ use bramble_core::model::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-fn says(attributes: &[(&str, Option<&str>)], roles: Option<&[&str]>) -> AgentChange {
+fn agent_change(attributes: &[(&str, Option<&str>)], roles: Option<&[&str]>) -> AgentChange {
     AgentChange {
         attributes: attributes
             .iter()
@@ -40,13 +40,16 @@ fn hosts(bench: &Bench) -> Vec<String> {
 }
 
 #[test]
-fn settings_stand_above_what_the_agent_says_and_outlive_it() {
+fn settings_override_agent_attributes_and_survive_reregistration() {
     let mut own = agent("n1", 1000, 100);
     own.attributes = [("rack", "r0"), ("disk", "ssd")].map(|(k, v)| (k.into(), v.into())).into();
     let mut bench = Bench::with(vec![own.clone()]);
     let id = AgentId::new("n1");
-    let events =
-        change(&mut bench, "n1", says(&[("rack", Some("r1")), ("disk", None)], Some(&["gpu"])));
+    let events = change(
+        &mut bench,
+        "n1",
+        agent_change(&[("rack", Some("r1")), ("disk", None)], Some(&["gpu"])),
+    );
     assert_eq!(events, [Event::AgentChanged { agent_id: id.clone() }]);
     let expected = [("rack".to_string(), "r1".to_string())].into();
     assert_eq!(bench.state.attributes_of(&id), expected);
@@ -54,26 +57,28 @@ fn settings_stand_above_what_the_agent_says_and_outlive_it() {
     bench.must(Command::RegisterAgent { agent: own });
     assert_eq!(bench.state.attributes_of(&id), expected, "it has come back");
     // Settings that a change does not name stay; repeating a change has no effect.
-    assert_eq!(change(&mut bench, "n1", says(&[("rack", Some("r1"))], None)), []);
-    change(&mut bench, "n1", says(&[("rack", None), ("disk", Some("ssd"))], Some(&[])));
+    assert_eq!(change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None)), []);
+    change(&mut bench, "n1", agent_change(&[("rack", None), ("disk", Some("ssd"))], Some(&[])));
     assert_eq!(bench.state.attributes_of(&id), [("disk".into(), "ssd".into())].into());
     assert!(bench.state.roles_of(&id).is_empty());
-    let unknown = Command::ChangeAgent { agent_id: AgentId::new("n9"), change: says(&[], None) };
+    let unknown =
+        Command::ChangeAgent { agent_id: AgentId::new("n9"), change: agent_change(&[], None) };
     assert_eq!(bench.apply(unknown), Err(Rejection::AgentUnknown(AgentId::new("n9"))));
     let many: Vec<String> = (0..=AGENT_SETTINGS_MAX).map(|n| format!("a{n}")).collect();
     let many: Vec<(&str, Option<&str>)> = many.iter().map(|n| (n.as_str(), Some("x"))).collect();
-    let refused = bench.apply(Command::ChangeAgent { agent_id: id, change: says(&many, None) });
+    let refused =
+        bench.apply(Command::ChangeAgent { agent_id: id, change: agent_change(&many, None) });
     assert_eq!(refused, Err(Rejection::AgentSettingsFull { max: AGENT_SETTINGS_MAX }));
 }
 
 #[test]
-fn what_waits_is_placed_once_an_agent_suits() {
+fn a_pending_instance_is_placed_once_an_agent_matches() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
     bench.create(on_rack(1));
     bench.settle();
     let refused = bench.place().refused;
     assert_eq!(refused.len(), 1);
-    change(&mut bench, "n2", says(&[("rack", Some("r1"))], None));
+    change(&mut bench, "n2", agent_change(&[("rack", Some("r1"))], None));
     bench.finish();
     assert_eq!(hosts(&bench), ["n2"]);
     let mut public = app("/p", 1);
@@ -82,42 +87,42 @@ fn what_waits_is_placed_once_an_agent_suits() {
     bench.settle();
     let reason = bench.place().refused[0].per_agent[0].1[0].clone();
     assert_eq!(reason.describe(), "role mismatch: the app accepts public, the agent offers *");
-    change(&mut bench, "n1", says(&[], Some(&["public"])));
+    change(&mut bench, "n1", agent_change(&[], Some(&["public"])));
     bench.finish();
     assert_eq!(hosts(&bench), ["n1", "n2"]);
 }
 
 #[test]
-fn a_task_that_stands_wrong_moves_after_its_replacement_works() {
+fn a_misplaced_task_stops_after_its_replacement_is_ready() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 100)]);
     for name in ["n1", "n2"] {
-        change(&mut bench, name, says(&[("rack", Some("r1"))], None));
+        change(&mut bench, name, agent_change(&[("rack", Some("r1"))], None));
     }
     bench.create(on_rack(4));
     bench.finish();
     assert_eq!(hosts(&bench), ["n1", "n1", "n2", "n2"]);
-    change(&mut bench, "n1", says(&[("rack", Some("r2"))], None));
+    change(&mut bench, "n1", agent_change(&[("rack", Some("r2"))], None));
     bench.settle();
     let waiting = bench.instances("/a").iter().filter(|i| i.is_waiting()).count();
     assert_eq!((hosts(&bench).len(), waiting), (4, 1), "one at a time, the new one first");
     bench.finish();
     assert_eq!(hosts(&bench), ["n2", "n2", "n2", "n2"]);
     // Nothing more to do; undoing the change moves no task, because none is misplaced.
-    change(&mut bench, "n1", says(&[("rack", Some("r1"))], None));
+    change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
     assert_eq!(bench.deployer(), []);
 }
 
 #[test]
-fn without_another_place_a_task_stays_where_it_may_not_be() {
+fn a_misplaced_task_stays_if_no_other_agent_fits() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100), agent("n2", 1000, 10)]);
-    change(&mut bench, "n1", says(&[("rack", Some("r1"))], None));
+    change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
     let mut single = on_rack(1);
     single.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
     single.upgrade = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
     bench.create(single);
     bench.finish();
-    change(&mut bench, "n1", says(&[("rack", None)], None));
-    change(&mut bench, "n2", says(&[("rack", Some("r1"))], None));
+    change(&mut bench, "n1", agent_change(&[("rack", None)], None));
+    change(&mut bench, "n2", agent_change(&[("rack", Some("r1"))], None));
     assert_eq!(bench.deployer(), [], "n2 has no room");
     assert_eq!(hosts(&bench), ["n1"]);
     let room = agent("n2", 1000, 100);
@@ -130,7 +135,7 @@ fn without_another_place_a_task_stays_where_it_may_not_be() {
 }
 
 #[test]
-fn an_agent_that_tells_other_attributes_itself_is_judged_too() {
+fn constraints_are_rechecked_when_an_agent_reports_new_attributes() {
     let mut own = agent("n1", 1000, 100);
     own.attributes = [("rack".to_string(), "r1".to_string())].into();
     let mut bench = Bench::with(vec![own.clone(), {
@@ -154,7 +159,7 @@ fn an_agent_that_tells_other_attributes_itself_is_judged_too() {
 }
 
 #[derive(Clone, Debug)]
-enum Turn {
+enum Action {
     /// The rack of an agent; 0 = none.
     Rack(usize, u8),
     Role(usize, bool),
@@ -164,14 +169,14 @@ enum Turn {
     Fail(usize),
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        2 => (0..3usize, 0..3u8).prop_map(|(agent, rack)| Turn::Rack(agent, rack)),
-        1 => (0..3usize, any::<bool>()).prop_map(|(agent, role)| Turn::Role(agent, role)),
-        4 => Just(Turn::Deploy),
-        3 => Just(Turn::Place),
-        2 => Just(Turn::Obey),
-        1 => any::<usize>().prop_map(Turn::Fail),
+        2 => (0..3usize, 0..3u8).prop_map(|(agent, rack)| Action::Rack(agent, rack)),
+        1 => (0..3usize, any::<bool>()).prop_map(|(agent, role)| Action::Role(agent, role)),
+        4 => Just(Action::Deploy),
+        3 => Just(Action::Place),
+        2 => Just(Action::Obey),
+        1 => any::<usize>().prop_map(Action::Fail),
     ]
 }
 
@@ -191,10 +196,10 @@ proptest! {
     fn moves_keep_the_bounds_and_come_to_rest(
         count in 1..5u32,
         min_ppm in prop_oneof![Just(PPM), Just(PPM / 2), Just(0)],
-        turns in prop::collection::vec(turn(), 0..80),
+        turns in prop::collection::vec(action(), 0..80),
     ) {
         let mut bench = Bench::with(NAMES.map(|name| agent(name, 10_000, 4096)).to_vec());
-        change(&mut bench, "n1", says(&[("rack", Some("r1"))], None));
+        change(&mut bench, "n1", agent_change(&[("rack", Some("r1"))], None));
         let mut wanted = on_rack(count);
         wanted.upgrade = UpgradeStrategy { min_health_ppm: min_ppm, max_over_ppm: 0 };
         bench.create(wanted);
@@ -203,24 +208,24 @@ proptest! {
         for turn in &turns {
             bench.clock += 1000;
             match turn {
-                Turn::Rack(at, rack) => {
+                Action::Rack(at, rack) => {
                     let value = (*rack > 0).then(|| format!("r{rack}"));
-                    change(&mut bench, NAMES[*at], says(&[("rack", value.as_deref())], None));
+                    change(&mut bench, NAMES[*at], agent_change(&[("rack", value.as_deref())], None));
                 }
-                Turn::Role(at, other) => {
+                Action::Role(at, other) => {
                     let roles: &[&str] = if *other { &["other"] } else { &[] };
-                    change(&mut bench, NAMES[*at], says(&[], Some(roles)));
+                    change(&mut bench, NAMES[*at], agent_change(&[], Some(roles)));
                 }
-                Turn::Deploy => bench.settle_with(|before, command, after| {
+                Action::Deploy => bench.settle_with(|before, command, after| {
                     if matches!(command, Command::Decommission { .. }) {
                         let (had, have) = (working(before), working(after));
                         assert!(have >= least.min(had), "{had} -> {have}, at least {least}");
                         assert!(have + 1 >= had.min(count as usize), "more than one at a time");
                     }
                 }),
-                Turn::Place => drop(bench.place()),
-                Turn::Obey => bench.obey(),
-                Turn::Fail(n) => {
+                Action::Place => drop(bench.place()),
+                Action::Obey => bench.obey(),
+                Action::Fail(n) => {
                     let ids: Vec<InstanceId> = bench.state.instances.values()
                         .filter(|i| i.task.is_some()).map(|i| i.id.clone()).collect();
                     if !ids.is_empty() {
@@ -229,7 +234,7 @@ proptest! {
                 }
             }
         }
-        change(&mut bench, "n3", says(&[("rack", Some("r1"))], Some(&[])));
+        change(&mut bench, "n3", agent_change(&[("rack", Some("r1"))], Some(&[])));
         bench.finish();
         for _ in 0..20 {
             bench.settle();

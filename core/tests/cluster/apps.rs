@@ -69,7 +69,7 @@ fn a_lock_holds_until_forced() {
 }
 
 #[test]
-fn versions_tell_scaling_from_change() {
+fn versions_distinguish_scaling_from_configuration_changes() {
     let mut bench = one_agent();
     bench.create(app("/a", 1));
     bench.finish();
@@ -113,7 +113,7 @@ fn versions_tell_scaling_from_change() {
 }
 
 #[test]
-fn versions_increase_even_when_the_clock_stands_or_goes_back() {
+fn versions_increase_even_when_the_clock_stops_or_goes_back() {
     let mut bench = one_agent();
     bench.create(app("/a", 0));
     bench.finish();
@@ -149,7 +149,7 @@ fn a_version_in_use_outlives_the_history() {
 }
 
 #[test]
-fn service_ports_are_given_kept_and_unique() {
+fn service_ports_are_allocated_stable_and_unique() {
     let definition = |port| PortDefinition {
         port,
         protocol: Protocol::Tcp,

@@ -52,7 +52,8 @@ fn run(bench: &mut Bench) {
         let ids: Vec<InstanceId> = bench.state.instances.keys().cloned().collect();
         for id in ids {
             let instance = bench.state.instances[&id].clone();
-            let Some(task) = instance.task.as_ref().filter(|t| !bench.state.is_away(t)) else {
+            let Some(task) = instance.task.as_ref().filter(|t| !bench.state.is_unreachable(t))
+            else {
                 continue;
             };
             match (instance.goal, task.state) {
@@ -65,7 +66,7 @@ fn run(bench: &mut Bench) {
 }
 
 #[test]
-fn a_task_is_replaced_and_forgotten_when_its_app_says() {
+fn a_task_is_replaced_and_expunged_according_to_its_strategy() {
     // (strategy, seconds unreachable, hosts afterwards)
     let rows = [
         (after(0, 0), 0, vec!["n1", "n1"]),
@@ -84,7 +85,7 @@ fn a_task_is_replaced_and_forgotten_when_its_app_says() {
         bench.clock += seconds * SECOND;
         run(&mut bench);
         assert_eq!(hosts(&bench), expected, "{strategy:?} after {seconds} s");
-        let next = deploy::next_absence(&bench.state, Time(bench.clock));
+        let next = deploy::next_unreachable_deadline(&bench.state, Time(bench.clock));
         let UnreachableStrategy::After { inactive_ms, expunge_ms } = strategy else {
             assert_eq!(next, None);
             continue;
@@ -97,7 +98,7 @@ fn a_task_is_replaced_and_forgotten_when_its_app_says() {
 }
 
 #[test]
-fn one_that_returns_in_time_goes_on_and_the_surplus_is_stopped() {
+fn surplus_instances_stop_when_an_agent_reconnects_in_time() {
     for (selection, left) in
         [(KillSelection::YoungestFirst, "n2"), (KillSelection::OldestFirst, "n1")]
     {
@@ -128,7 +129,7 @@ fn one_that_returns_in_time_goes_on_and_the_surplus_is_stopped() {
 }
 
 #[test]
-fn one_that_returns_before_its_replacement_works_goes_on() {
+fn a_task_that_returns_before_its_replacement_is_ready_keeps_running() {
     let mut bench = spread(after(0, 0));
     let before: Vec<TaskId> = tasks(&bench);
     reachable(&mut bench, "n2", false);
@@ -152,7 +153,7 @@ fn the_offer_of_a_returning_agent_is_unused_until_it_is_recorded_as_reachable() 
 }
 
 #[test]
-fn what_must_not_run_twice_is_not_replaced_while_it_may_run() {
+fn a_singleton_is_not_replaced_while_it_may_be_running() {
     let single = |unreachable| {
         let mut app = App { unreachable, ..app("/a", 1) };
         app.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
@@ -184,7 +185,7 @@ fn what_must_not_run_twice_is_not_replaced_while_it_may_run() {
 }
 
 #[test]
-fn stopping_does_not_wait_for_an_agent_that_is_away() {
+fn stopping_does_not_wait_for_an_unreachable_agent() {
     let mut bench = spread(UnreachableStrategy::Disabled);
     reachable(&mut bench, "n2", false);
     bench
@@ -206,10 +207,10 @@ fn stopping_does_not_wait_for_an_agent_that_is_away() {
 }
 
 #[test]
-fn an_absence_that_ended_before_the_command_came_changes_nothing() {
+fn a_stale_unreachable_command_changes_nothing() {
     let mut bench = spread(after(0, 0));
     reachable(&mut bench, "n2", false);
-    let commands = deploy::absences(&bench.state, Time(bench.clock), &|_| true);
+    let commands = deploy::unreachable_commands(&bench.state, Time(bench.clock), &|_| true);
     assert_eq!(commands.len(), 1);
     reachable(&mut bench, "n2", true);
     let before = hosts(&bench);

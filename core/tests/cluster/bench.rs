@@ -230,7 +230,7 @@ impl Bench {
     pub fn roll_back(
         &mut self,
         id: &DeploymentId,
-        reason: UndoReason,
+        reason: RollbackReason,
     ) -> Result<DeploymentId, Rejection> {
         let (id, deployment_id) = (id.clone(), DeploymentId::new(self.ids.uuid()));
         self.apply(Command::RollBack { id, deployment_id: deployment_id.clone(), reason })?;
@@ -239,7 +239,8 @@ impl Bench {
 
     /// Promote all versions that wait for promotion.
     pub fn promote_all(&mut self) {
-        let waits = |d: &&Arc<Deployment>| d.rollouts.values().any(|r| r.phase == Phase::Waiting);
+        let waits =
+            |d: &&Arc<Deployment>| d.rollouts.values().any(|r| r.phase == RolloutPhase::Waiting);
         let waiting: Vec<DeploymentId> =
             self.state.deployments.values().filter(waits).map(|d| d.id.clone()).collect();
         for id in waiting {
@@ -252,7 +253,9 @@ impl Bench {
         let mut commands = Vec::new();
         let now = Time(self.clock);
         for deployment in self.state.deployments.values() {
-            if let Some(back) = deploy::give_up(deployment, &self.state, now, &mut self.ids) {
+            if let Some(back) =
+                deploy::roll_back_overdue(deployment, &self.state, now, &mut self.ids)
+            {
                 commands.push(back);
                 continue;
             }
@@ -260,7 +263,7 @@ impl Bench {
             commands.extend(advance.commands);
         }
         commands.extend(deploy::stuck(&self.state, now));
-        commands.extend(deploy::absences(
+        commands.extend(deploy::unreachable_commands(
             &self.state,
             self.state.now.max(Time(self.clock)),
             &|_| true,
@@ -270,7 +273,7 @@ impl Bench {
         if self.evens {
             commands.extend(deploy::rebalance(&self.state, now));
         }
-        commands.extend(deploy::keep(&self.state, &mut self.ids));
+        commands.extend(deploy::reconcile(&self.state, &mut self.ids));
         commands
     }
 
@@ -332,7 +335,7 @@ impl Bench {
     pub fn place(&mut self) -> place::Placement {
         let demands = self.state.demands(Time(self.clock));
         let offers = place::without_reserved(&self.state, self.offers());
-        let offers = place::with_what_is_known(&self.state, offers, &demands);
+        let offers = place::enrich_offers(&self.state, offers, &demands);
         let placement = place::place(&offers, &demands, &Policy { port_seed: self.clock });
         if !placement.decisions.is_empty() {
             let assignments = placement.decisions.clone();

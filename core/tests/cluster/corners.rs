@@ -50,14 +50,14 @@ fn a_hundred_deployments_run_at_once() {
     assert_eq!(bench.change(vec![one_more.clone()], true), full, "force is about locks");
     // A deployment that replaces another one is always allowed.
     bench.change(vec![AppChange::Update(app("/a0", 2))], true).expect("in the place of its own");
-    bench.roll_back(&deployments[1], UndoReason::Requested).expect("in the place of its own");
+    bench.roll_back(&deployments[1], RollbackReason::Requested).expect("in the place of its own");
     assert_eq!(bench.change(vec![one_more.clone()], false), full);
     bench.must(Command::CancelDeployment { id: deployments[2].clone() });
     bench.change(vec![one_more], false).expect("there is room again");
 }
 
 #[test]
-fn going_back_restores_only_what_the_deployment_changed() {
+fn a_rollback_restores_only_what_the_deployment_changed() {
     let mut bench = running(&[version("/a", 2, "one"), version("/b", 1, "one")]);
     let mut web = version("/a", 2, "two");
     web.resources.cpus_milli = 1_000_000;
@@ -65,7 +65,7 @@ fn going_back_restores_only_what_the_deployment_changed() {
     let stuck = bench.change(vec![AppChange::Update(web), new], false).expect("starts");
     bench.update(version("/b", 3, "two"));
     bench.settle();
-    bench.roll_back(&stuck, UndoReason::Requested).expect("rolls back");
+    bench.roll_back(&stuck, RollbackReason::Requested).expect("rolls back");
     bench.finish();
     let cmd = |id: &str| bench.stored(id).app.cmd.clone();
     assert_eq!((cmd("/a").as_deref(), cmd("/b").as_deref()), (Some("one"), Some("two")));
@@ -78,7 +78,7 @@ fn going_back_restores_only_what_the_deployment_changed() {
     let before: BTreeSet<InstanceId> = bench.instances("/a").iter().map(|i| i.id.clone()).collect();
     let scaled = bench.update(version("/a", 5, "one"));
     bench.settle();
-    bench.roll_back(&scaled, UndoReason::Requested).expect("rolls back");
+    bench.roll_back(&scaled, RollbackReason::Requested).expect("rolls back");
     bench.finish();
     let after: BTreeSet<InstanceId> = bench.instances("/a").iter().map(|i| i.id.clone()).collect();
     assert_eq!(after, before);
@@ -221,7 +221,7 @@ proptest! {
             if at == 15 && word {
                 bench.promote_all();
             } else if at == 15 && let Some(id) = bench.state.deployments.keys().next().cloned() {
-                bench.roll_back(&id, UndoReason::Requested).expect("rolls back");
+                bench.roll_back(&id, RollbackReason::Requested).expect("rolls back");
             }
             bench.settle();
             place(&mut bench);

@@ -2,8 +2,8 @@
 //! agent.
 
 use crate::bench::{Bench, agent, app, cases};
-use bramble_core::command::{Command, Placed};
-use bramble_core::deploy::{self, Stay};
+use bramble_core::command::{Command, InstancePlacement};
+use bramble_core::deploy::{self, DrainStatus};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 use bramble_core::place::{Policy, Reason, forecast, place};
@@ -38,7 +38,7 @@ fn task<'a>(bench: &'a Bench, app: &str) -> Option<&'a Task> {
 }
 
 #[test]
-fn an_app_follows_its_stick() {
+fn an_app_follows_its_usb_device() {
     let mut bench = bench(&["n1", "n2"]);
     bench.create(with_devices("/zigbee", 1, "usb:10C4:EA60=/dev/zigbee"));
     bench.settle();
@@ -69,7 +69,7 @@ fn an_app_follows_its_stick() {
 }
 
 #[test]
-fn a_device_has_one_task_and_what_is_shared_has_many() {
+fn exclusive_devices_have_one_task_and_shared_devices_many() {
     let mut bench = bench(&["n1"]);
     let bus = device("i2c", &["i2c:1"], true);
     plug(&mut bench, "n1", vec![device("stick", &[STICK, "serial:A1"], false), bus]);
@@ -84,14 +84,14 @@ fn a_device_has_one_task_and_what_is_shared_has_many() {
     let taken = Reason::DeviceMissing { id: "serial:A1".into(), taken: true };
     assert_eq!(refused[0].per_agent[0].1, std::slice::from_ref(&taken));
     let told = forecast(&bench.state, bench.offers(), &bench.stored("/two").app);
-    assert_eq!(told.in_the_way[0].1, [taken]);
+    assert_eq!(told.blockers[0].1, [taken]);
 
     // The state machine checks the assignment again, whatever the scheduler assumed.
     let id = bench.instances("/two")[0].id.clone();
     let held = |key: &str| HeldDevice { key: key.into(), shared: false };
     for devices in [vec![held("stick")], vec![], vec![held("a"), held("b")]] {
         let (instance_id, agent_id) = (id.clone(), AgentId::new("n1"));
-        let placed = Placed { instance_id, agent_id, ports: vec![], devices };
+        let placed = InstancePlacement { instance_id, agent_id, ports: vec![], devices };
         let events = bench.must(Command::Assign { assignments: vec![placed] });
         let reason = RefusedAssignment::DeviceTaken;
         assert!(matches!(&events[0], Event::AssignmentRefused { reason: r, .. } if *r == reason));
@@ -117,11 +117,11 @@ fn a_new_version_waits_for_the_device_of_the_old() {
     // The forecast counts the device that the replaced task will free.
     app.cmd = Some("sleep 3".into());
     let told = forecast(&bench.state, bench.offers(), &app);
-    assert_eq!((told.unplaced, told.landings.len()), (0, 1));
+    assert_eq!((told.unplaced, told.placements.len()), (0, 1));
 }
 
 #[test]
-fn a_drained_agent_keeps_what_has_its_devices() {
+fn a_drained_agent_keeps_tasks_that_use_its_devices() {
     let mut bench = bench(&["n1", "n2"]);
     plug(&mut bench, "n1", vec![device("stick", &[STICK], false)]);
     bench.create(with_devices("/a", 1, STICK));
@@ -129,9 +129,9 @@ fn a_drained_agent_keeps_what_has_its_devices() {
     let agent_id = AgentId::new("n1");
     bench.must(Command::Drain { agent_id: agent_id.clone() });
     bench.settle();
-    let left = deploy::left(&bench.state, &agent_id);
-    assert_eq!((left.len(), &left[0].stay), (1, &Stay::Device));
-    assert!(!left[0].stay.goes());
+    let left = deploy::remaining_tasks(&bench.state, &agent_id);
+    assert_eq!((left.len(), &left[0].stay), (1, &DrainStatus::Device));
+    assert!(!left[0].stay.leaves_unaided());
 }
 
 fn plugged() -> impl Strategy<Value = Vec<OfferedDevice>> {

@@ -2,8 +2,8 @@
 //! their app.
 
 use crate::bench::{Bench, agent, app, cases, pod, resident};
-use bramble_core::command::{AppChange, Command, Placed, Rejection};
-use bramble_core::deploy::{self, Stay};
+use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
+use bramble_core::deploy::{self, DrainStatus};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 use proptest::prelude::*;
@@ -34,8 +34,11 @@ fn working(state: &State, id: &str) -> u32 {
 }
 
 /// The reasons why tasks are still on an agent.
-fn stays(bench: &Bench, agent: &str) -> Vec<Stay> {
-    deploy::left(&bench.state, &AgentId::new(agent)).into_iter().map(|left| left.stay).collect()
+fn stays(bench: &Bench, agent: &str) -> Vec<DrainStatus> {
+    deploy::remaining_tasks(&bench.state, &AgentId::new(agent))
+        .into_iter()
+        .map(|left| left.stay)
+        .collect()
 }
 
 fn bounded(id: &str, instances: u32, min_health_ppm: u64, max_over_ppm: u64) -> App {
@@ -44,7 +47,7 @@ fn bounded(id: &str, instances: u32, min_health_ppm: u64, max_over_ppm: u64) -> 
 }
 
 #[test]
-fn a_drained_agent_takes_nothing_and_says_why() {
+fn a_drained_agent_rejects_tasks_with_a_reason() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100)]);
     let id = AgentId::new("n1");
     let told = drain(&mut bench, "n1");
@@ -62,7 +65,7 @@ fn a_drained_agent_takes_nothing_and_says_why() {
     assert_eq!(reasons[0].smallest_change(), "bramble undrain n1");
     // The scheduler may have chosen the agent before it was drained.
     let instance_id = bench.instances("/a")[0].id.clone();
-    let placed = Placed {
+    let placed = InstancePlacement {
         instance_id: instance_id.clone(),
         agent_id: id.clone(),
         ports: vec![31_000],
@@ -85,7 +88,7 @@ fn a_drained_agent_takes_nothing_and_says_why() {
 }
 
 #[test]
-fn how_many_go_at_once_is_for_the_app_to_say() {
+fn the_upgrade_strategy_limits_concurrent_migrations() {
     // (min, over, tasks stopped, instances added) in the first pass, for 6 instances with 2 on n1
     let half = PPM / 2;
     for (min, over, stopped, added) in
@@ -141,8 +144,8 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
     let expected = [("/a".to_string(), Goal::Decommissioned), ("/b".to_string(), Goal::Running)];
     assert_eq!(goals(&bench), expected, "n2 has room for one of the two");
     let said = stays(&bench, "n1");
-    assert_eq!(said[0], Stay::Stopping);
-    let Stay::NoRoom(agents) = &said[1] else { panic!("{said:?}") };
+    assert_eq!(said[0], DrainStatus::Stopping);
+    let DrainStatus::NoCapacity(agents) = &said[1] else { panic!("{said:?}") };
     let n2 = agents.iter().find(|(id, _)| id.as_str() == "n2").expect("it is named");
     assert_eq!(n2.1[0].as_str(), "InsufficientMemory");
     bench.finish();
@@ -153,7 +156,7 @@ fn a_singleton_stops_before_its_successor_starts_and_only_where_that_has_room() 
 }
 
 #[test]
-fn data_stays_and_so_does_what_has_no_other_place() {
+fn resident_and_unplaceable_tasks_stay() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 100)]);
     bench.create(resident("/db", 1, 5));
     bench.create(app("/web", 1));
@@ -161,13 +164,13 @@ fn data_stays_and_so_does_what_has_no_other_place() {
     drain(&mut bench, "n1");
     assert_eq!(bench.deployer(), []);
     let said = stays(&bench, "n1");
-    assert_eq!(said[0], Stay::Data);
-    let Stay::NoRoom(agents) = &said[1] else { panic!("{said:?}") };
+    assert_eq!(said[0], DrainStatus::Data);
+    let DrainStatus::NoCapacity(agents) = &said[1] else { panic!("{said:?}") };
     assert_eq!(agents[0].1[0].as_str(), "AgentMaintenance");
-    assert!(said.iter().all(|stay| !stay.goes()));
+    assert!(said.iter().all(|stay| !stay.leaves_unaided()));
     // Different rules apply to the tasks of an unreachable agent.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false });
-    assert_eq!(stays(&bench, "n1"), [Stay::Data, Stay::Away]);
+    assert_eq!(stays(&bench, "n1"), [DrainStatus::Data, DrainStatus::Unreachable]);
 }
 
 #[test]
@@ -215,7 +218,7 @@ fn constraints_fixed_ports_and_pods_move_too() {
     drain(&mut bench, "n1");
     assert_eq!(bench.deployer(), []);
     let said = stays(&bench, "n1");
-    let Stay::NoRoom(agents) = &said[0] else { panic!("{said:?}") };
+    let DrainStatus::NoCapacity(agents) = &said[0] else { panic!("{said:?}") };
     assert_eq!(agents[1].1[0].as_str(), "InsufficientPorts");
 }
 
@@ -237,7 +240,7 @@ fn a_change_of_the_app_comes_first() {
     let changes = vec![AppChange::Update(changed("/a")), AppChange::Update(second)];
     let deployment = bench.change(changes, false).expect("both change");
     drain(&mut bench, "n1");
-    let held = Stay::Deployments(vec![deployment.clone()]);
+    let held = DrainStatus::Deployments(vec![deployment.clone()]);
     assert_eq!(stays(&bench, "n1"), [held.clone(), held.clone()]);
     for _ in 0..10 {
         bench.settle();
@@ -268,7 +271,7 @@ fn a_change_of_the_app_comes_first() {
 /// A cancelled deployment leaves two configurations running. A drain cannot wait for the user to
 /// finish the change.
 #[test]
-fn both_sides_of_a_change_that_was_broken_off_move() {
+fn both_versions_of_a_cancelled_deployment_migrate() {
     let mut bench = three();
     bench.create(bounded("/a", 6, PPM, 0));
     bench.finish();
@@ -290,7 +293,7 @@ fn both_sides_of_a_change_that_was_broken_off_move() {
     assert!(before.0 == 6 && before.1 < 6, "{before:?}");
     for name in ["n1", "n2"] {
         drain(&mut bench, name);
-        assert!(stays(&bench, name).iter().all(Stay::goes));
+        assert!(stays(&bench, name).iter().all(DrainStatus::leaves_unaided));
         bench.finish();
         assert_eq!(stays(&bench, name), []);
         undrain(&mut bench, name);
@@ -300,7 +303,7 @@ fn both_sides_of_a_change_that_was_broken_off_move() {
 }
 
 #[test]
-fn an_agent_opened_again_keeps_what_has_not_moved() {
+fn an_undrained_agent_keeps_tasks_that_have_not_migrated() {
     let mut bench = three();
     bench.create(bounded("/a", 3, PPM, 0));
     bench.finish();
@@ -347,7 +350,7 @@ fn a_task_that_moves_adds_none_above_the_maximum() {
 }
 
 #[derive(Clone, Debug)]
-enum Turn {
+enum Action {
     Drain(usize),
     Undrain(usize),
     Deploy,
@@ -357,15 +360,15 @@ enum Turn {
     Scale(u32),
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        2 => (0..3usize).prop_map(Turn::Drain),
-        2 => (0..3usize).prop_map(Turn::Undrain),
-        5 => Just(Turn::Deploy),
-        4 => Just(Turn::Place),
-        3 => Just(Turn::Obey),
-        1 => any::<usize>().prop_map(Turn::Fail),
-        1 => (1..6u32).prop_map(Turn::Scale),
+        2 => (0..3usize).prop_map(Action::Drain),
+        2 => (0..3usize).prop_map(Action::Undrain),
+        5 => Just(Action::Deploy),
+        4 => Just(Action::Place),
+        3 => Just(Action::Obey),
+        1 => any::<usize>().prop_map(Action::Fail),
+        1 => (1..6u32).prop_map(Action::Scale),
     ]
 }
 
@@ -373,7 +376,7 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// The app's own bounds, from its upgrade strategy, changed where needed so that moving is always
 /// possible.
-fn least_and_most(app: &App) -> (u32, u32) {
+fn capacity_bounds(app: &App) -> (u32, u32) {
     let n = u64::from(app.instances);
     let least = (n * app.upgrade.min_health_ppm).div_ceil(PPM) as u32;
     let most = (n * (PPM + app.upgrade.max_over_ppm) / PPM) as u32;
@@ -392,7 +395,7 @@ proptest! {
         min_ppm in prop_oneof![Just(PPM), Just(PPM / 2), Just(0)],
         over_ppm in prop_oneof![Just(0), Just(PPM / 2), Just(PPM)],
         single in any::<bool>(),
-        turns in prop::collection::vec(turn(), 0..80),
+        turns in prop::collection::vec(action(), 0..80),
     ) {
         let mut bench = Bench::with(NAMES.map(|name| agent(name, 1200, 4096)).to_vec());
         let mut only = app("/s", 1);
@@ -405,11 +408,11 @@ proptest! {
         for turn in &turns {
             bench.clock += 1000;
             match turn {
-                Turn::Drain(at) => drop(drain(&mut bench, NAMES[*at])),
-                Turn::Undrain(at) => drop(undrain(&mut bench, NAMES[*at])),
-                Turn::Deploy => bench.settle_with(|before, command, after| {
+                Action::Drain(at) => drop(drain(&mut bench, NAMES[*at])),
+                Action::Undrain(at) => drop(undrain(&mut bench, NAMES[*at])),
+                Action::Deploy => bench.settle_with(|before, command, after| {
                     let app = &after.apps[&AppId::new("/a")].app;
-                    let (least, most) = least_and_most(app);
+                    let (least, most) = capacity_bounds(app);
                     if matches!(command, Command::Decommission { .. }) {
                         let (had, have) = (working(before, "/a"), working(after, "/a"));
                         assert!(have >= least.min(had), "{had} -> {have}, at least {least}");
@@ -424,20 +427,20 @@ proptest! {
                         assert!(all <= most.max(had), "{had} -> {all}, at most {most}");
                     }
                 }),
-                Turn::Place => {
+                Action::Place => {
                     for placed in bench.place().decisions {
                         prop_assert!(!bench.state.is_draining(&placed.agent_id));
                     }
                 }
-                Turn::Obey => bench.obey(),
-                Turn::Fail(n) => {
+                Action::Obey => bench.obey(),
+                Action::Fail(n) => {
                     let ids: Vec<InstanceId> = bench.state.instances.values()
                         .filter(|i| i.task.is_some()).map(|i| i.id.clone()).collect();
                     if !ids.is_empty() {
                         bench.report(&ids[n % ids.len()], TaskState::Failed, None);
                     }
                 }
-                Turn::Scale(count) => {
+                Action::Scale(count) => {
                     let app = bounded("/a", *count, min_ppm, over_ppm);
                     let _ = bench.change(vec![AppChange::Update(app)], false);
                 }

@@ -49,7 +49,7 @@ fn new(id: &str) -> AppChange {
 }
 
 #[test]
-fn parents_come_with_their_members_and_stay_without() {
+fn parent_groups_are_created_implicitly_and_outlive_their_apps() {
     let mut bench = bench();
     bench.create(app("/a/b/x", 1));
     bench.finish();
@@ -72,7 +72,7 @@ fn parents_come_with_their_members_and_stay_without() {
 }
 
 #[test]
-fn changes_of_groups_are_refused_whole() {
+fn group_changes_are_rejected_atomically() {
     let mut bench = bench();
     change(&mut bench, vec![create("/g"), create("/g/empty")], vec![new("/g/a"), new("/x")])
         .expect("created");
@@ -105,7 +105,7 @@ fn dependent(id: &str, on: &str) -> AppChange {
 }
 
 #[test]
-fn a_group_goes_with_everything_in_it() {
+fn removing_a_group_removes_its_contents() {
     let mut bench = bench();
     let apps = vec![new("/g/a"), new("/g/h/b"), new("/g-i"), new("/k/l")];
     change(&mut bench, vec![create("/g/empty")], apps).expect("created");
@@ -126,7 +126,7 @@ fn a_group_goes_with_everything_in_it() {
 }
 
 #[test]
-fn what_stays_as_it_is_is_neither_locked_nor_remembered() {
+fn unchanged_apps_are_neither_locked_nor_recorded() {
     let mut bench = bench();
     change(&mut bench, vec![create("/g")], vec![new("/g/a"), new("/g/b")]).expect("created");
     bench.finish();
@@ -146,7 +146,7 @@ fn what_stays_as_it_is_is_neither_locked_nor_remembered() {
 }
 
 #[test]
-fn a_deployment_that_is_taken_back_ends_and_locks_nothing() {
+fn a_rolled_back_deployment_ends_and_locks_nothing() {
     let mut bench = bench();
     change(&mut bench, vec![create("/g")], vec![new("/g/a")]).expect("created");
     let first = bench.state.deployments.keys().next().expect("under way").clone();
@@ -208,7 +208,7 @@ fn roles_are_switched_without_a_deployment() {
 
 /// Every known version returns the group as it was then.
 #[test]
-fn the_past_is_bounded_and_true() {
+fn group_history_is_bounded_and_accurate() {
     let mut bench = bench();
     let mut past: Vec<(Time, Group)> = Vec::new();
     for round in 0..(GROUP_VERSIONS_MAX + 7) {
@@ -239,7 +239,7 @@ fn the_past_is_bounded_and_true() {
 }
 
 #[test]
-fn large_changes_shorten_the_past() {
+fn large_changes_shorten_group_history() {
     let mut bench = bench();
     let all = |instances| (0..1000).map(move |n| app(&format!("/g/a{n}"), instances));
     change(&mut bench, vec![], all(0).map(AppChange::Create).collect()).expect("created");
@@ -298,7 +298,7 @@ proptest! {
             prop_assert!(!bramble_core::deploy::is_cyclic(&root));
             for id in root.apps.keys() {
                 prop_assert!(!root.groups.contains_key(&gid(id.as_str())), "{} twice", id);
-                for around in GroupId::around(id.as_str()) {
+                for around in GroupId::ancestors(id.as_str()) {
                     prop_assert!(bench.state.groups.contains_key(&gid(around)), "{}", around);
                 }
             }

@@ -1,7 +1,7 @@
 //! Property tests: the state stays valid after any sequence of commands.
 
 use crate::bench::{Bench, agent, app, cases, resident};
-use bramble_core::command::{AppChange, Command, Placed, Rejection};
+use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::machine::apply;
 use bramble_core::model::*;
 use proptest::prelude::*;
@@ -220,7 +220,7 @@ fn commands(bench: &mut Bench, step: &Step) -> Vec<Command> {
             Command::ForgetVolumes { ids: ids.collect(), agent_id }
         }
         Step::Assign(placed) => {
-            let placed = placed.iter().map(|(n, agent, ports)| Placed {
+            let placed = placed.iter().map(|(n, agent, ports)| InstancePlacement {
                 instance_id: instance(*n),
                 agent_id: AgentId::new(AGENTS[*agent]),
                 ports: ports.clone(),
@@ -254,8 +254,8 @@ fn commands(bench: &mut Bench, step: &Step) -> Vec<Command> {
             reason: "its load".into(),
         },
         Step::Back { nth, reason } => {
-            let overdue = UndoReason::Overdue { app_id: id(0), after_ms: 60_000 };
-            let reasons = [UndoReason::Requested, UndoReason::Withdrawn, overdue];
+            let overdue = RollbackReason::Overdue { app_id: id(0), after_ms: 60_000 };
+            let reasons = [RollbackReason::Requested, RollbackReason::Withdrawn, overdue];
             let reason = reasons[usize::from(*reason)].clone();
             let deployment_id = DeploymentId::new(format!("d{}", bench.entries.len()));
             Command::RollBack { id: deployment(*nth), deployment_id, reason }
@@ -310,7 +310,7 @@ fn status(state: &State, n: usize, to: u8, healthy: Option<bool>, skip: u32) -> 
 }
 
 /// Checks the invariants that hold in every state.
-fn sound(state: &State) -> Result<(), TestCaseError> {
+fn check_invariants(state: &State) -> Result<(), TestCaseError> {
     for agent in state.agents.values() {
         let used = state.used_on(&agent.id);
         prop_assert!(agent.total.holds(&used.resources), "overcommitted: {:?}", used);
@@ -337,10 +337,10 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
             prop_assert!(instance.goal == Goal::Running || rests, "{} idles", instance.id);
         }
     }
-    bound(state)?;
+    check_reservations(state)?;
     for id in &state.inactive {
         let task = state.instances.get(id).and_then(|i| i.task.as_ref());
-        prop_assert!(task.is_some_and(|task| state.is_away(task)), "{} is reachable", id);
+        prop_assert!(task.is_some_and(|task| state.is_unreachable(task)), "{} is reachable", id);
     }
     for id in state.leaving.keys() {
         prop_assert!(!state.apps.contains_key(id));
@@ -356,7 +356,7 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
     let root = state.root();
     prop_assert_eq!(bramble_core::deploy::plan(&root, &root), Plan::default());
     for deployment in state.deployments.values() {
-        let waiting = [Phase::Trying, Phase::Waiting];
+        let waiting = [RolloutPhase::Trying, RolloutPhase::Waiting];
         for (app_id, rollout) in &deployment.rollouts {
             let deadline = rollout.deadline.is_some();
             prop_assert!(!deadline || rollout.rollback_after_ms.is_some());
@@ -377,7 +377,7 @@ fn sound(state: &State) -> Result<(), TestCaseError> {
 }
 
 /// Check that instances run where their volumes are, and that no volume belongs to two instances.
-fn bound(state: &State) -> Result<(), TestCaseError> {
+fn check_reservations(state: &State) -> Result<(), TestCaseError> {
     let mut volumes: BTreeSet<&VolumeId> = state.given_up.values().flat_map(|v| v.keys()).collect();
     prop_assert!(state.given_up.values().all(|volumes| !volumes.is_empty()));
     for (id, kept) in &state.kept {
@@ -402,7 +402,7 @@ fn bound(state: &State) -> Result<(), TestCaseError> {
 }
 
 /// The reservation of each instance.
-fn holders(state: &State) -> BTreeMap<InstanceId, Reservation> {
+fn reservations(state: &State) -> BTreeMap<InstanceId, Reservation> {
     let own = |i: &Instance| Some((i.id.clone(), i.reservation.clone()?));
     let kept = state.kept.iter().map(|(id, kept)| (id.clone(), kept.reservation.clone()));
     state.instances.values().filter_map(own).chain(kept).collect()
@@ -410,13 +410,13 @@ fn holders(state: &State) -> BTreeMap<InstanceId, Reservation> {
 
 /// Checks that no command takes a volume from a remaining instance or from retained data, that
 /// released volumes are deleted on their agent, and that deleted volumes are never needed again.
-fn nothing_is_lost(
+fn check_no_volume_is_lost(
     before: &State,
     after: &State,
     removed: &mut BTreeSet<VolumeId>,
 ) -> Result<(), TestCaseError> {
-    let now = holders(after);
-    for (id, reservation) in holders(before) {
+    let now = reservations(after);
+    for (id, reservation) in reservations(before) {
         if let Some(kept) = now.get(&id) {
             prop_assert_eq!(kept, &reservation);
             continue;
@@ -468,11 +468,11 @@ proptest! {
                 if result.is_err() {
                     prop_assert!(content(&bench.state) == before, "{result:?} changed something");
                 }
-                nothing_is_lost(&before, &bench.state, &mut removed)?;
+                check_no_volume_is_lost(&before, &bench.state, &mut removed)?;
                 prop_assert!(bench.state.now >= clock);
                 prop_assert_eq!(bench.state.applied_index, bench.entries.len() as u64);
             }
-            sound(&bench.state)?;
+            check_invariants(&bench.state)?;
         }
         // The same entries give the same bytes, also with a snapshot in the middle.
         let mut replayed = State::default();
@@ -503,7 +503,7 @@ proptest! {
             bench.must(Command::RegisterAgent { agent: large });
             bench.must(Command::Undrain { agent_id });
         }
-        rest(&mut bench)?;
+        converge(&mut bench)?;
         prop_assert!(bench.state.leaving.is_empty());
         for (id, record) in &bench.state.apps {
             let count = bench.state.instances_of(id).filter(|i| !i.is_parked()).count();
@@ -515,7 +515,7 @@ proptest! {
 
 /// Runs all loops until no command is proposed. An app whose fixed ports are in use stays pending
 /// and keeps its deployment, which also counts as converged.
-fn rest(bench: &mut Bench) -> Result<(), TestCaseError> {
+fn converge(bench: &mut Bench) -> Result<(), TestCaseError> {
     for _ in 0..60 {
         bench.settle();
         bench.place();

@@ -1,7 +1,7 @@
 //! Instances and tasks: assignment, statuses, backoff, keeping the count.
 
 use crate::bench::{Bench, agent, app};
-use bramble_core::command::{AppChange, Command, Placed, Rejection};
+use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 
@@ -43,7 +43,7 @@ fn agents_must_be_admitted_and_known() {
 }
 
 #[test]
-fn a_cluster_is_founded_once() {
+fn a_cluster_is_bootstrapped_once() {
     let mut bench = Bench::empty();
     let rotate = Command::RotateToken { join_secret_sha256: "new".into(), sealed: None };
     assert_eq!(bench.apply(rotate.clone()), Err(Rejection::NotFounded));
@@ -85,7 +85,7 @@ fn an_assignment_is_checked_again() {
     let mut bench = deployed(definition);
     let ids: Vec<InstanceId> = bench.instances("/a").iter().map(|i| i.id.clone()).collect();
     let mut assign = |nth: usize, agent: &str, ports: &[u16]| {
-        let placed = Placed {
+        let placed = InstancePlacement {
             instance_id: ids[nth].clone(),
             agent_id: AgentId::new(agent),
             ports: ports.to_vec(),
@@ -108,7 +108,7 @@ fn an_assignment_is_checked_again() {
     for (id, reason) in
         [(&gone, RefusedAssignment::InstanceGone), (&ids[2], RefusedAssignment::AgentUnreachable)]
     {
-        let placed = Placed {
+        let placed = InstancePlacement {
             instance_id: id.clone(),
             agent_id: AgentId::new("n1"),
             ports: vec![31_002],
@@ -120,14 +120,14 @@ fn an_assignment_is_checked_again() {
 }
 
 #[test]
-fn one_command_cannot_assign_the_same_room_twice() {
+fn one_command_cannot_assign_the_same_resources_twice() {
     let mut definition = app("/a", 2);
     definition.resources.cpus_milli = 600;
     let mut bench = deployed(definition);
-    let assignments: Vec<Placed> = bench
+    let assignments: Vec<InstancePlacement> = bench
         .instances("/a")
         .iter()
-        .map(|i| Placed {
+        .map(|i| InstancePlacement {
             instance_id: i.id.clone(),
             agent_id: AgentId::new("n1"),
             ports: vec![],
@@ -181,7 +181,7 @@ fn a_status_is_applied_once_and_never_goes_back() {
 }
 
 #[test]
-fn endings_delay_the_next_launch_but_kills_do_not() {
+fn exits_delay_the_next_launch_but_kills_do_not() {
     use TaskState::*;
     // (terminal state, delay afterwards, recorded as a failure)
     let cases = [
@@ -205,7 +205,7 @@ fn endings_delay_the_next_launch_but_kills_do_not() {
         assert_eq!(bench.state.demands(now).len(), usize::from(delay_ms == 0));
         assert_eq!(bench.state.demands(now.plus_ms(1000)).len(), 1);
         assert_eq!(bench.state.next_wake(now.plus_ms(1000)), None);
-        let placed = Placed {
+        let placed = InstancePlacement {
             instance_id: id.clone(),
             agent_id: AgentId::new("n1"),
             ports: vec![],
@@ -291,7 +291,7 @@ fn decommissioning_ends_instances() {
 }
 
 #[test]
-fn a_singleton_waits_for_the_end_of_the_one_before() {
+fn a_singleton_waits_for_its_predecessor_to_exit() {
     let mut single = app("/a", 1);
     single.labels.insert(LABEL_SINGLE_INSTANCE.into(), "true".into());
     let mut bench = deployed(single);
@@ -342,7 +342,7 @@ fn counts_follow_tasks() {
 }
 
 #[test]
-fn an_absurd_count_is_approached_in_bounded_looks() {
+fn a_huge_count_is_approached_in_bounded_batches() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
     bench.create(app("/a", u32::MAX));
     for look in 1..=3u32 {
@@ -356,7 +356,7 @@ fn an_absurd_count_is_approached_in_bounded_looks() {
 }
 
 #[test]
-fn an_agent_that_lends_less_than_it_gave_out_takes_what_needs_none_of_that() {
+fn an_agent_with_overcommitted_disk_accepts_tasks_that_need_no_disk() {
     let mut bench = Bench::with(vec![agent("n1", 1000, 1024)]);
     let mut large = app("/large", 1);
     large.resources.disk_bytes = 1 << 39;

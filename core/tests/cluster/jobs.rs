@@ -1,7 +1,7 @@
 //! Tests of jobs: scheduling, run outcomes and dependencies.
 
 use crate::bench::{Bench, agent, app};
-use bramble_core::attention::{Concern, Subject, attention};
+use bramble_core::attention::{AlertKind, AlertSubject, active_alerts};
 use bramble_core::command::{Command, Rejection, RunReport};
 use bramble_core::jobs;
 use bramble_core::model::*;
@@ -45,13 +45,13 @@ fn put_times(bench: &mut Bench, job: Job, left: Option<u32>) -> Result<(), Rejec
     Ok(())
 }
 
-fn due(state: &State, clock: u64) -> jobs::Look {
+fn due(state: &State, clock: u64) -> jobs::JobPass {
     jobs::due(state, Time(clock), Time(clock))
 }
 
 /// Runs the leader's job loop until it is idle, and returns the number of passes that proposed
 /// commands.
-fn lead(bench: &mut Bench) -> usize {
+fn run_job_loop(bench: &mut Bench) -> usize {
     let mut rounds = 0;
     loop {
         let look = due(&bench.state, bench.clock);
@@ -88,10 +88,10 @@ fn active(bench: &Bench, job: &str) -> usize {
 }
 
 #[test]
-fn a_due_time_starts_one_run_whoever_leads() {
+fn a_due_time_starts_one_run_even_with_two_leaders() {
     let mut bench = cluster();
     put(&mut bench, hourly("a")).expect("it is made");
-    assert_eq!((lead(&mut bench), active(&bench, "a")), (0, 0));
+    assert_eq!((run_job_loop(&mut bench), active(&bench, "a")), (0, 0));
     bench.clock += HOUR;
     // Two leaders see the same state, and the second one's commands arrive too late.
     let look = due(&bench.state, bench.clock);
@@ -110,16 +110,18 @@ fn a_due_time_starts_one_run_whoever_leads() {
 #[test]
 fn missed_starts_are_skipped_made_up_at_once_or_one_by_one() {
     let jump = 100;
-    for (missed, runs, skipped) in
-        [(Missed::Skip, 0, 1), (Missed::Once, 1, 0), (Missed::All, jump, 0)]
-    {
+    for (missed, runs, skipped) in [
+        (MissedRunPolicy::Skip, 0, 1),
+        (MissedRunPolicy::Once, 1, 0),
+        (MissedRunPolicy::All, jump, 0),
+    ] {
         let mut bench = cluster();
         put(&mut bench, Job { missed, ..hourly("a") }).expect("it is made");
         // Ten minutes after the last due time.
         bench.clock += jump * HOUR + 10 * 60_000;
         let mut started = 0;
-        while lead(&mut bench) > 0 {
-            assert_eq!(active(&bench, "a"), usize::from(missed != Missed::Skip));
+        while run_job_loop(&mut bench) > 0 {
+            assert_eq!(active(&bench, "a"), usize::from(missed != MissedRunPolicy::Skip));
             started += active(&bench, "a") as u64;
             end_all(&mut bench, TaskState::Finished);
         }
@@ -132,9 +134,9 @@ fn missed_starts_are_skipped_made_up_at_once_or_one_by_one() {
 #[test]
 fn a_late_start_within_its_time_is_not_skipped() {
     let mut bench = cluster();
-    put(&mut bench, Job { missed: Missed::Skip, ..hourly("a") }).expect("it is made");
+    put(&mut bench, Job { missed: MissedRunPolicy::Skip, ..hourly("a") }).expect("it is made");
     bench.clock += 3 * HOUR + 30_000;
-    lead(&mut bench);
+    run_job_loop(&mut bench);
     assert_eq!(bench.state.runs_of(&name("a")).len(), 1);
     let run = bench.state.runs_of(&name("a"))[0].owner.run().expect("it is a run").clone();
     assert_eq!(run.due, Time(13 * HOUR));
@@ -149,7 +151,7 @@ fn repeats_are_counted_at_their_start_and_by_the_schedule_only() {
     for left in [1, 0] {
         assert!(!bench.state.jobs[&name("a")].job.disabled);
         bench.clock += HOUR;
-        lead(&mut bench);
+        run_job_loop(&mut bench);
         assert_eq!(bench.state.jobs[&name("a")].left, Some(left));
         end_all(&mut bench, TaskState::Finished);
     }
@@ -158,7 +160,7 @@ fn repeats_are_counted_at_their_start_and_by_the_schedule_only() {
 }
 
 #[test]
-fn a_failed_run_is_tried_as_often_as_its_job_says() {
+fn a_failed_run_is_retried_up_to_the_limit() {
     let mut bench = cluster();
     put(&mut bench, Job { retries: 2, ..hourly("a") }).expect("it is made");
     bench.must(Command::RunJob { name: name("a"), app: None });
@@ -168,7 +170,7 @@ fn a_failed_run_is_tried_as_often_as_its_job_says() {
         let id = placed.decisions[0].instance_id.clone();
         let agent_id = placed.decisions[0].agent_id.clone();
         let told = taskenv::assignments_on(&bench.state, &agent_id);
-        assert_eq!(told[0].spec.alone.after_end, AfterEnd::Retry { times: 3 - tries });
+        assert_eq!(told[0].spec.alone.after_end, ExitPolicy::Retry { times: 3 - tries });
         let attempt = ("CHRONOS_JOB_RUN_ATTEMPT".to_string(), (tries - 1).to_string());
         assert!(told[0].spec.env.contains(&attempt), "{:?}", told[0].spec.env);
         bench.report(&id, TaskState::Failed, None);
@@ -180,7 +182,7 @@ fn a_failed_run_is_tried_as_often_as_its_job_says() {
 }
 
 #[test]
-fn a_run_whose_machine_went_away_is_repeated_only_if_it_may_be() {
+fn a_run_on_an_unreachable_node_is_repeated_only_with_retries() {
     for (retries, expected) in [(0, vec![Outcome::Unknown]), (1, vec![Outcome::Succeeded])] {
         let mut bench = cluster();
         put(&mut bench, Job { retries, ..hourly("a") }).expect("it is made");
@@ -206,7 +208,7 @@ fn a_job_that_allows_one_run_lets_one_more_wait() {
     put(&mut bench, Job { concurrent: true, ..hourly("b") }).expect("it is made");
     for _ in 0..3 {
         bench.clock += HOUR;
-        lead(&mut bench);
+        run_job_loop(&mut bench);
         bench.place();
     }
     let placed = |bench: &Bench, job| {
@@ -287,11 +289,11 @@ fn a_run_that_takes_too_long_is_stopped_and_has_failed() {
     bench.must(Command::RunJob { name: name("a"), app: None });
     let id = bench.place().decisions.remove(0).instance_id;
     bench.report(&id, TaskState::Running, None);
-    assert_eq!(lead(&mut bench), 0);
+    assert_eq!(run_job_loop(&mut bench), 0);
     let next = due(&bench.state, bench.clock).next.expect("the end of its time");
     assert_eq!(next, Time(bench.clock + 60_000));
     bench.clock = next.0;
-    assert_eq!(lead(&mut bench), 1);
+    assert_eq!(run_job_loop(&mut bench), 1);
     bench.report(&id, TaskState::Killed, None);
     let run = &bench.state.jobs[&name("a")].runs[0];
     assert_eq!(run.outcome, Outcome::Failed);
@@ -299,7 +301,7 @@ fn a_run_that_takes_too_long_is_stopped_and_has_failed() {
 }
 
 #[test]
-fn agents_that_know_no_jobs_get_none() {
+fn agents_without_job_support_get_no_runs() {
     let mut bench = cluster();
     put(&mut bench, hourly("a")).expect("it is made");
     bench.must(Command::RunJob { name: name("a"), app: None });
@@ -310,15 +312,18 @@ fn agents_that_know_no_jobs_get_none() {
     assert!(placement.decisions.is_empty());
     assert!(placement.refused[0].per_agent[0].1[0].describe().contains("does not support jobs"));
 
-    let concerns = |now: u64| attention(&bench.state, &Default::default(), Time(now));
+    let concerns = |now: u64| active_alerts(&bench.state, &Default::default(), Time(now));
     assert_eq!(concerns(bench.clock + 59_000), []);
     let told = concerns(bench.clock + 61_000);
     assert_eq!(told.len(), 1);
-    assert_eq!((&told[0].subject, told[0].concern), (&Subject::Job(name("a")), Concern::JobWaits));
+    assert_eq!(
+        (&told[0].subject, told[0].concern),
+        (&AlertSubject::Job(name("a")), AlertKind::JobWaits)
+    );
 }
 
 #[test]
-fn the_past_is_bounded() {
+fn run_history_is_bounded() {
     let mut bench = cluster();
     put(&mut bench, hourly("a")).expect("it is made");
     for _ in 0..70 {
@@ -333,18 +338,18 @@ fn the_past_is_bounded() {
         end_all(&mut bench, TaskState::Finished);
         bench.clock += 1;
     }
-    assert_eq!(bench.state.jobs.len(), 1 + SINGLE_RUNS_KEPT_MAX as usize);
+    assert_eq!(bench.state.jobs.len(), 1 + ONE_OFF_JOBS_RETAINED_MAX as usize);
     assert!(bench.state.jobs.contains_key(&name("once-119")));
 }
 
 #[test]
-fn many_that_are_due_at_once_start_in_portions() {
+fn runs_that_are_due_at_once_start_in_batches() {
     let mut bench = cluster();
     for number in 0..450 {
         put(&mut bench, hourly(&format!("a{number}"))).expect("it is made");
     }
     bench.clock = 11 * HOUR;
-    assert_eq!(lead(&mut bench), 5);
+    assert_eq!(run_job_loop(&mut bench), 5);
     assert_eq!(bench.state.instances.len(), 450);
 }
 
@@ -370,7 +375,7 @@ fn a_clock_that_was_decades_ahead_does_not_stop_jobs() {
 }
 
 #[test]
-fn who_asks_for_a_run_gets_one_of_his_own() {
+fn each_request_gets_its_own_run() {
     let mut bench = cluster();
     put(&mut bench, Job::new(name("a"), Trigger::Request, app("/x", 1))).expect("it is made");
     (0..3).for_each(|_| drop(bench.must(Command::RunJob { name: name("a"), app: None })));
@@ -384,7 +389,7 @@ fn who_asks_for_a_run_gets_one_of_his_own() {
 }
 
 #[test]
-fn a_job_that_is_sent_again_unchanged_has_no_start_twice() {
+fn resubmitting_an_unchanged_job_does_not_repeat_a_run() {
     let mut bench = cluster();
     let again = |bench: &mut Bench| {
         let job = Box::new(hourly("a"));
@@ -395,9 +400,9 @@ fn a_job_that_is_sent_again_unchanged_has_no_start_twice() {
     };
     put(&mut bench, hourly("a")).expect("it is made");
     bench.clock = 11 * HOUR;
-    assert_eq!(lead(&mut bench), 1);
+    assert_eq!(run_job_loop(&mut bench), 1);
     again(&mut bench);
-    assert_eq!(lead(&mut bench), 0);
+    assert_eq!(run_job_loop(&mut bench), 0);
     assert_eq!(bench.state.jobs[&name("a")].next, Some(Time(12 * HOUR)));
 }
 
@@ -416,24 +421,26 @@ fn failed_runs_take_turns_once_their_job_allows_only_one() {
 }
 
 #[test]
-fn a_hundred_thousand_overdue_runs_are_never_there_at_once() {
-    for (missed, concurrent, most) in
-        [(Missed::Once, true, 1), (Missed::All, false, 1), (Missed::All, true, RUNS_AT_ONCE_MAX)]
-    {
+fn active_runs_are_bounded_with_many_overdue() {
+    for (missed, concurrent, most) in [
+        (MissedRunPolicy::Once, true, 1),
+        (MissedRunPolicy::All, false, 1),
+        (MissedRunPolicy::All, true, ACTIVE_RUNS_MAX),
+    ] {
         let mut bench = cluster();
         put(&mut bench, Job { missed, concurrent, ..hourly("a") }).expect("it is made");
         bench.clock += 100_000 * HOUR;
-        lead(&mut bench);
+        run_job_loop(&mut bench);
         assert_eq!(active(&bench, "a"), most as usize, "{missed:?}");
         // The user stops catching up on missed runs.
         put(&mut bench, hourly("a")).expect("it is changed");
-        lead(&mut bench);
+        run_job_loop(&mut bench);
         assert_eq!(bench.state.jobs[&name("a")].next, Some(Time(bench.clock + HOUR)));
     }
 }
 
 #[test]
-fn an_end_that_is_reported_while_the_command_runs_counts_for_that_try() {
+fn a_result_reported_while_running_counts_for_that_attempt() {
     let mut bench = cluster();
     put(&mut bench, Job { reports_end: true, retries: 1, ..hourly("a") }).expect("it is made");
     bench.must(Command::RunJob { name: name("a"), app: None });
@@ -457,7 +464,7 @@ proptest! {
         dates in prop::collection::vec(10 * HOUR..58 * HOUR, 1..8),
     ) {
         let mut bench = cluster();
-        put(&mut bench, Job { missed: Missed::All, ..hourly("a") }).expect("it is made");
+        put(&mut bench, Job { missed: MissedRunPolicy::All, ..hourly("a") }).expect("it is made");
         let mut latest = 0;
         for date in dates {
             latest = latest.max(date);
@@ -482,7 +489,7 @@ fn end(bench: &mut Bench, job: &str, state: TaskState) {
 
 fn next_hour(bench: &mut Bench) {
     bench.clock += HOUR;
-    lead(bench);
+    run_job_loop(bench);
     bench.place();
 }
 
@@ -520,14 +527,14 @@ fn only_a_run_uses_up_a_repeat() {
 #[test]
 fn a_start_waits_for_the_previous_run_until_it_is_late() {
     let mut bench = cluster();
-    put(&mut bench, Job { missed: Missed::Skip, ..hourly("a") }).expect("it is made");
+    put(&mut bench, Job { missed: MissedRunPolicy::Skip, ..hourly("a") }).expect("it is made");
     (0..2).for_each(|_| next_hour(&mut bench));
     end(&mut bench, "a", TaskState::Finished);
-    lead(&mut bench);
+    run_job_loop(&mut bench);
     assert_eq!((active(&bench, "a"), counts(&bench, "a").skipped), (1, 0));
     next_hour(&mut bench);
     bench.clock = due(&bench.state, bench.clock).next.expect("it becomes late").0;
-    lead(&mut bench);
+    run_job_loop(&mut bench);
     assert_eq!(bench.state.jobs[&name("a")].skips, [Time(13 * HOUR)]);
 }
 

@@ -54,7 +54,7 @@ fn constraint() -> impl Strategy<Value = Constraint> {
     })
 }
 
-fn wanted(index: usize) -> impl Strategy<Value = App> {
+fn random_app(index: usize) -> impl Strategy<Value = App> {
     let ports = prop::collection::vec(prop_oneof![3 => Just(0), 1 => 31_000..31_004u16], 0..3);
     (0..900u64, 0..200u64, ports, prop::collection::vec(constraint(), 0..3)).prop_map(
         move |(cpu, mem, ports, constraints)| {
@@ -77,7 +77,7 @@ fn wanted(index: usize) -> impl Strategy<Value = App> {
 }
 
 /// The remaining resources of an offer in the reference implementation.
-struct Left {
+struct Remaining {
     free: Resources,
     ports: BTreeSet<u16>,
 }
@@ -113,7 +113,13 @@ pub fn holds(rule: &Constraint, here: &TaskPlace, placed: &[TaskPlace]) -> bool 
 }
 
 /// Whether all rules allow one more task on an offer.
-fn suits(app: &App, place: &TaskPlace, left: &Left, placed: &[TaskPlace], named: &[u16]) -> bool {
+fn suits(
+    app: &App,
+    place: &TaskPlace,
+    left: &Remaining,
+    placed: &[TaskPlace],
+    named: &[u16],
+) -> bool {
     let requests = app.port_requests();
     let fixed: Vec<u16> = requests.iter().filter_map(|r| r.fixed).collect();
     let distinct: BTreeSet<&u16> = fixed.iter().collect();
@@ -131,7 +137,7 @@ proptest! {
     #[test]
     fn every_decision_holds_and_every_refusal_is_true(
         mut offers in prop::collection::vec(offer(), 0..6),
-        apps in (wanted(0), wanted(1), wanted(2)),
+        apps in (random_app(0), random_app(1), random_app(2)),
         order in prop::collection::vec(0..3usize, 0..14),
         placed in prop::collection::vec(0..6usize, 0..4),
         port_seed in any::<u64>(),
@@ -163,11 +169,11 @@ proptest! {
 
         let named: Vec<u16> = demands
             .iter().flat_map(|d| d.app.port_requests()).filter_map(|r| r.fixed).collect();
-        let mut left: BTreeMap<AgentId, Left> = offers
+        let mut left: BTreeMap<AgentId, Remaining> = offers
             .iter()
             .map(|o| {
                 let ports = o.ports.iter().flat_map(|r| r.begin..=r.end).collect();
-                (o.agent_id.clone(), Left { free: o.free, ports })
+                (o.agent_id.clone(), Remaining { free: o.free, ports })
             })
             .collect();
         let mut tasks = [earlier, vec![], vec![]];

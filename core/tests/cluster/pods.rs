@@ -87,7 +87,7 @@ fn containers_have_states_of_their_own() {
 }
 
 #[test]
-fn a_pod_takes_what_its_containers_take_together() {
+fn a_pod_uses_the_sum_of_its_containers_resources() {
     let mut bench = Bench::with(vec![agent("n1", 500, 4096)]);
     // Two containers of a tenth of a core each: two pods fit, a third has no room.
     bench.create(pod("/p", 3, "sleep 1", false));
@@ -102,7 +102,7 @@ fn a_pod_takes_what_its_containers_take_together() {
 }
 
 #[test]
-fn an_id_stays_of_its_kind() {
+fn an_id_cannot_switch_between_app_and_pod() {
     let mut bench = Bench::with(vec![agent("n1", 4000, 4096)]);
     bench.create(app("/a", 0));
     bench.create(pod("/p", 0, "sleep 1", false));
@@ -121,7 +121,7 @@ fn an_id_stays_of_its_kind() {
 }
 
 #[test]
-fn actions_say_that_they_are_a_pods() {
+fn deployment_actions_mark_pods() {
     let mut bench = Bench::with(vec![agent("n1", 4000, 4096)]);
     let id = bench.change(
         vec![AppChange::Create(pod("/p", 1, "a", false)), AppChange::Create(app("/a", 1))],

@@ -4,7 +4,7 @@
 use crate::bench::{Bench, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::deploy::{
-    self, REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_MS, REBALANCE_MOVES_MAX,
+    self, REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
     REBALANCE_PAUSE_MS,
 };
 use bramble_core::model::*;
@@ -27,7 +27,7 @@ fn returned(names: &[&str], apps: &[App]) -> Bench {
     bench
 }
 
-fn wish(bench: &Bench) -> Option<Command> {
+fn proposed_move(bench: &Bench) -> Option<Command> {
     deploy::rebalance(&bench.state, Time(bench.clock))
 }
 
@@ -75,7 +75,7 @@ fn total(bench: &Bench, host: &str) -> usize {
 #[test]
 fn an_app_spreads_onto_the_agent_that_returned() {
     let mut bench = returned(&["n1", "n2", "n3"], &[app("/a", 3)]);
-    assert_eq!(wish(&bench), None, "it has only just come");
+    assert_eq!(proposed_move(&bench), None, "it has only just come");
     let after = Time(bench.clock + REBALANCE_AFTER_MS);
     assert_eq!(deploy::next_rebalance(&bench.state, Time(bench.clock)), Some(after));
     run(&mut bench, REBALANCE_AFTER_MS / 1000);
@@ -84,18 +84,18 @@ fn an_app_spreads_onto_the_agent_that_returned() {
     assert_eq!(per_host(&bench, "/a").values().copied().collect::<Vec<_>>(), [1, 1, 1]);
     run(&mut bench, 60);
     assert_eq!(per_host(&bench, "/a").len(), 3);
-    assert_eq!(wish(&bench), None);
+    assert_eq!(proposed_move(&bench), None);
 }
 
 #[test]
-fn a_much_fuller_agent_gives_some_away_with_pauses() {
+fn tasks_leave_a_much_fuller_agent_with_pauses() {
     let apps: Vec<App> = (0..8).map(|n| app(&format!("/a{n}"), 1)).collect();
     let mut bench = returned(&["n1", "n2"], &apps);
     assert_eq!((total(&bench, "n1"), total(&bench, "n2")), (8, 0));
     bench.clock += REBALANCE_AFTER_MS;
     bench.settle();
     assert_eq!(moving(&bench.state).len(), 1);
-    assert_eq!(wish(&bench), None, "a pause");
+    assert_eq!(proposed_move(&bench), None, "a pause");
     bench.clock += REBALANCE_PAUSE_MS;
     bench.settle();
     assert_eq!(moving(&bench.state).len(), 2);
@@ -105,11 +105,11 @@ fn a_much_fuller_agent_gives_some_away_with_pauses() {
     run(&mut bench, 120);
     // Not until both are equal: tasks move only while the difference is large.
     assert_eq!((total(&bench, "n1"), total(&bench, "n2")), (5, 3));
-    assert_eq!(wish(&bench), None);
+    assert_eq!(proposed_move(&bench), None);
 }
 
 #[test]
-fn what_may_not_move_stays() {
+fn ineligible_tasks_are_not_rebalanced() {
     let mut never = app("/never", 3);
     never.labels.insert(LABEL_REBALANCE.into(), "never".into());
     let mut single = app("/single", 1);
@@ -131,7 +131,7 @@ fn what_may_not_move_stays() {
     // No moves of unhealthy apps, during a deployment, or to a drained agent.
     let mut bench = returned(&["n1", "n2"], &[app("/a", 3)]);
     bench.clock += REBALANCE_AFTER_MS;
-    assert!(wish(&bench).is_some());
+    assert!(proposed_move(&bench).is_some());
     let mut sick = bench.state.clone();
     sick.apps.get_mut(&AppId::new("/a")).expect("it is there").app_mut().health_checks =
         vec![crate::bench::health_check()];
@@ -142,18 +142,18 @@ fn what_may_not_move_stays() {
     late.now = Time(bench.clock + REBALANCE_FOR_MS);
     assert_eq!(deploy::rebalance(&late, late.now), None, "only for a while");
     bench.must(Command::Drain { agent_id: AgentId::new("n2") });
-    assert_eq!(wish(&bench), None);
+    assert_eq!(proposed_move(&bench), None);
     bench.must(Command::Undrain { agent_id: AgentId::new("n2") });
-    assert_eq!(wish(&bench), None);
+    assert_eq!(proposed_move(&bench), None);
     bench.clock += REBALANCE_AFTER_MS;
-    assert!(wish(&bench).is_some(), "undraining counts as an arrival");
+    assert!(proposed_move(&bench).is_some(), "undraining counts as an arrival");
     let more = App { instances: 4, ..app("/a", 3) };
     bench.change(vec![AppChange::Update(more)], false).expect("it grows");
-    assert_eq!(wish(&bench), None);
+    assert_eq!(proposed_move(&bench), None);
 }
 
 #[test]
-fn a_move_whose_successor_does_not_work_is_given_up() {
+fn a_move_with_an_unhealthy_replacement_is_abandoned() {
     let mut definition = app("/a", 2);
     definition.health_checks = vec![crate::bench::health_check()];
     let mut bench = returned(&["n1", "n2"], &[definition]);
@@ -167,7 +167,7 @@ fn a_move_whose_successor_does_not_work_is_given_up() {
     bench.report(&started, TaskState::Running, Some(false));
     bench.settle();
     assert_eq!(bench.instances("/a").len(), 3, "the old one stays");
-    bench.clock += REBALANCE_MOVE_MS;
+    bench.clock += REBALANCE_MOVE_TIMEOUT_MS;
     bench.evens = false;
     bench.settle();
     bench.obey();
@@ -231,7 +231,7 @@ proptest! {
             for id in arrived {
                 bench.state.arrived.insert(id, Time(now.saturating_sub(REBALANCE_AFTER_MS)));
             }
-            let wish = wish(&bench);
+            let wish = proposed_move(&bench);
             idle = if wish.is_some() || !moving(&bench.state).is_empty() { 0 } else { idle + 1 };
             if let Some(command) = wish {
                 moves += 1;

@@ -2,7 +2,7 @@
 //! the data is released only on request.
 
 use crate::bench::{Bench, agent, app, node, resident};
-use bramble_core::command::{AppChange, Command, Placed, Rejection};
+use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 use bramble_core::place::Reason;
@@ -17,12 +17,12 @@ fn volumes(bench: &Bench) -> BTreeSet<VolumeId> {
     reservations.flat_map(|r| r.volumes).map(|v| v.id).collect()
 }
 
-fn given_up(bench: &Bench) -> BTreeSet<VolumeId> {
+fn released(bench: &Bench) -> BTreeSet<VolumeId> {
     bench.state.given_up.values().flat_map(|v| v.keys().cloned()).collect()
 }
 
 /// Returns the retained volumes of removed apps.
-fn kept(bench: &Bench) -> BTreeSet<VolumeId> {
+fn retained(bench: &Bench) -> BTreeSet<VolumeId> {
     let volumes = bench.state.kept.values().flat_map(|kept| &kept.reservation.volumes);
     volumes.map(|volume| volume.id.clone()).collect()
 }
@@ -62,7 +62,7 @@ fn the_first_task_reserves_and_the_others_return() {
     let last = bench.instances("/db")[0].clone();
     assert_eq!((&last.id, last.reservation, last.incarnation), (&first.id, Some(kept), 5));
     assert_eq!(last.version, bench.stored("/db").app.version);
-    assert!(given_up(&bench).is_empty());
+    assert!(released(&bench).is_empty());
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn scaling_down_parks_and_scaling_up_wakes() {
 }
 
 #[test]
-fn a_wipe_and_the_end_of_the_app_give_the_volumes_up() {
+fn a_wipe_releases_volumes_and_removing_the_app_retains_them() {
     let mut bench = two_agents();
     bench.create(resident("/db", 2, 10));
     bench.finish();
@@ -97,9 +97,9 @@ fn a_wipe_and_the_end_of_the_app_give_the_volumes_up() {
     bench.must(Command::Wipe { ids: all });
     // The parked instance's volume is released immediately, and the running instance's after its
     // task exits.
-    assert_eq!(given_up(&bench).len(), 1);
+    assert_eq!(released(&bench).len(), 1);
     bench.finish();
-    assert_eq!(given_up(&bench), before);
+    assert_eq!(released(&bench), before);
     let fresh = volumes(&bench);
     assert_eq!((fresh.len(), fresh.is_disjoint(&before)), (1, true));
 
@@ -115,12 +115,12 @@ fn a_wipe_and_the_end_of_the_app_give_the_volumes_up() {
     bench.finish();
     remove(&mut bench);
     bench.finish();
-    assert_eq!((kept(&bench), bench.instances("/db").len()), (fresh, 0));
-    assert!(bench.state.leaving.is_empty() && given_up(&bench).is_empty());
+    assert_eq!((retained(&bench), bench.instances("/db").len()), (fresh, 0));
+    assert!(bench.state.leaving.is_empty() && released(&bench).is_empty());
 }
 
 #[test]
-fn data_of_a_removed_app_is_kept_until_it_comes_back_or_its_time_is_over() {
+fn data_of_a_removed_app_is_retained_until_reused_or_expired() {
     let mut bench = two_agents();
     bench.create(resident("/db", 2, 10));
     bench.finish();
@@ -136,7 +136,7 @@ fn data_of_a_removed_app_is_kept_until_it_comes_back_or_its_time_is_over() {
     let earlier = tasks(&bench);
     remove(&mut bench);
     bench.finish();
-    assert_eq!((kept(&bench), given_up(&bench).len()), (old.clone(), 0));
+    assert_eq!((retained(&bench), released(&bench).len()), (old.clone(), 0));
     let used = bench.state.reserved().values().map(|r| r.disk_bytes).sum::<u64>();
     assert_eq!(used, 20 * BYTES_PER_MIB);
 
@@ -144,7 +144,7 @@ fn data_of_a_removed_app_is_kept_until_it_comes_back_or_its_time_is_over() {
     bench.create(resident("/other", 1, 10));
     bench.create(resident("/db", 1, 11));
     bench.finish();
-    assert_eq!(kept(&bench), old);
+    assert_eq!(retained(&bench), old);
     remove(&mut bench);
     bench.finish();
 
@@ -157,12 +157,12 @@ fn data_of_a_removed_app_is_kept_until_it_comes_back_or_its_time_is_over() {
     bench.finish();
     let since =
         |bench: &Bench| bench.state.kept.values().map(|data| data.since.0).collect::<Vec<_>>();
-    bench.clock = since(&bench).into_iter().min().expect("there is some") + KEPT_FOR_MS - 1;
+    bench.clock = since(&bench).into_iter().min().expect("there is some") + DATA_RETENTION_MS - 1;
     bench.settle();
-    assert!(kept(&bench).is_superset(&old) && given_up(&bench).is_disjoint(&old));
-    bench.clock = since(&bench).into_iter().max().expect("there is some") + KEPT_FOR_MS;
+    assert!(retained(&bench).is_superset(&old) && released(&bench).is_disjoint(&old));
+    bench.clock = since(&bench).into_iter().max().expect("there is some") + DATA_RETENTION_MS;
     bench.settle();
-    assert!(kept(&bench).is_empty() && given_up(&bench).is_superset(&old));
+    assert!(retained(&bench).is_empty() && released(&bench).is_superset(&old));
 }
 
 #[test]
@@ -177,11 +177,11 @@ fn an_app_created_again_while_the_old_one_leaves_gets_its_data_back() {
     bench.settle();
     bench.change(vec![AppChange::Create(resident("/db", 2, 10))], true).expect("creates");
     bench.finish();
-    assert_eq!((volumes(&bench), kept(&bench).len(), given_up(&bench).len()), (old, 0, 0));
+    assert_eq!((volumes(&bench), retained(&bench).len(), released(&bench).len()), (old, 0, 0));
 }
 
 #[test]
-fn data_goes_with_an_app_that_is_wiped() {
+fn wiping_a_removed_app_releases_its_data() {
     let mut bench = two_agents();
     bench.create(resident("/db", 2, 10));
     bench.finish();
@@ -191,13 +191,13 @@ fn data_goes_with_an_app_that_is_wiped() {
     // While the instance is stopping, and after it has stopped.
     bench.must(Command::Wipe { ids: vec![first[0].clone()] });
     bench.finish();
-    assert_eq!((kept(&bench).len(), given_up(&bench).len()), (1, 1));
+    assert_eq!((retained(&bench).len(), released(&bench).len()), (1, 1));
     bench.must(Command::Wipe { ids: first });
-    assert_eq!((kept(&bench).len(), given_up(&bench)), (0, old));
+    assert_eq!((retained(&bench).len(), released(&bench)), (0, old));
 }
 
 #[test]
-fn kept_data_has_its_share_of_a_disk() {
+fn retained_data_is_limited_to_a_share_of_the_disk() {
     let mut small = agent("n1", 1000, 1024);
     small.total.disk_bytes = 100 * BYTES_PER_MIB;
     let mut bench = Bench::with(vec![small]);
@@ -209,8 +209,8 @@ fn kept_data_has_its_share_of_a_disk() {
         remove(&mut bench);
         bench.finish();
         bench.clock += 1000;
-        assert_eq!(kept(&bench).len(), left, "after {size}");
-        assert!(kept(&bench).is_superset(&latest));
+        assert_eq!(retained(&bench).len(), left, "after {size}");
+        assert!(retained(&bench).is_superset(&latest));
     }
     // An app does not wait for retained data on an unreachable node.
     bench.must(Command::SetReachable { agent_id: AgentId::new("n1"), reachable: false });
@@ -218,7 +218,7 @@ fn kept_data_has_its_share_of_a_disk() {
     bench.must(Command::RegisterAgent { agent: agent("n2", 1000, 1024) });
     bench.create(resident("/db", 1, 60));
     bench.finish();
-    assert_eq!((kept(&bench), volumes(&bench).len()), (latest, 1));
+    assert_eq!((retained(&bench), volumes(&bench).len()), (latest, 1));
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn masters_of_two_versions_agree_on_what_is_removed() {
     let old = volumes(&bench);
     remove(&mut bench);
     bench.finish();
-    assert_eq!((kept(&bench).len(), given_up(&bench)), (0, old));
+    assert_eq!((retained(&bench).len(), released(&bench)), (0, old));
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
     let reasons: Vec<_> = refused[0].per_agent.iter().map(|(a, r)| (a.as_str(), r)).collect();
     let bound = vec![Reason::NoCorrespondingReservationFound { host: "n1".into() }];
     assert_eq!(reasons, [("n2", &bound)]);
-    let placed = Placed {
+    let placed = InstancePlacement {
         instance_id: id.clone(),
         agent_id: AgentId::new("n2"),
         ports: vec![],
@@ -264,7 +264,7 @@ fn an_instance_waits_for_its_agent_and_for_no_other() {
 }
 
 #[test]
-fn volumes_keep_their_room_while_no_task_runs() {
+fn volumes_reserve_disk_while_no_task_runs() {
     let mut small = agent("n1", 1000, 1024);
     small.total.disk_bytes = 25 * BYTES_PER_MIB;
     let mut bench = Bench::with(vec![small]);
@@ -286,7 +286,7 @@ fn volumes_keep_their_room_while_no_task_runs() {
 }
 
 #[test]
-fn one_volume_is_given_up_by_name_unless_a_task_uses_it() {
+fn a_volume_is_released_by_name_unless_a_task_uses_it() {
     let mut bench = two_agents();
     bench.create(resident("/db", 2, 10));
     bench.finish();
@@ -309,13 +309,13 @@ fn one_volume_is_given_up_by_name_unless_a_task_uses_it() {
     };
     assert_eq!(give_up(&used), Err(Rejection::VolumeInUse(used.clone())));
     assert!(give_up(&parked).is_ok());
-    assert_eq!(given_up(&bench), BTreeSet::from([parked, stray]));
+    assert_eq!(released(&bench), BTreeSet::from([parked, stray]));
     assert_eq!(volumes(&bench), BTreeSet::from([used]));
     bench.finish();
 }
 
 #[test]
-fn a_trial_of_an_app_with_volumes_that_also_shrinks_comes_to_rest() {
+fn a_canary_that_also_scales_down_a_resident_app_converges() {
     // No instance was placed, so stopped instances leave no volumes for the canary to reuse.
     let mut bench = Bench::with(vec![]);
     let id = bench.create(resident("/a", 4, 10));

@@ -32,7 +32,7 @@ fn used_mib(bench: &Bench, agent: &str) -> u64 {
 }
 
 /// Reports the result of every pending resize. `refused` is the reason for a failure.
-fn answer(bench: &mut Bench, refused: Option<&str>) {
+fn report_resizes(bench: &mut Bench, refused: Option<&str>) {
     let instances: Vec<Instance> = bench.state.instances.values().cloned().collect();
     for instance in instances {
         let Some(task) = instance.task.as_ref().filter(|t| t.resizing().is_some()) else {
@@ -77,7 +77,7 @@ fn running_tasks_keep_their_ids_and_get_the_new_size() {
     }
     assert_eq!(bench.state.deployments.len(), 1);
     assert!(bench.deployer().is_empty());
-    answer(&mut bench, None);
+    report_resizes(&mut bench, None);
     bench.settle();
     assert!(bench.state.deployments.is_empty());
     assert_eq!(ids(&bench), before);
@@ -87,22 +87,22 @@ fn running_tasks_keep_their_ids_and_get_the_new_size() {
 }
 
 #[test]
-fn smaller_ones_keep_their_room_until_the_agent_has_said_so() {
+fn shrinking_tasks_hold_their_resources_until_the_agent_confirms() {
     let mut bench = started(sized(1, 64), vec![agent("n1", 1000, 100)]);
     bench.update(sized(1, 16));
     bench.settle();
     assert_eq!(used_mib(&bench, "n1"), 64);
-    answer(&mut bench, None);
+    report_resizes(&mut bench, None);
     assert_eq!(used_mib(&bench, "n1"), 16);
 }
 
 #[test]
-fn what_an_agent_refuses_is_replaced_and_not_tried_again() {
+fn a_task_whose_resize_fails_is_replaced() {
     let mut bench = started(sized(1, 64), vec![agent("n1", 1000, 100)]);
     let before = ids(&bench);
     bench.update(sized(1, 16));
     bench.settle();
-    answer(&mut bench, Some("in use"));
+    report_resizes(&mut bench, Some("in use"));
     assert_eq!(used_mib(&bench, "n1"), 64, "it keeps what it had");
     let told = taskenv::assignments_on(&bench.state, &AgentId::new("n1")).remove(0);
     assert_eq!(told.spec.mem_limit_bytes, Some(64 * MIB), "and is told so");
@@ -114,7 +114,7 @@ fn what_an_agent_refuses_is_replaced_and_not_tried_again() {
 }
 
 #[test]
-fn the_one_without_room_moves_and_the_others_stay() {
+fn only_the_task_that_no_longer_fits_moves() {
     let agents = vec![agent("n1", 1000, 50), agent("n2", 1000, 100)];
     let mut app = sized(2, 40);
     app.constraints = vec![Constraint {
@@ -142,7 +142,11 @@ fn the_one_without_room_moves_and_the_others_stay() {
     bench.must(Command::RegisterAgent { agent: agent("n1", 400, 50) });
     bench.update(app);
     let found: Vec<_> = verdicts(&bench).into_iter().map(|(_, verdict)| verdict).collect();
-    assert_eq!(found.iter().filter(|v| **v == Err(Unresizable::NoRoom)).count(), 1, "{found:?}");
+    assert_eq!(
+        found.iter().filter(|v| **v == Err(Unresizable::NoCapacity)).count(),
+        1,
+        "{found:?}"
+    );
     bench.finish();
     assert_eq!(on(&bench, "n1"), Vec::<String>::new());
     let now = on(&bench, "n2");
@@ -188,7 +192,7 @@ fn other_changes_restarts_and_the_label_ask_for_new_tasks() {
 }
 
 #[test]
-fn a_change_while_another_is_on_its_way_wins() {
+fn a_later_resize_overrides_one_in_progress() {
     let mut bench = started(sized(1, 16), vec![agent("n1", 1000, 100)]);
     let before = ids(&bench);
     bench.update(sized(1, 64));

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 /// One random event in the cluster.
 #[derive(Clone, Debug)]
-enum Turn {
+enum Action {
     Deploy,
     Place,
     /// The nth task reaches its next state, or ends if it is to stop.
@@ -25,26 +25,26 @@ enum Turn {
     Wait,
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        4 => Just(Turn::Deploy),
-        3 => Just(Turn::Place),
-        8 => any::<usize>().prop_map(Turn::Progress),
-        1 => any::<usize>().prop_map(Turn::Unhealthy),
-        1 => any::<usize>().prop_map(Turn::Fail),
-        1 => any::<usize>().prop_map(Turn::Refuse),
-        1 => Just(Turn::Wait),
+        4 => Just(Action::Deploy),
+        3 => Just(Action::Place),
+        8 => any::<usize>().prop_map(Action::Progress),
+        1 => any::<usize>().prop_map(Action::Unhealthy),
+        1 => any::<usize>().prop_map(Action::Fail),
+        1 => any::<usize>().prop_map(Action::Refuse),
+        1 => Just(Action::Wait),
     ]
 }
 
 /// Adds the requests that users make during a canary or blue/green rollout.
-fn word() -> impl Strategy<Value = Turn> {
+fn action_or_user_request() -> impl Strategy<Value = Action> {
     prop_oneof![
-        12 => turn(),
-        1 => any::<usize>().prop_map(Turn::Kill),
-        1 => Just(Turn::Promote),
-        1 => prop::bool::weighted(0.3).prop_map(|w| if w { Turn::Withdraw } else { Turn::Wait }),
-        1 => prop::option::weighted(0.3, 0..6u32).prop_map(|n| n.map_or(Turn::Wait, Turn::Scale)),
+        12 => action(),
+        1 => any::<usize>().prop_map(Action::Kill),
+        1 => Just(Action::Promote),
+        1 => prop::bool::weighted(0.3).prop_map(|w| if w { Action::Withdraw } else { Action::Wait }),
+        1 => prop::option::weighted(0.3, 0..6u32).prop_map(|n| n.map_or(Action::Wait, Action::Scale)),
     ]
 }
 
@@ -65,7 +65,7 @@ struct Change {
 }
 
 /// Generates labels for canary, blue/green and automatic rollback.
-fn trial() -> impl Strategy<Value = Vec<(&'static str, String)>> {
+fn rollout_labels() -> impl Strategy<Value = Vec<(&'static str, String)>> {
     let after = prop::option::of(1..200u32);
     let how = prop_oneof![
         3 => (1..=100u32).prop_map(|p| Some((LABEL_CANARY, format!("{p}%")))),
@@ -120,7 +120,7 @@ impl Change {
     }
 
     /// Returns the same app with the rollout labels.
-    fn tried(&self, instances: u32, cmd: &str) -> App {
+    fn app_with_rollout(&self, instances: u32, cmd: &str) -> App {
         let mut app = self.app(instances, cmd);
         app.labels = self.labels.iter().map(|(k, v)| (k.to_string(), v.clone())).collect();
         app
@@ -131,7 +131,7 @@ impl Change {
     fn bounds(&self, state: &State) -> (usize, usize) {
         let id = AppId::new("/a");
         let wanted = state.apps[&id].app.instances;
-        let held = state.held(&id);
+        let held = state.staged_rollout(&id);
         let n = u64::from(held.map_or(wanted, |held| wanted.max(held.stable_instances)));
         let min = (n * self.min_ppm).div_ceil(PPM) as usize;
         let max = (n * (PPM + self.over_ppm) / PPM) as usize;
@@ -148,7 +148,7 @@ impl Change {
 }
 
 /// Instances that run, are stopping, or wait to be placed.
-fn awake(state: &State) -> usize {
+fn unparked(state: &State) -> usize {
     state.instances.values().filter(|i| !i.is_parked()).count()
 }
 
@@ -171,7 +171,7 @@ fn running(state: &State, current: bool) -> usize {
 }
 
 /// Checks one command of the deployer. The bounds apply only to restarts, not to scaling.
-fn judge(change: &Change, before: &State, command: &Command, after: &State) {
+fn check_command(change: &Change, before: &State, command: &Command, after: &State) {
     let actions = before.deployments.values().flat_map(|deployment| deployment.current_actions());
     if !actions.into_iter().any(|action| action.kind == ActionKind::Restart) {
         return;
@@ -183,18 +183,19 @@ fn judge(change: &Change, before: &State, command: &Command, after: &State) {
             assert!(have >= min.min(had), "{had} -> {have} working, at least {min}");
         }
         Command::AddInstances { ids, .. } => {
-            let have = awake(after);
+            let have = unparked(after);
             assert!(have <= max, "{have} instances, at most {max}");
-            assert_eq!(have, awake(before) + ids.len(), "no id is in vain");
+            assert_eq!(have, unparked(before) + ids.len(), "no id is in vain");
             let id = AppId::new("/a");
             let wanted = after.apps[&id].app.instances;
-            let fresh = after.held(&id).map_or(wanted, |held| held.fresh(wanted));
+            let fresh =
+                after.staged_rollout(&id).map_or(wanted, |held| held.desired_new_instances(wanted));
             assert!(running(after, true) <= fresh as usize, "at most {fresh} new ones");
         }
         Command::AddStable { ids, .. } => {
-            let have = awake(after);
+            let have = unparked(after);
             assert!(have <= max, "{have} instances, at most {max}");
-            assert_eq!(have, awake(before) + ids.len(), "no id is in vain");
+            assert_eq!(have, unparked(before) + ids.len(), "no id is in vain");
         }
         _ => {}
     }
@@ -210,31 +211,33 @@ fn nth(bench: &Bench, n: usize, only: impl Fn(&Instance, &Task) -> bool) -> Opti
     (!fitting.is_empty()).then(|| fitting[n % fitting.len()].clone())
 }
 
-fn take(bench: &mut Bench, change: &Change, turn: &Turn) {
+fn perform(bench: &mut Bench, change: &Change, turn: &Action) {
     bench.clock += 100;
     match turn {
-        Turn::Deploy => {
-            bench.settle_with(|before, command, after| judge(change, before, command, after));
+        Action::Deploy => {
+            bench.settle_with(|before, command, after| {
+                check_command(change, before, command, after)
+            });
             assert_eq!(bench.deployer(), [], "asked again it wants nothing");
         }
-        Turn::Place => {
+        Action::Place => {
             bench.place();
         }
-        Turn::Wait => bench.clock += 60_000,
-        Turn::Kill(n) => {
+        Action::Wait => bench.clock += 60_000,
+        Action::Kill(n) => {
             let Some(instance) = nth(bench, *n, |_, _| true) else { return };
             bench.must(Command::Decommission { ids: vec![instance.id] });
         }
-        Turn::Promote => bench.promote_all(),
-        Turn::Withdraw => {
+        Action::Promote => bench.promote_all(),
+        Action::Withdraw => {
             let Some(id) = bench.state.deployments.keys().next().cloned() else { return };
-            let _ = bench.roll_back(&id, UndoReason::Withdrawn);
+            let _ = bench.roll_back(&id, RollbackReason::Withdrawn);
         }
-        Turn::Scale(instances) => {
+        Action::Scale(instances) => {
             let app = App { instances: *instances, ..(*bench.stored("/a").app).clone() };
             bench.change(vec![AppChange::Update(app)], true).expect("force overrides");
         }
-        Turn::Progress(n) => {
+        Action::Progress(n) => {
             let Some(instance) = nth(bench, *n, |_, _| true) else { return };
             let task = instance.task.as_ref().expect("chosen by its task");
             let (state, healthy) = match (instance.goal, task.state) {
@@ -245,17 +248,17 @@ fn take(bench: &mut Bench, change: &Change, turn: &Turn) {
             };
             bench.report(&instance.id, state, healthy);
         }
-        Turn::Unhealthy(n) => {
+        Action::Unhealthy(n) => {
             let running = |_: &Instance, t: &Task| t.state == TaskState::Running;
             let Some(instance) = nth(bench, *n, running) else { return };
             bench.report(&instance.id, TaskState::Running, Some(false));
         }
-        Turn::Refuse(n) => {
+        Action::Refuse(n) => {
             let resizing = |_: &Instance, t: &Task| t.resizing().is_some();
             let Some(instance) = nth(bench, *n, resizing) else { return };
             bench.refuse_size(&instance.id);
         }
-        Turn::Fail(n) => {
+        Action::Fail(n) => {
             let Some(instance) = nth(bench, *n, |_, _| true) else { return };
             bench.report(&instance.id, TaskState::Failed, None);
         }
@@ -268,7 +271,7 @@ proptest! {
     #[test]
     fn a_rolling_change_keeps_its_bounds_and_ends(
         change in change(),
-        turns in prop::collection::vec(turn(), 0..120),
+        turns in prop::collection::vec(action(), 0..120),
     ) {
         let mut bench = Bench::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
         bench.create(change.app(change.before, "sleep 1"));
@@ -279,21 +282,21 @@ proptest! {
             if !bench.state.deployments.contains_key(&id) {
                 break;
             }
-            take(&mut bench, &change, turn);
+            perform(&mut bench, &change, turn);
         }
         // From now on every task follows its assignment.
         for _ in 0..200 {
             if bench.state.deployments.is_empty() {
                 break;
             }
-            take(&mut bench, &change, &Turn::Deploy);
-            take(&mut bench, &change, &Turn::Place);
+            perform(&mut bench, &change, &Action::Deploy);
+            perform(&mut bench, &change, &Action::Place);
             bench.obey();
             bench.clock += 400_000;
         }
         prop_assert!(bench.state.deployments.is_empty(), "it never ends");
         let config = bench.stored("/a").app.last_config_change;
-        prop_assert_eq!(awake(&bench.state), change.after as usize);
+        prop_assert_eq!(unparked(&bench.state), change.after as usize);
         let mut awake = bench.instances("/a");
         awake.retain(|i| !i.is_parked());
         prop_assert!(awake.iter().all(|i| i.version >= config));
@@ -306,40 +309,40 @@ proptest! {
     /// waiting phase.
     #[test]
     fn a_version_on_trial_keeps_its_bounds_and_ends(
-        (change, labels) in (change(), trial()),
-        turns in prop::collection::vec(word(), 0..150),
+        (change, labels) in (change(), rollout_labels()),
+        turns in prop::collection::vec(action_or_user_request(), 0..150),
     ) {
         let staged = labels.iter().any(|(label, _)| *label == LABEL_BLUE_GREEN);
         let change = Change { resident: change.resident && !staged, labels, ..change };
         let mut bench = Bench::with(vec![agent("n1", 10_000, 4096), agent("n2", 10_000, 4096)]);
-        bench.create(change.tried(change.before, "sleep 1"));
+        bench.create(change.app_with_rollout(change.before, "sleep 1"));
         bench.finish();
-        bench.update(change.tried(change.after, "sleep 20"));
+        bench.update(change.app_with_rollout(change.after, "sleep 20"));
         for turn in &turns {
-            take(&mut bench, &change, turn);
+            perform(&mut bench, &change, turn);
         }
         // From now on every task follows its assignment, and users promote.
         for _ in 0..200 {
             if bench.state.deployments.is_empty() {
                 break;
             }
-            take(&mut bench, &change, &Turn::Deploy);
-            take(&mut bench, &change, &Turn::Promote);
-            take(&mut bench, &change, &Turn::Place);
+            perform(&mut bench, &change, &Action::Deploy);
+            perform(&mut bench, &change, &Action::Promote);
+            perform(&mut bench, &change, &Action::Place);
             bench.obey();
             bench.clock += 400;
         }
         prop_assert!(bench.state.deployments.is_empty(), "it never ends");
         // Tasks stopped by an overridden deployment may not have ended yet.
         bench.finish();
-        prop_assert_eq!(awake(&bench.state) as u32, bench.stored("/a").app.instances);
+        prop_assert_eq!(unparked(&bench.state) as u32, bench.stored("/a").app.instances);
         prop_assert_eq!(running(&bench.state, false), 0);
     }
 
     #[test]
     fn the_count_is_kept(
         instances in 0..6u32,
-        turns in prop::collection::vec(turn(), 0..80),
+        turns in prop::collection::vec(action(), 0..80),
         kills in prop::collection::vec(any::<usize>(), 0..4),
     ) {
         let change = Change {
@@ -358,8 +361,8 @@ proptest! {
                 bench.must(Command::Decommission { ids: vec![instance.id] });
             }
             match turn {
-                Turn::Deploy => bench.settle(),
-                turn => take(&mut bench, &change, turn),
+                Action::Deploy => bench.settle(),
+                turn => perform(&mut bench, &change, turn),
             }
             let wanted =
                 bench.state.instances.values().filter(|i| i.goal == Goal::Running).count();
@@ -372,7 +375,7 @@ proptest! {
     #[test]
     fn forcing_one_change_over_another_still_ends(
         counts in prop::collection::vec(0..5u32, 1..5),
-        turns in prop::collection::vec(turn(), 0..60),
+        turns in prop::collection::vec(action(), 0..60),
     ) {
         let change = Change {
             before: 0, after: 0, min_ppm: PPM, over_ppm: 0, checked: true, resident: false,
@@ -387,8 +390,8 @@ proptest! {
         for (nth, count) in counts.iter().enumerate() {
             for turn in turns.by_ref().take(15) {
                 match turn {
-                    Turn::Deploy => bench.settle(),
-                    turn => take(&mut bench, &change, turn),
+                    Action::Deploy => bench.settle(),
+                    turn => perform(&mut bench, &change, turn),
                 }
             }
             // Every other change only scales.
@@ -447,7 +450,7 @@ fn the_first_moves_of_a_restart() {
 /// A task keeps serving while it is resized, so surplus tasks whose resize has not begun are
 /// stopped first.
 #[test]
-fn of_too_many_those_that_take_a_new_size_stay() {
+fn scaling_down_keeps_tasks_that_are_being_resized() {
     let sized = |instances, mib| {
         let mut app = app("/a", instances);
         app.resources.mem_bytes = mib * BYTES_PER_MIB;

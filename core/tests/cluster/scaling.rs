@@ -3,7 +3,7 @@
 use crate::bench::{Bench, agent, app};
 use bramble_core::command::{Command, Rejection};
 use bramble_core::model::*;
-use bramble_core::scaling::{is_held, scaled_itself};
+use bramble_core::scaling::{has_manual_override, was_autoscaled};
 
 fn scale(bench: &mut Bench, version: Time, instances: u32) -> Result<(), Rejection> {
     let deployment_id = DeploymentId::new(format!("scale-{}", bench.entries.len()));
@@ -26,7 +26,7 @@ fn started() -> Bench {
 }
 
 #[test]
-fn only_the_version_that_was_looked_at_is_scaled() {
+fn only_the_observed_version_is_scaled() {
     let mut bench = started();
     let (old, _) = present(&bench);
     let mut other = app("/a", 1);
@@ -48,16 +48,17 @@ fn only_the_version_that_was_looked_at_is_scaled() {
     bench.finish();
     assert_eq!(bench.instances("/a").len(), 4);
     let deeds = bench.stored("/a").notes.iter().map(|note| note.deed.clone());
-    let own = |before, instances| Deed::Scaled { before, instances, reason: "a reason".into() };
+    let own =
+        |before, instances| AuditEntry::Scaled { before, instances, reason: "a reason".into() };
     assert_eq!(deeds.collect::<Vec<_>>(), [own(1, 3), own(3, 4)]);
 }
 
 #[test]
-fn a_number_that_a_person_chose_stays_for_a_while() {
+fn a_manual_count_overrides_autoscaling_for_a_while() {
     let mut bench = started();
     let held = |bench: &Bench, after_ms| {
         let record = bench.stored("/a");
-        is_held(record, record.app.version.plus_ms(after_ms))
+        has_manual_override(record, record.app.version.plus_ms(after_ms))
     };
     assert!(!held(&bench, 0), "a new app has no manual override");
     bench.update(app("/a", 2));
@@ -66,11 +67,11 @@ fn a_number_that_a_person_chose_stays_for_a_while() {
     let (version, _) = present(&bench);
     bench.clock += 1000;
     scale(&mut bench, version, 3).expect("it is scaled");
-    assert!(scaled_itself(bench.stored("/a")) && !held(&bench, 0));
+    assert!(was_autoscaled(bench.stored("/a")) && !held(&bench, 0));
 }
 
 #[test]
-fn an_app_that_often_scales_itself_keeps_its_configurations() {
+fn frequent_autoscaling_does_not_evict_configurations() {
     let mut bench = started();
     let first = bench.stored("/a").app.last_config_change;
     for round in 0..200 {
@@ -92,7 +93,7 @@ fn an_app_that_often_scales_itself_keeps_its_configurations() {
 }
 
 #[test]
-fn how_an_app_scales_itself_changes_without_new_tasks() {
+fn changing_autoscale_labels_does_not_restart_tasks() {
     let mut bench = started();
     let task = |bench: &Bench| bench.instances("/a")[0].task.as_ref().map(|task| task.id.clone());
     let before = task(&bench);
@@ -108,7 +109,7 @@ fn how_an_app_scales_itself_changes_without_new_tasks() {
 }
 
 #[test]
-fn an_app_that_went_to_zero_sleeps_until_a_request_or_a_person_ends_it() {
+fn an_app_stays_scaled_to_zero_until_a_request_or_a_user_intervenes() {
     let mut bench = started();
     let sleeps = |bench: &Bench| bench.stored("/a").sleeps;
     let (version, _) = present(&bench);
@@ -131,7 +132,7 @@ fn an_app_that_went_to_zero_sleeps_until_a_request_or_a_person_ends_it() {
 }
 
 /// Returns an app that has scaled to zero, and its definition with another command.
-fn asleep() -> (Bench, App) {
+fn scaled_to_zero() -> (Bench, App) {
     let mut bench = started();
     let mut idle = app("/a", 1);
     for (name, value) in [("IDLE", "5s"), ("MAX", "5"), ("RPS", "10")] {
@@ -146,8 +147,8 @@ fn asleep() -> (Bench, App) {
 }
 
 #[test]
-fn a_new_version_of_an_app_that_sleeps_is_tried_beside_the_old_one() {
-    let (mut bench, mut other) = asleep();
+fn a_canary_of_an_app_scaled_to_zero_runs_beside_the_old_version() {
+    let (mut bench, mut other) = scaled_to_zero();
     let old = bench.stored("/a").app.cmd.clone();
     other.labels.insert("BRAMBLE_CANARY".into(), "1".into());
     let id = bench.update(other.clone());
@@ -163,14 +164,14 @@ fn a_new_version_of_an_app_that_sleeps_is_tried_beside_the_old_one() {
         all
     };
     assert_eq!(commands(&bench), [other.cmd, old.clone()]);
-    bench.roll_back(&id, UndoReason::Withdrawn).expect("it is a canary");
+    bench.roll_back(&id, RollbackReason::Withdrawn).expect("it is a canary");
     bench.finish();
     assert_eq!(commands(&bench), [old]);
 }
 
 #[test]
-fn going_back_keeps_the_instances_that_the_load_needs() {
-    let (mut bench, other) = asleep();
+fn a_rollback_keeps_the_autoscaled_count() {
+    let (mut bench, other) = scaled_to_zero();
     let slept = App::clone(&bench.stored("/a").app);
     bench.update(other);
     bench.finish();

@@ -1,7 +1,7 @@
 //! Apps with secrets: they wait for missing secrets, and the reason says so.
 
 use crate::bench::{Bench, agent, app};
-use bramble_core::command::{Command, Placed};
+use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
 use bramble_core::place::{Reason, forecast};
@@ -51,16 +51,16 @@ fn missing(names: &[&str]) -> Vec<Reason> {
 }
 
 #[test]
-fn instances_wait_for_secrets_that_are_not_there() {
+fn instances_wait_for_missing_secrets() {
     let mut bench = bench();
     let refused = bench.place().refused;
     assert_eq!(refused[0].per_agent[0].1, missing(&["db", "registry", "tls/key"]));
     put(&mut bench, "db");
     put(&mut bench, "registry");
     let told = forecast(&bench.state, bench.offers(), &bench.stored("/web").app);
-    assert_eq!(told.in_the_way[0].1, missing(&["tls/key"]));
+    assert_eq!(told.blockers[0].1, missing(&["tls/key"]));
     let waiting = bench.instances("/web")[0].id.clone();
-    let placed = Placed {
+    let placed = InstancePlacement {
         instance_id: waiting,
         agent_id: AgentId::new("n1"),
         ports: vec![31_000],
@@ -74,7 +74,7 @@ fn instances_wait_for_secrets_that_are_not_there() {
 }
 
 #[test]
-fn a_task_is_told_where_it_finds_which_secret() {
+fn an_assignment_lists_each_use_of_a_secret() {
     let mut bench = bench();
     for name in ["db", "registry", "tls/key"] {
         put(&mut bench, name);

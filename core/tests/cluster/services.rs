@@ -44,7 +44,7 @@ fn the_app_that_had_a_service_port_first_keeps_it() {
 }
 
 #[test]
-fn a_version_on_trial_gets_its_part_of_the_connections() {
+fn a_canary_gets_its_share_of_the_connections() {
     let version = |cmd: &str, label: Option<(&str, &str)>| {
         let mut app = with_port("/a", 80, &[]);
         (app.instances, app.cmd) = (3, Some(cmd.into()));

@@ -64,7 +64,7 @@ fn run_unhealthy(bench: &mut Bench) {
 }
 
 /// Counts the instances with the commands "one", "two" and "three", in any state.
-fn crowd(bench: &Bench) -> [usize; 3] {
+fn version_counts(bench: &Bench) -> [usize; 3] {
     let of = |cmd: &str| {
         let named =
             |i: &&&Instance| bench.state.app_of(i).and_then(|app| app.cmd.as_deref()) == Some(cmd);
@@ -77,7 +77,7 @@ fn ids(bench: &Bench) -> Vec<InstanceId> {
     bench.instances("/a").iter().map(|i| i.id.clone()).collect()
 }
 
-fn phase(bench: &Bench) -> Option<Phase> {
+fn phase(bench: &Bench) -> Option<RolloutPhase> {
     bench.state.rollout(&id()).map(|rollout| rollout.phase)
 }
 
@@ -87,7 +87,7 @@ fn deployment(bench: &Bench) -> DeploymentId {
 
 fn withdraw(bench: &mut Bench) {
     let under_way = deployment(bench);
-    bench.roll_back(&under_way, UndoReason::Withdrawn).expect("withdraws");
+    bench.roll_back(&under_way, RollbackReason::Withdrawn).expect("withdraws");
 }
 
 fn force(bench: &mut Bench, app: App) {
@@ -95,7 +95,7 @@ fn force(bench: &mut Bench, app: App) {
 }
 
 #[test]
-fn canaries_wait_for_a_word() {
+fn canaries_wait_for_promotion() {
     // (instances, label, canaries, old ones beside them, min, over)
     let rows = [
         (10, "10%", 1, 10, PPM, PPM),
@@ -117,21 +117,21 @@ fn canaries_wait_for_a_word() {
         let deployment = bench.update(two);
         run(&mut bench);
         let name = format!("{label} of {instances}, {min_health_ppm} {max_over_ppm}");
-        assert_eq!(crowd(&bench), [beside, canaries, 0], "{name}");
-        assert_eq!(phase(&bench), Some(Phase::Waiting), "{name}");
+        assert_eq!(version_counts(&bench), [beside, canaries, 0], "{name}");
+        assert_eq!(phase(&bench), Some(RolloutPhase::Waiting), "{name}");
         // The canary waits indefinitely.
         bench.clock += 1_000_000_000;
         run(&mut bench);
-        assert_eq!(crowd(&bench), [beside, canaries, 0], "{name}");
+        assert_eq!(version_counts(&bench), [beside, canaries, 0], "{name}");
         bench.must(Command::Promote { id: deployment });
         run(&mut bench);
-        assert_eq!(crowd(&bench), [0, instances as usize, 0], "{name}");
+        assert_eq!(version_counts(&bench), [0, instances as usize, 0], "{name}");
         assert!(bench.state.deployments.is_empty(), "{name}");
     }
 }
 
 #[test]
-fn a_second_set_waits_beside_the_first() {
+fn blue_green_runs_both_versions_until_promotion() {
     // (old count, new count): the stable set keeps its own count until the new one is promoted.
     for (old, new) in [(3, 3), (2, 4), (4, 1)] {
         let mut bench = running(old);
@@ -139,17 +139,17 @@ fn a_second_set_waits_beside_the_first() {
         two.upgrade = UpgradeStrategy { min_health_ppm: PPM, max_over_ppm: 0 };
         let deployment = bench.update(two);
         run(&mut bench);
-        assert_eq!(crowd(&bench), [old as usize, new as usize, 0]);
-        assert_eq!(phase(&bench), Some(Phase::Waiting));
+        assert_eq!(version_counts(&bench), [old as usize, new as usize, 0]);
+        assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
         bench.must(Command::Promote { id: deployment });
         run(&mut bench);
-        assert_eq!(crowd(&bench), [0, new as usize, 0]);
+        assert_eq!(version_counts(&bench), [0, new as usize, 0]);
         assert!(bench.state.deployments.is_empty());
     }
 }
 
 #[test]
-fn what_is_withdrawn_leaves_the_old_tasks_alone() {
+fn withdrawing_does_not_touch_the_old_tasks() {
     for label in [CANARY, BLUE_GREEN] {
         let mut bench = running(3);
         let before = ids(&bench);
@@ -161,7 +161,7 @@ fn what_is_withdrawn_leaves_the_old_tasks_alone() {
             Event::DeploymentUndone { reason, .. } => Some(reason.clone()),
             _ => None,
         });
-        assert_eq!(undone, Some(UndoReason::Withdrawn));
+        assert_eq!(undone, Some(RollbackReason::Withdrawn));
         run(&mut bench);
         assert_eq!(ids(&bench), before, "{label:?}: the same instances, none started anew");
         assert!(bench.state.deployments.is_empty());
@@ -172,26 +172,26 @@ fn what_is_withdrawn_leaves_the_old_tasks_alone() {
         run(&mut bench);
         bench.must(Command::Promote { id: next });
         run(&mut bench);
-        assert_eq!(crowd(&bench), [0, 3, 0]);
+        assert_eq!(version_counts(&bench), [0, 3, 0]);
     }
 }
 
 #[test]
-fn only_what_waits_is_promoted_and_only_a_trial_withdrawn() {
+fn only_waiting_rollouts_are_promoted_and_only_staged_ones_withdrawn() {
     let mut bench = running(2);
     let none = DeploymentId::new("none");
     let unknown = Err(Rejection::DeploymentUnknown(none.clone()));
     assert_eq!(bench.apply(Command::Promote { id: none.clone() }), unknown);
     assert_eq!(bench.apply(Command::ReviewRollouts { id: none.clone() }), unknown);
-    let withdrawn = bench.roll_back(&none, UndoReason::Withdrawn);
+    let withdrawn = bench.roll_back(&none, RollbackReason::Withdrawn);
     assert_eq!(withdrawn, Err(Rejection::DeploymentUnknown(none)));
 
     let plain = bench.update(version(2, "two", &[MINUTE]));
-    let not_staged = bench.roll_back(&plain, UndoReason::Withdrawn);
+    let not_staged = bench.roll_back(&plain, RollbackReason::Withdrawn);
     assert_eq!(not_staged, Err(Rejection::NotStaged(plain.clone())));
     let not_waiting = Rejection::NotWaiting { id: plain.clone(), still: vec![] };
     assert_eq!(bench.apply(Command::Promote { id: plain.clone() }), Err(not_waiting));
-    let overdue = UndoReason::Overdue { app_id: id(), after_ms: 60_000 };
+    let overdue = RollbackReason::Overdue { app_id: id(), after_ms: 60_000 };
     assert_eq!(bench.roll_back(&plain, overdue), Err(Rejection::NotOverdue(plain)));
     run(&mut bench);
 
@@ -207,11 +207,11 @@ fn only_what_waits_is_promoted_and_only_a_trial_withdrawn() {
     // A promoted version can still be withdrawn while it replaces the old one.
     withdraw(&mut bench);
     run(&mut bench);
-    assert_eq!(crowd(&bench), [0, 2, 0]);
+    assert_eq!(version_counts(&bench), [0, 2, 0]);
 }
 
 #[test]
-fn a_version_that_never_turns_healthy_goes_by_itself() {
+fn a_version_that_never_becomes_healthy_is_rolled_back() {
     for labels in [&[MINUTE][..], &[MINUTE, CANARY], &[MINUTE, BLUE_GREEN]] {
         let mut bench = running(3);
         let before = ids(&bench);
@@ -226,13 +226,13 @@ fn a_version_that_never_turns_healthy_goes_by_itself() {
         bench.clock = deadline.0;
         bench.settle();
         let back = bench.state.deployments.values().next().expect("the way back");
-        let reason = UndoReason::Overdue { app_id: id(), after_ms: 60_000 };
+        let reason = RollbackReason::Overdue { app_id: id(), after_ms: 60_000 };
         assert_eq!(
             reason.to_string(),
             "The new version of /a was not healthy within 60 s",
             "what users read"
         );
-        assert_eq!(back.undoes, Some(Undo { id: failed.clone(), reason: reason.clone() }));
+        assert_eq!(back.undoes, Some(RollbackOf { id: failed.clone(), reason: reason.clone() }));
         let told = bench.events.iter().any(|event| {
             matches!(event, Event::DeploymentUndone { id, reason: r, .. }
                 if *id == failed && *r == reason)
@@ -250,7 +250,7 @@ fn a_version_that_never_turns_healthy_goes_by_itself() {
 }
 
 #[test]
-fn half_a_roll_is_taken_back_too() {
+fn a_partial_rolling_update_is_rolled_back() {
     let mut bench = running(4);
     let mut two = version(4, "two", &[MINUTE]);
     two.upgrade = UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
@@ -262,7 +262,7 @@ fn half_a_roll_is_taken_back_too() {
     bench.place();
     // Two old instances were stopped, and their replacements do not work.
     run_unhealthy(&mut bench);
-    assert_eq!(crowd(&bench), [2, 2, 0]);
+    assert_eq!(version_counts(&bench), [2, 2, 0]);
     let kept: Vec<InstanceId> = bench
         .instances("/a")
         .iter()
@@ -271,12 +271,12 @@ fn half_a_roll_is_taken_back_too() {
         .collect();
     bench.clock += 60_000;
     run(&mut bench);
-    assert_eq!(crowd(&bench), [4, 0, 0]);
+    assert_eq!(version_counts(&bench), [4, 0, 0]);
     assert!(kept.iter().all(|id| bench.state.instances.contains_key(id)));
 }
 
 #[test]
-fn the_clock_of_a_trial() {
+fn rollout_deadlines_pause_and_restart() {
     // A deployment that is healthy in time is not rolled back at its deadline, whatever happens
     // after that.
     let mut bench = running(2);
@@ -289,24 +289,24 @@ fn the_clock_of_a_trial() {
     run(&mut bench);
     bench.clock += 10_000_000;
     bench.settle();
-    assert_eq!(phase(&bench), Some(Phase::Waiting));
+    assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
     let sick =
         bench.instances("/a").iter().find(|i| bench.state.is_current(i)).map(|i| i.id.clone());
     let sick = sick.expect("a canary");
     bench.report(&sick, TaskState::Running, Some(false));
     bench.settle();
-    assert_eq!(phase(&bench), Some(Phase::Trying));
+    assert_eq!(phase(&bench), Some(RolloutPhase::Trying));
     bench.clock += 59_999;
     bench.report(&sick, TaskState::Running, Some(true));
     bench.settle();
-    assert_eq!(phase(&bench), Some(Phase::Waiting));
+    assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
     bench.report(&sick, TaskState::Running, Some(false));
     bench.settle();
     bench.clock += 60_000;
     bench.settle();
     assert!(!bench.state.deployments.contains_key(&canary), "it withdrew itself");
     run(&mut bench);
-    assert_eq!(crowd(&bench), [0, 2, 0]);
+    assert_eq!(version_counts(&bench), [0, 2, 0]);
 
     // After the promotion, the other instances have a deadline of their own.
     let again = bench.update(version(2, "three", &[MINUTE, CANARY]));
@@ -317,11 +317,11 @@ fn the_clock_of_a_trial() {
     assert!(bench.state.deployments.contains_key(&again));
     bench.clock += 60_000;
     run(&mut bench);
-    assert_eq!(crowd(&bench), [0, 2, 0]);
+    assert_eq!(version_counts(&bench), [0, 2, 0]);
 }
 
 #[test]
-fn what_is_not_a_new_version_is_not_on_trial() {
+fn only_a_new_version_starts_a_rollout() {
     let labels = [MINUTE, CANARY];
     let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
     let none = |bench: &Bench| bench.state.deployments.values().all(|d| d.rollouts.is_empty());
@@ -330,7 +330,7 @@ fn what_is_not_a_new_version_is_not_on_trial() {
     assert!(none(&bench));
     bench.clock += 10_000_000;
     run_unhealthy(&mut bench);
-    assert_eq!(crowd(&bench), [2, 0, 0]);
+    assert_eq!(version_counts(&bench), [2, 0, 0]);
     run(&mut bench);
     bench.update(version(3, "one", &labels));
     assert!(none(&bench), "scaled");
@@ -341,13 +341,13 @@ fn what_is_not_a_new_version_is_not_on_trial() {
     bench.update(version(0, "two", &labels));
     assert!(none(&bench), "suspended");
     run(&mut bench);
-    assert_eq!(crowd(&bench), [0, 0, 0]);
+    assert_eq!(version_counts(&bench), [0, 0, 0]);
     // No old instance runs, so there are no canaries; a rollback is still possible.
     bench.update(version(2, "three", &labels));
     let rollout = bench.state.rollout(&id()).expect("a way back");
-    assert_eq!((rollout.kind, rollout.phase), (RolloutKind::Rolling, Phase::Rolling));
+    assert_eq!((rollout.kind, rollout.phase), (RolloutKind::Rolling, RolloutPhase::Rolling));
     run(&mut bench);
-    assert_eq!(crowd(&bench), [0, 0, 2]);
+    assert_eq!(version_counts(&bench), [0, 0, 2]);
     // Only the label of the new version counts.
     bench.update(version(2, "one", &[]));
     assert!(none(&bench), "its labels ask for nothing");
@@ -355,7 +355,7 @@ fn what_is_not_a_new_version_is_not_on_trial() {
 
 /// Covers the requests that users can make while a rollout awaits promotion.
 #[test]
-fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
+fn a_rollout_locks_its_app_and_force_starts_from_the_stable_version() {
     for label in [CANARY, BLUE_GREEN] {
         let fresh = if label == CANARY { 1 } else { 4 };
         let mut bench = running(4);
@@ -372,7 +372,7 @@ fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
         // Another version replaces the unpromoted version, not the stable one.
         force(&mut bench, version(4, "three", &[label]));
         run(&mut bench);
-        assert_eq!(crowd(&bench), [4, 0, fresh]);
+        assert_eq!(version_counts(&bench), [4, 0, fresh]);
         assert!(before.iter().all(|id| bench.state.instances.contains_key(id)));
         withdraw(&mut bench);
         run(&mut bench);
@@ -385,10 +385,10 @@ fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
         force(&mut bench, version(6, "two", &[label]));
         run(&mut bench);
         let fresh = if label == CANARY { 1 } else { 6 };
-        assert_eq!(crowd(&bench), [6, fresh, 0], "{label:?}");
+        assert_eq!(version_counts(&bench), [6, fresh, 0], "{label:?}");
         withdraw(&mut bench);
         run(&mut bench);
-        assert_eq!(crowd(&bench), [6, 0, 0]);
+        assert_eq!(version_counts(&bench), [6, 0, 0]);
         assert!(before.iter().all(|id| bench.state.instances.contains_key(id)));
 
         // A version without rollout labels is deployed directly.
@@ -396,12 +396,12 @@ fn a_trial_locks_its_app_and_force_goes_on_from_what_is_stable() {
         run(&mut bench);
         force(&mut bench, version(4, "three", &[]));
         run(&mut bench);
-        assert_eq!(crowd(&bench), [0, 0, 4]);
+        assert_eq!(version_counts(&bench), [0, 0, 4]);
     }
 }
 
 #[test]
-fn a_trial_ends_with_its_deployment_or_its_app() {
+fn a_rollout_ends_with_its_deployment_or_its_app() {
     for label in [CANARY, BLUE_GREEN] {
         // Cancelled with force: running instances stay, up to the count.
         let mut bench = running(4);
@@ -410,18 +410,18 @@ fn a_trial_ends_with_its_deployment_or_its_app() {
         bench.must(Command::CancelDeployment { id: trial });
         run(&mut bench);
         let kept = if label == CANARY { [3, 1, 0] } else { [0, 4, 0] };
-        assert_eq!(crowd(&bench), kept, "{label:?}");
+        assert_eq!(version_counts(&bench), kept, "{label:?}");
         // The next change finishes it.
         bench.update(version(3, "two", &[label]));
         run(&mut bench);
-        assert_eq!(crowd(&bench)[1], 3);
+        assert_eq!(version_counts(&bench)[1], 3);
 
         // Rolled back like any other deployment.
         let mut bench = running(4);
         let before = ids(&bench);
         let trial = bench.update(version(4, "two", &[label]));
         run(&mut bench);
-        bench.roll_back(&trial, UndoReason::Requested).expect("rolls back");
+        bench.roll_back(&trial, RollbackReason::Requested).expect("rolls back");
         run(&mut bench);
         assert_eq!(ids(&bench), before);
 
@@ -443,7 +443,7 @@ fn a_trial_ends_with_its_deployment_or_its_app() {
 }
 
 #[test]
-fn the_stable_version_is_kept_up_while_another_is_tried() {
+fn the_stable_version_is_maintained_during_a_rollout() {
     let mut bench = running(2);
     bench.update(version(2, "two", &[BLUE_GREEN]));
     run(&mut bench);
@@ -462,9 +462,9 @@ fn the_stable_version_is_kept_up_while_another_is_tried() {
     // A killed instance is replaced by one of the same version.
     bench.must(Command::Decommission { ids: vec![killed.clone()] });
     run(&mut bench);
-    assert_eq!(crowd(&bench), [2, 2, 0]);
+    assert_eq!(version_counts(&bench), [2, 2, 0]);
     assert!(stable(&bench).contains(&failing) && !stable(&bench).contains(&killed));
-    assert_eq!(phase(&bench), Some(Phase::Waiting));
+    assert_eq!(phase(&bench), Some(RolloutPhase::Waiting));
     // Stable instances never exceed their earlier count, and none are added after promotion.
     let add = |name: &str| Command::AddStable {
         app_id: id(),
@@ -480,7 +480,7 @@ fn the_stable_version_is_kept_up_while_another_is_tried() {
 
 /// Each dependency layer has its own rollout, which begins when its step is reached.
 #[test]
-fn layers_are_tried_one_after_the_other() {
+fn dependency_layers_roll_out_in_order() {
     let mut bench = Bench::with(vec![agent("n1", 10_000, 4096)]);
     let named = |id: &str, cmd: &str, needs: &[&str]| {
         let mut app = version(2, cmd, &[CANARY, MINUTE]);
@@ -498,12 +498,12 @@ fn layers_are_tried_one_after_the_other() {
         let rollouts = bench.state.deployments[&trial].rollouts.values();
         rollouts.map(|r| (r.phase, r.deadline.is_some())).collect::<Vec<_>>()
     };
-    assert_eq!(phases(&bench), [(Phase::Trying, true), (Phase::Pending, false)]);
+    assert_eq!(phases(&bench), [(RolloutPhase::Trying, true), (RolloutPhase::Pending, false)]);
     run(&mut bench);
     bench.clock += 10_000_000;
     bench.must(Command::Promote { id: trial.clone() });
     run(&mut bench);
-    assert_eq!(phases(&bench), [(Phase::Proven, false), (Phase::Waiting, false)]);
+    assert_eq!(phases(&bench), [(RolloutPhase::Proven, false), (RolloutPhase::Waiting, false)]);
     // Withdrawing the second layer also rolls back the first, because both are one deployment.
     withdraw(&mut bench);
     run(&mut bench);
@@ -535,7 +535,7 @@ fn deployments_of_earlier_snapshots_are_read() {
 }
 
 #[test]
-fn the_way_back_is_kept_however_many_trials_follow_one_another() {
+fn the_rollback_target_survives_any_number_of_rollouts() {
     let mut bench = running(1);
     // With no over-capacity allowed, no old instance runs during the rollouts.
     for number in 0..APP_VERSIONS_MAX + 5 {
@@ -544,8 +544,8 @@ fn the_way_back_is_kept_however_many_trials_follow_one_another() {
         force(&mut bench, trial);
         run(&mut bench);
     }
-    assert_eq!(crowd(&bench), [0, 0, 0]);
+    assert_eq!(version_counts(&bench), [0, 0, 0]);
     withdraw(&mut bench);
     run(&mut bench);
-    assert_eq!(crowd(&bench), [1, 0, 0]);
+    assert_eq!(version_counts(&bench), [1, 0, 0]);
 }

@@ -17,20 +17,20 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout};
 
 /// Timeout for each upstream server.
-const SERVER_MAX: Duration = Duration::from_secs(2);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a query is retransmitted, because datagrams can be lost.
-const SEND_AGAIN: Duration = Duration::from_millis(600);
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
 /// A server is skipped for a while after this many consecutive timeouts, so that clients on an
 /// offline host fail fast.
 const MISSES_MAX: u32 = 3;
-const SILENT_FOR: Duration = Duration::from_secs(10);
+const SKIP_DURATION: Duration = Duration::from_secs(10);
 /// Multicast DNS (RFC 6762).
 const LOCAL: &str = "local";
 const MULTICAST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251)), 5353);
 /// Hosts normally respond in a fraction of this time.
-const MULTICAST_MAX: Duration = Duration::from_millis(700);
+const MULTICAST_TIMEOUT: Duration = Duration::from_millis(700);
 /// Maximum size of a response.
-const ANSWER_BYTES_MAX: usize = 65_535;
+const RESPONSE_BYTES_MAX: usize = 65_535;
 
 #[derive(Default)]
 pub(super) struct Forwarder {
@@ -52,7 +52,7 @@ impl Forwarder {
     }
 
     /// Returns the response of the first server that can answer the query.
-    pub async fn ask(&self, query: &Query, question: &[u8], stream: bool) -> Option<Vec<u8>> {
+    pub async fn forward(&self, query: &Query, question: &[u8], stream: bool) -> Option<Vec<u8>> {
         let name = query.name().to_ascii().to_ascii_lowercase();
         if name.trim_end_matches('.').rsplit('.').next() == Some(LOCAL) {
             return multicast(query, question).await;
@@ -60,18 +60,18 @@ impl Forwarder {
         let own = self.own.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let servers = self.upstream.lock().unwrap_or_else(PoisonError::into_inner).servers(&own);
         let mut poor = None;
-        for server in servers.into_iter().filter(|server| !self.is_silent(*server)) {
+        for server in servers.into_iter().filter(|server| !self.is_unresponsive(*server)) {
             let asked = async {
                 match stream {
                     true => over_tcp(server, question).await,
                     false => over_udp(server, question).await,
                 }
             };
-            let answered = timeout(SERVER_MAX, asked).await;
-            self.note(server, answered.is_ok());
+            let answered = timeout(UPSTREAM_TIMEOUT, asked).await;
+            self.record_result(server, answered.is_ok());
             match answered {
                 // Another server may be able to answer.
-                Ok(Ok(answer)) if is_poor(&answer) => poor = poor.or(Some(answer)),
+                Ok(Ok(answer)) if is_server_failure(&answer) => poor = poor.or(Some(answer)),
                 Ok(Ok(answer)) => return Some(answer),
                 // The server is unreachable, refused the connection or timed out.
                 Ok(Err(_)) | Err(_) => {}
@@ -80,14 +80,14 @@ impl Forwarder {
         poor
     }
 
-    fn is_silent(&self, server: SocketAddr) -> bool {
+    fn is_unresponsive(&self, server: SocketAddr) -> bool {
         let misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
         let silent =
-            |misses: &Misses| misses.count >= MISSES_MAX && misses.last.elapsed() < SILENT_FOR;
+            |misses: &Misses| misses.count >= MISSES_MAX && misses.last.elapsed() < SKIP_DURATION;
         misses.get(&server).is_some_and(silent)
     }
 
-    fn note(&self, server: SocketAddr, answered: bool) {
+    fn record_result(&self, server: SocketAddr, answered: bool) {
         let mut misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
         match answered {
             true => drop(misses.remove(&server)),
@@ -101,14 +101,14 @@ impl Forwarder {
 }
 
 /// Returns whether the response is SERVFAIL or REFUSED.
-fn is_poor(answer: &[u8]) -> bool {
+fn is_server_failure(answer: &[u8]) -> bool {
     const SERVFAIL: u8 = 2;
     const REFUSED: u8 = 5;
     answer.get(3).is_some_and(|flags| [SERVFAIL, REFUSED].contains(&(flags & 0xf)))
 }
 
 /// Returns the wildcard address with an ephemeral port, in the server's address family.
-fn any(server: IpAddr) -> SocketAddr {
+fn wildcard_address(server: IpAddr) -> SocketAddr {
     match server {
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -116,20 +116,20 @@ fn any(server: IpAddr) -> SocketAddr {
 }
 
 async fn over_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind(any(server.ip())).await?;
+    let socket = UdpSocket::bind(wildcard_address(server.ip())).await?;
     // A connected socket receives only this server's responses, and its ICMP errors.
     socket.connect(server).await?;
-    let (asked, id) = renumbered(question);
+    let (asked, id) = with_random_id(question);
     socket.send(&asked).await?;
-    let mut bytes = vec![0; ANSWER_BYTES_MAX];
+    let mut bytes = vec![0; RESPONSE_BYTES_MAX];
     loop {
-        let Ok(received) = timeout(SEND_AGAIN, socket.recv(&mut bytes)).await else {
+        let Ok(received) = timeout(RETRANSMIT_DELAY, socket.recv(&mut bytes)).await else {
             socket.send(&asked).await?;
             continue;
         };
         let count = received?;
         if bytes[..count].starts_with(&id) {
-            return Ok(answered(question, &bytes[..count]));
+            return Ok(with_client_id(question, &bytes[..count]));
         }
     }
 }
@@ -144,22 +144,22 @@ async fn over_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the query with a random ID to prevent spoofing, and that ID.
-fn renumbered(question: &[u8]) -> (Vec<u8>, [u8; 2]) {
+fn with_random_id(question: &[u8]) -> (Vec<u8>, [u8; 2]) {
     let id: [u8; 2] = rand::random();
     ([&id, question.get(2..).unwrap_or_default()].concat(), id)
 }
 
 /// Returns the response with the ID of the client's query.
-fn answered(question: &[u8], answer: &[u8]) -> Vec<u8> {
+fn with_client_id(question: &[u8], answer: &[u8]) -> Vec<u8> {
     [question.get(..2).unwrap_or_default(), answer.get(2..).unwrap_or_default()].concat()
 }
 
 /// Sends the query to all local networks and returns the first response. No response means
 /// NXDOMAIN, except for AAAA queries: many hosts have no IPv6 address and stay silent.
 async fn multicast(query: &Query, question: &[u8]) -> Option<Vec<u8>> {
-    let (asked, id) = renumbered(question);
+    let (asked, id) = with_random_id(question);
     let mut sockets = Vec::new();
-    for own in networks() {
+    for own in multicast_interfaces() {
         let Ok(socket) = UdpSocket::bind((own, 0)).await else { continue };
         let ready = SockRef::from(&socket).set_multicast_if_v4(&own);
         if ready.is_ok() && socket.send_to(&asked, MULTICAST).await.is_ok() {
@@ -167,14 +167,14 @@ async fn multicast(query: &Query, question: &[u8]) -> Option<Vec<u8>> {
         }
     }
     let first = async {
-        let answers = sockets.iter().map(|socket| Box::pin(received(socket, id)));
+        let answers = sockets.iter().map(|socket| Box::pin(receive_response(socket, id)));
         match sockets.is_empty() {
             true => None,
             false => Some(first_of(answers.collect()).await),
         }
     };
-    match timeout(MULTICAST_MAX, first).await {
-        Ok(Some(answer)) => Some(answered(question, &answer)),
+    match timeout(MULTICAST_TIMEOUT, first).await {
+        Ok(Some(answer)) => Some(with_client_id(question, &answer)),
         _ => {
             let mut nothing = super::zone::response(&Message::from_vec(question).ok()?);
             if query.query_type() != RecordType::AAAA {
@@ -185,8 +185,8 @@ async fn multicast(query: &Query, question: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-async fn received(socket: &UdpSocket, id: [u8; 2]) -> Vec<u8> {
-    let mut bytes = vec![0; ANSWER_BYTES_MAX];
+async fn receive_response(socket: &UdpSocket, id: [u8; 2]) -> Vec<u8> {
+    let mut bytes = vec![0; RESPONSE_BYTES_MAX];
     loop {
         match socket.recv(&mut bytes).await {
             Ok(count) if bytes[..count].starts_with(&id) => return bytes[..count].to_vec(),
@@ -210,7 +210,7 @@ async fn first_of<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
 }
 
 /// Returns one IPv4 address per multicast interface of this host, excluding container interfaces.
-fn networks() -> Vec<Ipv4Addr> {
+fn multicast_interfaces() -> Vec<Ipv4Addr> {
     let mut seen = BTreeSet::new();
     let all = getifaddrs().into_iter().flatten();
     let usable = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_MULTICAST;
@@ -234,7 +234,7 @@ mod tests {
     const QUESTION: &[u8] = b"\x12\x34question";
 
     #[tokio::test]
-    async fn answers_come_back_with_the_number_of_the_client() {
+    async fn responses_carry_the_query_id_of_the_client() {
         let server = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let address = server.local_addr().expect("bound");
         let answering = async {
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_question_is_sent_again_and_one_silence_is_forgiven() {
+    async fn a_lost_query_is_retransmitted_and_one_timeout_is_tolerated() {
         let server = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let address = server.local_addr().expect("bound");
         let answering = async {
@@ -278,22 +278,22 @@ mod tests {
 
         let forwarder = Forwarder::default();
         for _ in 1..MISSES_MAX {
-            forwarder.note(address, false);
-            assert!(!forwarder.is_silent(address));
+            forwarder.record_result(address, false);
+            assert!(!forwarder.is_unresponsive(address));
         }
-        forwarder.note(address, false);
-        assert!(forwarder.is_silent(address));
-        forwarder.note(address, true);
-        assert!(!forwarder.is_silent(address));
+        forwarder.record_result(address, false);
+        assert!(forwarder.is_unresponsive(address));
+        forwarder.record_result(address, true);
+        assert!(!forwarder.is_unresponsive(address));
     }
 
     #[tokio::test]
-    async fn where_no_server_is_that_is_known_at_once() {
+    async fn a_closed_port_fails_immediately() {
         // A connected socket reserves the port, and the kernel refuses all other senders.
         let reserved = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
         let gone = reserved.local_addr().expect("bound");
         reserved.connect(gone).await.expect("connects");
-        let asked = timeout(SERVER_MAX, over_udp(gone, QUESTION)).await;
+        let asked = timeout(UPSTREAM_TIMEOUT, over_udp(gone, QUESTION)).await;
         assert!(asked.expect("in time").is_err());
     }
 }

@@ -5,8 +5,8 @@ mod forward;
 mod upstream;
 mod zone;
 
-use bramble_core::services::{Names, ServiceTable};
-use bramble_protocol::gateway::{Clients, NamesAt};
+use bramble_core::services::{DnsRecords, ServiceTable};
+use bramble_protocol::gateway::{DnsClients, DnsListener};
 use forward::Forwarder;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::DNSClass;
@@ -20,38 +20,38 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 /// Maximum number of concurrent queries. Further queries are dropped, and clients retry.
-const QUESTIONS_MAX: usize = 256;
+const QUERIES_MAX: usize = 256;
 /// How many of those queries may be forwarded upstream, so that they cannot starve local queries.
 const FORWARDED_MAX: usize = 192;
 /// Maximum number of concurrent TCP connections.
 const CONNECTIONS_MAX: usize = 256;
 /// How long a TCP client may take to send a query or read a response.
-const CLIENT_MAX: Duration = Duration::from_secs(3);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a UDP query.
-const QUESTION_BYTES_MAX: usize = 4096;
+const QUERY_BYTES_MAX: usize = 4096;
 /// Maximum size of a UDP response to a client without EDNS.
 const PLAIN_BYTES_MAX: usize = 512;
 /// Delay after an error on a listening socket, since the error may persist.
-const ERROR_PAUSE: Duration = Duration::from_millis(100);
+const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Shared state of the DNS server.
 pub(crate) struct Dns {
-    names: RwLock<Arc<Names>>,
+    names: RwLock<Arc<DnsRecords>>,
     forwarder: Forwarder,
-    questions: Arc<Semaphore>,
+    queries: Arc<Semaphore>,
     forwarded: Semaphore,
     connections: Arc<Semaphore>,
 }
 
 /// How a query arrived.
 #[derive(Clone, Copy)]
-struct Way {
+struct QueryContext {
     /// Whether names outside the cluster are resolved too.
-    all: bool,
+    recursive: bool,
     /// Whether the query arrived over TCP.
-    stream: bool,
+    tcp: bool,
     /// The gateway address that received the query.
-    at: IpAddr,
+    local_ip: IpAddr,
 }
 
 impl Default for Dns {
@@ -59,7 +59,7 @@ impl Default for Dns {
         Self {
             names: RwLock::default(),
             forwarder: Forwarder::default(),
-            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             forwarded: Semaphore::new(FORWARDED_MAX),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         }
@@ -68,26 +68,26 @@ impl Default for Dns {
 
 impl Dns {
     /// Serves names from this table.
-    pub fn learn(&self, table: ServiceTable) {
-        *self.names.write().unwrap_or_else(PoisonError::into_inner) = Names::of(table).into();
+    pub fn set_table(&self, table: ServiceTable) {
+        *self.names.write().unwrap_or_else(PoisonError::into_inner) = DnsRecords::of(table).into();
     }
 
-    fn names(&self) -> Arc<Names> {
+    fn names(&self) -> Arc<DnsRecords> {
         self.names.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Records the gateway's own addresses, so that it never forwards queries to itself.
-    pub fn listens_at(&self, addresses: Vec<IpAddr>) {
+    pub fn set_own_addresses(&self, addresses: Vec<IpAddr>) {
         self.forwarder.skip(addresses);
     }
 
     /// Waits for in-flight queries to complete, up to the given timeout.
-    pub async fn finish(&self, most: Duration) {
-        let _ = timeout(most, self.questions.acquire_many(QUESTIONS_MAX as u32)).await;
+    pub async fn drain(&self, most: Duration) {
+        let _ = timeout(most, self.queries.acquire_many(QUERIES_MAX as u32)).await;
     }
 
     /// Returns the response to a message, or `None` if the message should be ignored.
-    async fn answer(&self, bytes: &[u8], way: Way) -> Option<Vec<u8>> {
+    async fn respond(&self, bytes: &[u8], way: QueryContext) -> Option<Vec<u8>> {
         let question = match Message::from_vec(bytes) {
             Ok(question) => question,
             Err(_) => return malformed(bytes),
@@ -108,14 +108,18 @@ impl Dns {
             return refuse(ResponseCode::Refused);
         }
         let (names, name) = (self.names(), query.name().to_ascii());
-        if Names::is_ours(&name) || names.is_vip(&name) {
-            return fitting(&zone::answer(&names, &question, way.at), &question, way.stream);
+        if DnsRecords::is_ours(&name) || names.is_vip(&name) {
+            return encode_or_truncate(
+                &zone::answer(&names, &question, way.local_ip),
+                &question,
+                way.tcp,
+            );
         }
-        if !way.all {
+        if !way.recursive {
             return refuse(ResponseCode::Refused);
         }
         let answer = match self.forwarded.try_acquire() {
-            Ok(_turn) => self.forwarder.ask(query, bytes, way.stream).await,
+            Ok(_turn) => self.forwarder.forward(query, bytes, way.tcp).await,
             Err(_) => None,
         };
         answer.or_else(|| refuse(ResponseCode::ServFail))
@@ -124,7 +128,7 @@ impl Dns {
 
 /// Encodes a response. If it exceeds the client's UDP size limit, it is truncated so that the
 /// client retries over TCP.
-fn fitting(answer: &Message, question: &Message, stream: bool) -> Option<Vec<u8>> {
+fn encode_or_truncate(answer: &Message, question: &Message, stream: bool) -> Option<Vec<u8>> {
     let bytes = answer.to_vec().ok()?;
     let most = question.edns.as_ref().map_or(PLAIN_BYTES_MAX, |edns| edns.max_payload().into());
     match stream || bytes.len() <= most.max(PLAIN_BYTES_MAX) {
@@ -143,8 +147,8 @@ fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns whether this client may resolve all names or only the cluster's, or `None` if it is not
 /// served at all.
-fn all_names(at: NamesAt, client: IpAddr) -> Option<bool> {
-    let Clients::Near(bits) = at.clients else { return Some(false) };
+fn allows_recursion(at: DnsListener, client: IpAddr) -> Option<bool> {
+    let DnsClients::Near(bits) = at.clients else { return Some(false) };
     let (IpAddr::V4(own), IpAddr::V4(client)) = (at.ip, client) else { return None };
     let network =
         |ip: Ipv4Addr| ip.to_bits().checked_shr(32 - u32::from(bits.min(32))).unwrap_or(0);
@@ -152,23 +156,25 @@ fn all_names(at: NamesAt, client: IpAddr) -> Option<bool> {
 }
 
 /// Serves DNS over UDP.
-pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: NamesAt) {
+pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
     let socket = Arc::new(socket);
-    let mut bytes = vec![0; QUESTION_BYTES_MAX];
+    let mut bytes = vec![0; QUERY_BYTES_MAX];
     loop {
         let (count, client) = match socket.recv_from(&mut bytes).await {
             Ok(received) => received,
             // For example, an ICMP error from a client that did not wait for its response.
             Err(_) => {
-                tokio::time::sleep(ERROR_PAUSE).await;
+                tokio::time::sleep(ERROR_RETRY_DELAY).await;
                 continue;
             }
         };
-        let Some(all) = all_names(at, client.ip()) else { continue };
-        let Ok(turn) = dns.questions.clone().try_acquire_owned() else { continue };
+        let Some(all) = allows_recursion(at, client.ip()) else { continue };
+        let Ok(turn) = dns.queries.clone().try_acquire_owned() else { continue };
         let (dns, socket, question) = (dns.clone(), socket.clone(), bytes[..count].to_vec());
         tokio::spawn(async move {
-            if let Some(answer) = dns.answer(&question, Way { all, stream: false, at: at.ip }).await
+            if let Some(answer) = dns
+                .respond(&question, QueryContext { recursive: all, tcp: false, local_ip: at.ip })
+                .await
             {
                 // A client that is gone needs no response.
                 let _ = socket.send_to(&answer, client).await;
@@ -179,40 +185,40 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: NamesAt) {
 }
 
 /// Serves DNS over TCP.
-pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: NamesAt) {
+pub(crate) async fn tcp(dns: Arc<Dns>, listener: TcpListener, at: DnsListener) {
     loop {
         let Ok(turn) = dns.connections.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, client)) => {
-                if let Some(all) = all_names(at, client.ip()) {
-                    let way = Way { all, stream: true, at: at.ip };
-                    tokio::spawn(converse(dns.clone(), stream, way, turn));
+                if let Some(all) = allows_recursion(at, client.ip()) {
+                    let way = QueryContext { recursive: all, tcp: true, local_ip: at.ip };
+                    tokio::spawn(serve_connection(dns.clone(), stream, way, turn));
                 }
             }
-            Err(_) => tokio::time::sleep(ERROR_PAUSE).await,
+            Err(_) => tokio::time::sleep(ERROR_RETRY_DELAY).await,
         }
     }
 }
 
 /// Serves the queries of one connection sequentially.
-async fn converse(
+async fn serve_connection(
     dns: Arc<Dns>,
     mut stream: TcpStream,
-    way: Way,
+    way: QueryContext,
     _turn: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     loop {
-        let question = timeout(CLIENT_MAX, async {
+        let question = timeout(CLIENT_TIMEOUT, async {
             let mut question = vec![0; stream.read_u16().await?.into()];
             stream.read_exact(&mut question).await?;
             Ok::<_, io::Error>(question)
         });
         let question = question.await??;
-        let _turn = dns.questions.clone().acquire_owned().await;
-        let Some(answer) = dns.answer(&question, way).await else { return Ok(()) };
+        let _turn = dns.queries.clone().acquire_owned().await;
+        let Some(answer) = dns.respond(&question, way).await else { return Ok(()) };
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let answer = [&length.to_be_bytes()[..], &answer].concat();
-        timeout(CLIENT_MAX, stream.write_all(&answer)).await??;
+        timeout(CLIENT_TIMEOUT, stream.write_all(&answer)).await??;
     }
 }
 
@@ -220,9 +226,9 @@ async fn converse(
 #[cfg(fuzzing)]
 pub fn answer_any(bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let way = Way { all: false, stream: false, at: IpAddr::V4(Ipv4Addr::LOCALHOST) };
+    let way = QueryContext { all: false, stream: false, at: IpAddr::V4(Ipv4Addr::LOCALHOST) };
     let answer = runtime.block_on(Dns::default().answer(bytes, way));
-    assert!(answer.is_none_or(|answer| answer.len() <= QUESTION_BYTES_MAX));
+    assert!(answer.is_none_or(|answer| answer.len() <= QUERY_BYTES_MAX));
 }
 
 #[cfg(test)]

@@ -21,26 +21,30 @@ fn dns(tasks: u8) -> Dns {
     let table =
         ServiceTable { services: [(AppId::new("/web"), service.into())].into(), ..<_>::default() };
     let dns = Dns::default();
-    dns.learn(table);
+    dns.set_table(table);
     dns
 }
 
-fn question(name: &str, kind: RecordType) -> Message {
+fn dns_query(name: &str, kind: RecordType) -> Message {
     let mut question = Message::query();
     question.add_query(Query::query(Name::from_ascii(name).expect("a name"), kind));
     question
 }
 
-async fn ask(dns: &Dns, question: &Message, stream: bool) -> Message {
-    let answer =
-        dns.answer(&question.to_vec().expect("encodes"), Way { all: false, stream, at: AT }).await;
+async fn send_query(dns: &Dns, question: &Message, stream: bool) -> Message {
+    let answer = dns
+        .respond(
+            &question.to_vec().expect("encodes"),
+            QueryContext { recursive: false, tcp: stream, local_ip: AT },
+        )
+        .await;
     let answer = Message::from_vec(&answer.expect("an answer")).expect("decodes");
     assert_eq!((answer.metadata.id, &answer.queries), (question.metadata.id, &question.queries));
     answer
 }
 
 #[tokio::test]
-async fn names_of_the_cluster_are_answered_and_only_those_are_for_everybody() {
+async fn only_cluster_names_are_resolved_for_any_client() {
     use RecordType::{A, AAAA, ANY, MX, SRV};
     use ResponseCode::{NXDomain, NoError, Refused};
     let dns = dns(3);
@@ -56,7 +60,7 @@ async fn names_of_the_cluster_are_answered_and_only_those_are_for_everybody() {
         ("mesos.example.org.", A, Refused, 0, 0),
     ];
     for (name, kind, code, answers, more) in rows {
-        let answer = ask(&dns, &question(name, kind), false).await;
+        let answer = send_query(&dns, &dns_query(name, kind), false).await;
         assert_eq!(answer.metadata.response_code, code, "{name} {kind}");
         assert_eq!(
             (answer.answers.len(), answer.additionals.len()),
@@ -70,9 +74,9 @@ async fn names_of_the_cluster_are_answered_and_only_those_are_for_everybody() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_is_asked_for_again_over_tcp() {
+async fn oversized_udp_responses_are_truncated() {
     let dns = dns(100);
-    let plain = question("web.marathon.mesos.", RecordType::A);
+    let plain = dns_query("web.marathon.mesos.", RecordType::A);
     let mut large = plain.clone();
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
@@ -80,7 +84,7 @@ async fn what_does_not_fit_is_asked_for_again_over_tcp() {
     for (question, stream, whole) in
         [(&plain, false, false), (&plain, true, true), (&large, false, true)]
     {
-        let answer = ask(&dns, question, stream).await;
+        let answer = send_query(&dns, question, stream).await;
         assert_eq!(answer.metadata.truncation, !whole);
         assert_eq!(answer.answers.len(), if whole { 100 } else { 0 });
         assert_eq!(answer.edns.is_some(), question.edns.is_some());
@@ -88,37 +92,40 @@ async fn what_does_not_fit_is_asked_for_again_over_tcp() {
 }
 
 #[tokio::test]
-async fn what_is_no_question_gets_an_error_or_nothing() {
+async fn invalid_queries_get_an_error_or_no_response() {
     let dns = dns(1);
-    let mut two = question("web.marathon.mesos.", RecordType::A);
+    let mut two = dns_query("web.marathon.mesos.", RecordType::A);
     two.add_query(two.queries[0].clone());
-    assert_eq!(ask(&dns, &two, false).await.metadata.response_code, ResponseCode::FormErr);
-    let mut notify = question("web.marathon.mesos.", RecordType::A);
+    assert_eq!(send_query(&dns, &two, false).await.metadata.response_code, ResponseCode::FormErr);
+    let mut notify = dns_query("web.marathon.mesos.", RecordType::A);
     notify.metadata.op_code = OpCode::Notify;
-    assert_eq!(ask(&dns, &notify, false).await.metadata.response_code, ResponseCode::NotImp);
-    let answer = question("web.marathon.mesos.", RecordType::A).into_response();
+    assert_eq!(send_query(&dns, &notify, false).await.metadata.response_code, ResponseCode::NotImp);
+    let answer = dns_query("web.marathon.mesos.", RecordType::A).into_response();
     assert_eq!(
-        dns.answer(&answer.to_vec().expect("encodes"), Way { all: true, stream: false, at: AT })
-            .await,
+        dns.respond(
+            &answer.to_vec().expect("encodes"),
+            QueryContext { recursive: true, tcp: false, local_ip: AT }
+        )
+        .await,
         None
     );
 }
 
 #[test]
-fn other_machines_get_no_names_of_others() {
-    let at = |ip: [u8; 4], clients| NamesAt { ip: ip.into(), clients };
-    let bridge = at([10, 228, 0, 1], Clients::Near(22));
+fn external_names_are_not_resolved_for_other_hosts() {
+    let at = |ip: [u8; 4], clients| DnsListener { ip: ip.into(), clients };
+    let bridge = at([10, 228, 0, 1], DnsClients::Near(22));
     let rows = [
         (bridge, "10.228.3.9", Some(true)),
         (bridge, "10.228.4.1", None),
         (bridge, "192.168.1.5", None),
         (bridge, "fd00::1", None),
-        (at([127, 0, 0, 1], Clients::Near(8)), "127.0.0.1", Some(true)),
-        (at([192, 168, 1, 10], Clients::Anyone), "192.168.1.5", Some(false)),
-        (at([10, 0, 0, 1], Clients::Near(0)), "192.168.1.5", Some(true)),
+        (at([127, 0, 0, 1], DnsClients::Near(8)), "127.0.0.1", Some(true)),
+        (at([192, 168, 1, 10], DnsClients::Anyone), "192.168.1.5", Some(false)),
+        (at([10, 0, 0, 1], DnsClients::Near(0)), "192.168.1.5", Some(true)),
     ];
     for (at, client, want) in rows {
-        assert_eq!(all_names(at, client.parse().expect("an address")), want, "{client}");
+        assert_eq!(allows_recursion(at, client.parse().expect("an address")), want, "{client}");
     }
 }
 
@@ -129,10 +136,10 @@ proptest! {
         let dns = dns(1);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         // Also try a valid query with a corrupted end.
-        let good = question("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
+        let good = dns_query("_web._tcp.marathon.mesos.", RecordType::SRV).to_vec().expect("encodes");
         let damaged = [&good[..kept.min(good.len())], &bytes].concat();
         for bytes in [&bytes, &damaged] {
-            let answer = runtime.block_on(dns.answer(bytes, Way { all: false, stream: false, at: AT }));
+            let answer = runtime.block_on(dns.respond(bytes, QueryContext { recursive: false, tcp: false, local_ip: AT }));
             prop_assert!(answer.is_none_or(|answer| answer.len() <= PLAIN_BYTES_MAX.max(4096)));
         }
     }

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_servers_of_the_machine_are_asked_but_never_the_gateway_itself() {
+    fn upstream_servers_come_from_the_host_and_exclude_the_gateway() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("resolv.conf");
         let mut upstream = Upstream { file: file.clone(), ..Upstream::default() };

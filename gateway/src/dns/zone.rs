@@ -1,6 +1,6 @@
 //! Authoritative responses for the cluster's DNS names.
 
-use bramble_core::services::{Names, SrvTarget, ZONE};
+use bramble_core::services::{DnsRecords, SrvTarget, ZONE};
 use hickory_proto::op::{Edns, Message, Metadata, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -27,7 +27,7 @@ pub(super) fn response(question: &Message) -> Message {
 }
 
 /// Returns the response to a query for a name under [`ZONE`], received at the address `at`.
-pub(super) fn answer(names: &Names, question: &Message, at: IpAddr) -> Message {
+pub(super) fn answer(names: &DnsRecords, question: &Message, at: IpAddr) -> Message {
     let mut answer = response(question);
     answer.metadata.authoritative = true;
     let Some(query) = question.queries.first() else { return answer };
@@ -42,9 +42,9 @@ pub(super) fn answer(names: &Names, question: &Message, at: IpAddr) -> Message {
     addresses.iter_mut().flatten().for_each(near);
     targets.iter_mut().flatten().for_each(|target| near(&mut target.ip));
     let known = addresses.is_some() || targets.is_some();
-    answer.answers = addresses.map(|all| of_addresses(query, all)).unwrap_or_default();
+    answer.answers = addresses.map(|all| address_records(query, all)).unwrap_or_default();
     if let Some(targets) = targets {
-        let (services, more) = of_targets(query, &targets);
+        let (services, more) = srv_records(query, &targets);
         answer.answers.extend(services);
         answer.additionals = more;
     }
@@ -54,14 +54,14 @@ pub(super) fn answer(names: &Names, question: &Message, at: IpAddr) -> Message {
         answer.metadata.response_code = ResponseCode::NXDomain;
     }
     if answer.answers.is_empty()
-        && let Some(authority) = authority()
+        && let Some(authority) = soa_record()
     {
         answer.add_authority(authority);
     }
     answer
 }
 
-fn of_addresses(query: &Query, addresses: Vec<IpAddr>) -> Vec<Record> {
+fn address_records(query: &Query, addresses: Vec<IpAddr>) -> Vec<Record> {
     let wanted = |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type());
     let all = addresses.into_iter().map(address).filter(wanted);
     all.map(|data| Record::from_rdata(query.name().clone(), TTL, data)).collect()
@@ -75,7 +75,7 @@ fn address(ip: IpAddr) -> RData {
 }
 
 /// Returns the SRV records and the address records of their targets.
-fn of_targets(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record>) {
+fn srv_records(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record>) {
     if ![RecordType::SRV, RecordType::ANY].contains(&query.query_type()) {
         return <_>::default();
     }
@@ -93,7 +93,7 @@ fn of_targets(query: &Query, targets: &[SrvTarget]) -> (Vec<Record>, Vec<Record>
 }
 
 /// Returns the SOA record, which sets how long clients cache negative responses.
-fn authority() -> Option<Record> {
+fn soa_record() -> Option<Record> {
     let zone = Name::from_ascii(format!("{ZONE}.")).ok()?;
     let server = Name::from_ascii(format!("ns1.{ZONE}.")).ok()?;
     let person = Name::from_ascii(format!("root.ns1.{ZONE}.")).ok()?;

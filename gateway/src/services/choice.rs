@@ -1,6 +1,6 @@
 //! Selects the backend for each connection.
 
-use super::plan::{Server, Target};
+use super::plan::{ResolvedBackend, Target};
 use bramble_core::model::AppId;
 use bramble_core::services::Balance;
 use rand::seq::SliceRandom;
@@ -12,25 +12,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Open connection counts per backend, and per app that can scale to zero.
 #[derive(Clone, Default)]
-pub(super) struct Connections(Arc<Mutex<Open>>);
+pub(super) struct Connections(Arc<Mutex<ConnectionCounts>>);
 
 #[derive(Default)]
-struct Open {
+struct ConnectionCounts {
     servers: HashMap<SocketAddr, usize>,
-    apps: HashMap<AppId, Use>,
+    apps: HashMap<AppId, AppUsage>,
 }
 
 /// Connection counts of an app.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Use {
+pub(super) struct AppUsage {
     /// Currently open connections.
     pub open: u64,
     /// Total connections since the gateway started.
-    pub begun: u64,
+    pub total: u64,
 }
 
 /// Counts one connection until it is dropped.
-pub(super) struct Counted {
+pub(super) struct ConnectionGuard {
     server: SocketAddr,
     app: Option<AppId>,
     all: Connections,
@@ -38,41 +38,41 @@ pub(super) struct Counted {
 
 impl Connections {
     /// Counts a connection to a backend of `target`.
-    pub fn count(&self, target: &Target, server: SocketAddr) -> Counted {
+    pub fn count(&self, target: &Target, server: SocketAddr) -> ConnectionGuard {
         let app = target.app.clone().filter(|_| target.options.wakes);
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *open.servers.entry(server).or_default() += 1;
         if let Some(app) = &app {
             let used = open.apps.entry(app.clone()).or_default();
-            (used.open, used.begun) = (used.open + 1, used.begun + 1);
+            (used.open, used.total) = (used.open + 1, used.total + 1);
         }
-        Counted { server, app, all: self.clone() }
+        ConnectionGuard { server, app, all: self.clone() }
     }
 
     /// Returns the usage of each app that can scale to zero.
-    pub fn used(&self) -> Vec<(AppId, Use)> {
+    pub fn usage(&self) -> Vec<(AppId, AppUsage)> {
         let open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.apps.iter().map(|(app, used)| (app.clone(), *used)).collect()
     }
 
     /// Drops the counts of deleted apps that have no open connections.
-    pub fn keep(&self, is_there: impl Fn(&AppId) -> bool) {
+    pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.apps.retain(|app, used| used.open > 0 || is_there(app));
     }
 
     /// Returns the backends of a target in order of preference for this client.
-    pub fn ranked(&self, target: &Target, client: IpAddr) -> Vec<Server> {
+    pub fn ranked(&self, target: &Target, client: IpAddr) -> Vec<ResolvedBackend> {
         let mut servers = target.servers.clone();
         // Shuffle so that equally ranked backends share the load.
         if servers.iter().all(|server| server.weight == 1) {
             servers.shuffle(&mut rand::rng());
         } else {
             // Weighted random order (Efraimidis and Spirakis): a larger weight draws smaller keys.
-            let turns = |server: &Server| {
+            let turns = |server: &ResolvedBackend| {
                 -rand::random::<f64>().max(f64::MIN_POSITIVE).ln() / f64::from(server.weight)
             };
-            let mut drawn: Vec<(f64, Server)> =
+            let mut drawn: Vec<(f64, ResolvedBackend)> =
                 servers.iter().map(|one| (turns(one), *one)).collect();
             drawn.sort_by(|(one, _), (other, _)| one.total_cmp(other));
             servers = drawn.into_iter().map(|(_, server)| server).collect();
@@ -96,7 +96,7 @@ impl Connections {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let mut open = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = open.servers.get_mut(&self.server) {
@@ -114,11 +114,11 @@ impl Drop for Counted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::plan::Kind;
+    use crate::services::plan::PortKind;
     use bramble_core::services::PortOptions;
 
     fn target(balance: Balance) -> Target {
-        let server = |last: u8| Server {
+        let server = |last: u8| ResolvedBackend {
             address: SocketAddr::from(([10, 0, 0, last], 80)),
             task: u64::from(last),
             weight: 1,
@@ -129,7 +129,7 @@ mod tests {
             app: Some(AppId::new("/web")),
             options,
             servers,
-            kind: Kind::Any,
+            kind: PortKind::Any,
             clients: Vec::new(),
         }
     }
@@ -138,7 +138,7 @@ mod tests {
     fn the_task_with_the_fewest_connections_is_first() {
         let (connections, target) = (Connections::default(), target(Balance::LeastConnections));
         let client = IpAddr::from([192, 0, 2, 1]);
-        let held: Vec<Counted> = target.servers[1..]
+        let held: Vec<ConnectionGuard> = target.servers[1..]
             .iter()
             .map(|server| connections.count(&target, server.address))
             .collect();
@@ -148,25 +148,25 @@ mod tests {
     }
 
     #[test]
-    fn who_uses_an_app_that_may_go_to_zero_is_counted() {
+    fn connections_to_a_scale_to_zero_app_are_counted() {
         let (connections, mut target) = (Connections::default(), target(Balance::Random));
         let server = target.servers[0].address;
         drop(connections.count(&target, server));
-        assert_eq!(connections.used(), []);
+        assert_eq!(connections.usage(), []);
         target.options.wakes = true;
         let held = connections.count(&target, server);
         drop(connections.count(&target, server));
         let web = AppId::new("/web");
-        assert_eq!(connections.used(), [(web.clone(), Use { open: 1, begun: 2 })]);
-        connections.keep(|_| false);
+        assert_eq!(connections.usage(), [(web.clone(), AppUsage { open: 1, total: 2 })]);
+        connections.retain_apps(|_| false);
         drop(held);
-        assert_eq!(connections.used(), [(web, Use { open: 0, begun: 2 })]);
-        connections.keep(|_| false);
-        assert_eq!(connections.used(), []);
+        assert_eq!(connections.usage(), [(web, AppUsage { open: 0, total: 2 })]);
+        connections.retain_apps(|_| false);
+        assert_eq!(connections.usage(), []);
     }
 
     #[test]
-    fn a_client_stays_with_its_task_when_another_one_goes() {
+    fn a_client_keeps_its_backend_when_another_backend_is_removed() {
         let (connections, mut target) = (Connections::default(), target(Balance::Client));
         let clients = (0..100).map(|last| IpAddr::from([192, 0, 2, last]));
         let before: Vec<_> =

@@ -1,14 +1,14 @@
 //! How connections to service ports reach the gateway: through nftables rules, or through sockets
 //! bound to the ports themselves if nft is unusable or a firewall filters incoming traffic.
 
-use super::plan::{Plan, Server, Transport};
+use super::plan::{Plan, ResolvedBackend, Transport};
 use super::relay::Relay;
-use super::ruleset::{Relays, Ruleset};
+use super::ruleset::{RelayPorts, Ruleset};
 use bramble_core::model::HostAlert;
 use bramble_core::services::Cidr;
 use bramble_net::{
-    AnsweringSocket, Firewall, Hook, NftError, forget_datagrams, forward_udp, has_table, listen_at,
-    nft, remove_table, turn_on_forwarding,
+    Firewall, Hook, NftError, WildcardUdpSocket, delete_udp_flows, enable_forwarding, forward_udp,
+    has_table, listen_at, nft, remove_table,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,37 +23,37 @@ use tokio::time::Instant;
 const NFT_RETRY: Duration = Duration::from_secs(60);
 
 /// The listeners and nftables rules for all service ports.
-pub(super) struct Entrance {
+pub(super) struct ServiceListeners {
     run_dir: PathBuf,
-    relays: Relays,
+    relays: RelayPorts,
     /// Tasks that accept connections and datagrams, by bound port.
     open: BTreeMap<(Transport, u16), JoinSet<()>>,
     /// The installed table name and rules.
     ruleset: Option<(String, Ruleset)>,
     /// Backends to which the rules route UDP traffic.
-    datagrams: BTreeSet<SocketAddrV4>,
+    udp_backends: BTreeSet<SocketAddrV4>,
     /// Closed UDP relay ports whose conntrack entries are not deleted yet.
-    closed: BTreeSet<u16>,
+    closed_udp_ports: BTreeSet<u16>,
     /// UDP service ports that the rules cover.
-    asked: BTreeSet<u16>,
+    udp_service_ports: BTreeSet<u16>,
     /// When the kernel rejected the rules or nft was missing.
-    without_kernel: Option<Instant>,
+    nft_failed_at: Option<Instant>,
     firewall: Firewall,
     /// Why the last attempt to write the rules failed.
     pub alert: Option<HostAlert>,
 }
 
-impl Entrance {
+impl ServiceListeners {
     pub fn new(run_dir: &Path) -> Self {
         Self {
             run_dir: run_dir.into(),
-            relays: Relays::default(),
+            relays: RelayPorts::default(),
             open: BTreeMap::new(),
             ruleset: None,
-            datagrams: BTreeSet::new(),
-            closed: BTreeSet::new(),
-            asked: BTreeSet::new(),
-            without_kernel: None,
+            udp_backends: BTreeSet::new(),
+            closed_udp_ports: BTreeSet::new(),
+            udp_service_ports: BTreeSet::new(),
+            nft_failed_at: None,
             firewall: Firewall::default(),
             alert: None,
         }
@@ -63,24 +63,24 @@ impl Entrance {
     pub async fn close(&mut self) {
         self.open.clear();
         let own: BTreeSet<u16> = std::mem::take(&mut self.relays.udp).into_values().collect();
-        forget(BTreeSet::new(), own, BTreeSet::new()).await;
+        delete_stale_flows(BTreeSet::new(), own, BTreeSet::new()).await;
     }
 
     /// Returns whether this process has bound the port.
-    pub fn has(&self, tcp: bool, port: u16) -> bool {
+    pub fn is_bound(&self, tcp: bool, port: u16) -> bool {
         self.open.contains_key(&(if tcp { Transport::Tcp } else { Transport::Udp }, port))
     }
 
     /// Routes the plan's ports to their tasks, using rules in `table`. Returns the ports that are
     /// in use by other processes, or `None` if the caller must retry.
-    pub async fn lead(
+    pub async fn apply_plan(
         &mut self,
         table: &str,
         plan: &Plan,
         inside: &[Cidr],
         relay: &Arc<Relay>,
     ) -> Option<BTreeSet<u16>> {
-        if !plan.ports.is_empty() && !self.firewall.is_known() {
+        if !plan.ports.is_empty() && !self.firewall.is_loaded() {
             self.firewall.refresh().await;
         }
         if self.firewall.denies(Hook::Input) {
@@ -89,22 +89,22 @@ impl Entrance {
                 remove_table(table).await;
             }
             self.alert = None;
-        } else if self.without_kernel.is_none_or(|since| since.elapsed() > NFT_RETRY) {
-            let result = self.by_kernel(table, plan, inside, relay).await;
+        } else if self.nft_failed_at.is_none_or(|since| since.elapsed() > NFT_RETRY) {
+            let result = self.apply_with_nftables(table, plan, inside, relay).await;
             self.alert = result.as_ref().err().map(NftError::alert);
             match result {
                 Ok(()) => {
-                    self.without_kernel = None;
+                    self.nft_failed_at = None;
                     let relays = &self.relays;
-                    self.open.retain(|port, _| relays.has(*port));
+                    self.open.retain(|port, _| relays.contains(*port));
                     return Some(BTreeSet::new());
                 }
                 // The previous rules remain in effect, and the next pass retries.
                 Err(_) if self.ruleset.is_some() => return None,
-                Err(_) => self.without_kernel = Some(Instant::now()),
+                Err(_) => self.nft_failed_at = Some(Instant::now()),
             }
         }
-        Some(self.by_sockets(plan, relay))
+        Some(self.apply_with_sockets(plan, relay))
     }
 
     /// Returns whether the host's firewall may have changed, so that the ports must be set up again.
@@ -118,13 +118,13 @@ impl Entrance {
     }
 
     /// Makes the next pass rewrite all rules.
-    pub fn forget_rules(&mut self) {
+    pub fn invalidate_rules(&mut self) {
         if let Some((_, rules)) = &mut self.ruleset {
             *rules = Ruleset::default();
         }
     }
 
-    async fn by_kernel(
+    async fn apply_with_nftables(
         &mut self,
         table: &str,
         plan: &Plan,
@@ -144,7 +144,7 @@ impl Entrance {
             .map(|network| format!("{}/{}", network.ip, network.bits))
             .collect();
         let forwards =
-            !self.firewall.denies(Hook::Forward) && turn_on_forwarding(&self.run_dir).is_ok();
+            !self.firewall.denies(Hook::Forward) && enable_forwarding(&self.run_dir).is_ok();
         let rules = Ruleset::of(plan, &self.relays, &inside, forwards);
         let changed = match &self.ruleset {
             Some((known, before)) if known == table && *before == rules => return Ok(()),
@@ -159,12 +159,13 @@ impl Entrance {
         }
         self.ruleset = Some((table.to_string(), rules));
         let asked: BTreeSet<u16> = self.relays.udp.keys().copied().collect();
-        let new = asked.difference(&self.asked).copied().collect();
-        self.asked = asked;
-        let datagrams = datagram_servers(plan);
-        let gone: BTreeSet<SocketAddrV4> = self.datagrams.difference(&datagrams).copied().collect();
-        self.datagrams = datagrams;
-        forget(gone, std::mem::take(&mut self.closed), new).await;
+        let new = asked.difference(&self.udp_service_ports).copied().collect();
+        self.udp_service_ports = asked;
+        let datagrams = udp_backends(plan);
+        let gone: BTreeSet<SocketAddrV4> =
+            self.udp_backends.difference(&datagrams).copied().collect();
+        self.udp_backends = datagrams;
+        delete_stale_flows(gone, std::mem::take(&mut self.closed_udp_ports), new).await;
         Ok(())
     }
 
@@ -188,12 +189,12 @@ impl Entrance {
         for port in gone {
             if let Some(own) = self.relays.udp.remove(&port) {
                 self.open.remove(&(Transport::Udp, own));
-                self.closed.insert(own);
+                self.closed_udp_ports.insert(own);
             }
         }
         for (_, port) in plan.ports.keys().filter(|(transport, _)| *transport == Transport::Udp) {
             if !self.relays.udp.contains_key(port) {
-                let (serving, own) = datagrams(*port, 0, relay)?;
+                let (serving, own) = serve_udp(*port, 0, relay)?;
                 self.open.insert((Transport::Udp, own), serving);
                 self.relays.udp.insert(*port, own);
             }
@@ -201,17 +202,17 @@ impl Entrance {
         Ok(())
     }
 
-    fn by_sockets(&mut self, plan: &Plan, relay: &Arc<Relay>) -> BTreeSet<u16> {
+    fn apply_with_sockets(&mut self, plan: &Plan, relay: &Arc<Relay>) -> BTreeSet<u16> {
         let relays = &self.relays;
-        self.open.retain(|port, _| plan.ports.contains_key(port) || relays.has(*port));
+        self.open.retain(|port, _| plan.ports.contains_key(port) || relays.contains(*port));
         let mut refused = BTreeSet::new();
         for (transport, port) in plan.ports.keys() {
             if self.open.contains_key(&(*transport, *port)) {
                 continue;
             }
             let opened = match transport {
-                Transport::Tcp => connections(*port, relay),
-                Transport::Udp => datagrams(*port, *port, relay).map(|(serving, _)| serving),
+                Transport::Tcp => serve_tcp(*port, relay),
+                Transport::Udp => serve_udp(*port, *port, relay).map(|(serving, _)| serving),
             };
             match opened {
                 Ok(serving) => _ = self.open.insert((*transport, *port), serving),
@@ -224,7 +225,11 @@ impl Entrance {
 
 /// Deletes the UDP conntrack entries for removed backends, closed relay ports and new service
 /// ports. A client that always uses the same source port would otherwise keep its stale entry.
-async fn forget(servers: BTreeSet<SocketAddrV4>, own: BTreeSet<u16>, new: BTreeSet<u16>) {
+async fn delete_stale_flows(
+    servers: BTreeSet<SocketAddrV4>,
+    own: BTreeSet<u16>,
+    new: BTreeSet<u16>,
+) {
     if servers.is_empty() && own.is_empty() && new.is_empty() {
         return;
     }
@@ -232,13 +237,13 @@ async fn forget(servers: BTreeSet<SocketAddrV4>, own: BTreeSet<u16>, new: BTreeS
         servers.contains(&server) || own.contains(&server.port()) || new.contains(&asked)
     };
     // Without conntrack there are no entries to delete.
-    let _ = spawn_blocking(move || forget_datagrams(gone)).await;
+    let _ = spawn_blocking(move || delete_udp_flows(gone)).await;
 }
 
-fn datagram_servers(plan: &Plan) -> BTreeSet<SocketAddrV4> {
+fn udp_backends(plan: &Plan) -> BTreeSet<SocketAddrV4> {
     let targets = plan.ports.iter().filter(|((transport, _), _)| *transport == Transport::Udp);
     let servers = targets.flat_map(|(_, target)| &target.servers);
-    let v4 = |server: &Server| match server.address {
+    let v4 = |server: &ResolvedBackend| match server.address {
         SocketAddr::V4(address) => Some(address),
         SocketAddr::V6(_) => None,
     };
@@ -253,7 +258,7 @@ fn all_ipv6(port: u16) -> SocketAddr {
     (Ipv6Addr::UNSPECIFIED, port).into()
 }
 
-fn connections(port: u16, relay: &Arc<Relay>) -> io::Result<JoinSet<()>> {
+fn serve_tcp(port: u16, relay: &Arc<Relay>) -> io::Result<JoinSet<()>> {
     let mut serving = JoinSet::new();
     serving.spawn(relay.clone().serve(listen_at(all_ipv4(port))?, Some(port)));
     if let Ok(listener) = listen_at(all_ipv6(port)) {
@@ -263,15 +268,15 @@ fn connections(port: u16, relay: &Arc<Relay>) -> io::Result<JoinSet<()>> {
 }
 
 /// Serves a UDP service port on the local port `own`; 0 selects an ephemeral port.
-fn datagrams(service: u16, own: u16, relay: &Arc<Relay>) -> io::Result<(JoinSet<()>, u16)> {
-    let socket = AnsweringSocket::bind(own)?;
+fn serve_udp(service: u16, own: u16, relay: &Arc<Relay>) -> io::Result<(JoinSet<()>, u16)> {
+    let socket = WildcardUdpSocket::bind(own)?;
     let port = socket.port()?;
     let mut serving = JoinSet::new();
     let pick = |relay: Arc<Relay>| {
-        move |client: SocketAddr, before| relay.server(service, client.ip(), before)
+        move |client: SocketAddr, before| relay.udp_backend(service, client.ip(), before)
     };
     serving.spawn(forward_udp(socket, pick(relay.clone())));
-    if let Ok(socket) = AnsweringSocket::bind_ipv6(port) {
+    if let Ok(socket) = WildcardUdpSocket::bind_ipv6(port) {
         serving.spawn(forward_udp(socket, pick(relay.clone())));
     }
     Ok((serving, port))

@@ -15,13 +15,13 @@ pub use ruleset::self_test;
 use bramble_core::model::{HostAlert, HostAlertKind, Protocol};
 use bramble_core::services::Cidr;
 use bramble_core::services::ServiceTable;
-use bramble_net::{forget_flows, ports_in_use_of, remove_table};
-use bramble_protocol::gateway::{Machine, Traffic};
+use bramble_net::{delete_flows, ports_in_use_of, remove_table};
+use bramble_protocol::gateway::{NodeNetwork, Traffic};
 use bramble_protocol::secret::Secret;
-use entrance::Entrance;
-use plan::{Plan, Seen};
-use reach::{Unreached, Watchlist};
-use relay::{Known, Relay};
+use entrance::ServiceListeners;
+use plan::{HostObservation, Plan};
+use reach::{UnreachableNodes, Watchlist};
+use relay::{Relay, RoutingState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
@@ -32,13 +32,13 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 /// Interval for checking which service ports other processes use.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval for checking the host's firewall rules.
-const FIREWALL_CHECK: Duration = Duration::from_secs(5);
+const FIREWALL_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a gateway keeps accepting connections after a handover, so that its successor has time
 /// to update the rules.
-const ACCEPTS_ON: Duration = Duration::from_secs(10);
+const ACCEPT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The inputs from which this node's service ports are computed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub(crate) struct Sources {
     pub table: ServiceTable,
     /// The table's version, assigned by the leader.
     pub number: u64,
-    pub machine: Machine,
+    pub machine: NodeNetwork,
 }
 
 /// Manages the service ports of this node.
@@ -55,13 +55,13 @@ pub(crate) struct Services {
     /// Service ports that other processes use.
     pub occupied: watch::Receiver<BTreeSet<u16>>,
     /// The version of the table that is currently applied.
-    pub serves: watch::Receiver<u64>,
+    pub applied_version: watch::Receiver<u64>,
     /// Why the nftables rules cannot be written.
     pub alert: watch::Receiver<Option<HostAlert>>,
     relay: Arc<Relay>,
-    leaves: watch::Sender<bool>,
+    draining: watch::Sender<bool>,
     /// Background tasks, aborted on drop.
-    keeping: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 impl Services {
@@ -71,22 +71,31 @@ impl Services {
         let (led, serves) = watch::channel(0);
         let (raised, alert) = watch::channel(None);
         let (wanted, watched) = watch::channel(Watchlist::new());
-        let (found, silent) = watch::channel(Unreached::default());
+        let (found, silent) = watch::channel(UnreachableNodes::default());
         let relay = Arc::new(Relay::new(run_dir, silent.clone()));
         let (leaves, left) = watch::channel(false);
         let (mut keeping, known) = (JoinSet::new(), relay.clone());
-        let entrance = Entrance::new(run_dir);
-        keeping.spawn(reach::watch_machines(watched, found));
-        let machines = Machines { wanted, silent };
-        let reports = Reports { occupied: told, serves: led, alert: raised };
-        keeping
-            .spawn(async move { keep(&known, entrance, (source, machines), reports, left).await });
-        Self { sources, occupied, serves, alert, relay, leaves, keeping }
+        let entrance = ServiceListeners::new(run_dir);
+        keeping.spawn(reach::watch_nodes(watched, found));
+        let machines = PeerNodes { watchlist: wanted, unreachable: silent };
+        let reports = Reports { occupied: told, applied_version: led, alert: raised };
+        keeping.spawn(async move {
+            reconcile_loop(&known, entrance, (source, machines), reports, left).await
+        });
+        Self {
+            sources,
+            occupied,
+            applied_version: serves,
+            alert,
+            relay,
+            draining: leaves,
+            tasks: keeping,
+        }
     }
 
     /// Sets the certificates for HTTPS.
-    pub fn certify(&self, certificates: BTreeMap<String, Secret>) {
-        self.relay.certify(certificates);
+    pub fn set_certificates(&self, certificates: BTreeMap<String, Secret>) {
+        self.relay.set_certificates(certificates);
     }
 
     /// Returns the request metrics.
@@ -95,24 +104,24 @@ impl Services {
     }
 
     /// Hands the service ports over to the next gateway, which manages the rules from now on.
-    pub fn leave(&self) {
-        self.leaves.send_replace(true);
-        self.relay.leave();
+    pub fn start_draining(&self) {
+        self.draining.send_replace(true);
+        self.relay.start_draining();
     }
 
-    /// Waits for all connections to close after [`Services::leave`], up to the given timeout.
-    pub fn ended(&self, most: Duration) -> impl Future<Output = ()> + use<> {
+    /// Waits for all connections to close after [`Services::start_draining`], up to the given timeout.
+    pub fn drained(&self, most: Duration) -> impl Future<Output = ()> + use<> {
         let relay = self.relay.clone();
         async move {
             // The kernel may still route clients here during the grace period.
-            sleep(ACCEPTS_ON).await;
-            relay.finish(most).await;
+            sleep(ACCEPT_GRACE_PERIOD).await;
+            relay.drain(most).await;
         }
     }
 
     /// Stops serving all service ports.
     pub async fn close(mut self) {
-        self.keeping.shutdown().await;
+        self.tasks.shutdown().await;
         let table = self.sources.borrow().machine.services.clone();
         if let Some(table) = table {
             remove_table(&table).await;
@@ -121,13 +130,13 @@ impl Services {
 }
 
 /// The other nodes that run tasks.
-struct Machines {
-    wanted: watch::Sender<Watchlist>,
+struct PeerNodes {
+    watchlist: watch::Sender<Watchlist>,
     /// The nodes that do not respond.
-    silent: watch::Receiver<Unreached>,
+    unreachable: watch::Receiver<UnreachableNodes>,
 }
 
-impl Machines {
+impl PeerNodes {
     /// Updates the watchlist to the nodes that currently run tasks.
     fn watch(&self, sources: &Sources) {
         let mut now = Watchlist::new();
@@ -146,7 +155,7 @@ impl Machines {
                 }
             }
         }
-        self.wanted.send_if_modified(|known| {
+        self.watchlist.send_if_modified(|known| {
             let changed = *known != now;
             *known = now;
             changed
@@ -157,15 +166,15 @@ impl Machines {
 /// The senders for the receivers of the same names in [`Services`].
 struct Reports {
     occupied: watch::Sender<BTreeSet<u16>>,
-    serves: watch::Sender<u64>,
+    applied_version: watch::Sender<u64>,
     alert: watch::Sender<Option<HostAlert>>,
 }
 
-async fn keep(
+async fn reconcile_loop(
     relay: &Arc<Relay>,
-    mut entrance: Entrance,
-    (mut sources, mut machines): (watch::Receiver<Sources>, Machines),
-    Reports { occupied, serves, alert }: Reports,
+    mut entrance: ServiceListeners,
+    (mut sources, mut machines): (watch::Receiver<Sources>, PeerNodes),
+    Reports { occupied, applied_version: serves, alert }: Reports,
     mut leaves: watch::Receiver<bool>,
 ) {
     let (mut last, mut left) = (None, None);
@@ -177,19 +186,24 @@ async fn keep(
             table.is_some() && now.table.services.values().any(|service| !service.ports.is_empty());
         machines.watch(&now);
         if entrance.lost_rules() {
-            entrance.forget_rules();
+            entrance.invalidate_rules();
             last = None;
         }
-        let Unreached { all: silent, never } = machines.silent.borrow_and_update().clone();
-        let seen = if has_ports { look(&entrance, silent.clone()) } else { Seen::default() };
+        let UnreachableNodes { all: silent, never } =
+            machines.unreachable.borrow_and_update().clone();
+        let seen = if has_ports {
+            observe_host(&entrance, silent.clone())
+        } else {
+            HostObservation::default()
+        };
         let plan = Plan::of(&now.table, &now.machine, &seen);
-        let inside = inside(&now);
+        let inside = cluster_networks(&now);
         if last.as_ref() != Some(&(plan.clone(), inside.clone())) {
-            relay.learn(Known { plan: plan.clone(), inside: inside.clone() });
+            relay.set_state(RoutingState { plan: plan.clone(), inside: inside.clone() });
             let refused = match left {
                 // The successor manages the rules.
                 Some(_) => Some(BTreeSet::new()),
-                None => entrance.lead(table.unwrap_or_default(), &plan, &inside, relay).await,
+                None => entrance.apply_plan(table.unwrap_or_default(), &plan, &inside, relay).await,
             };
             let others = refused.iter().flatten().copied();
             let occupied_now: BTreeSet<u16> = plan.occupied.iter().copied().chain(others).collect();
@@ -205,15 +219,15 @@ async fn keep(
         if !gone.is_empty() {
             // Delete the conntrack entries, so that clients notice the broken connections
             // immediately.
-            let _ = spawn_blocking(move || gone.into_iter().for_each(forget_machine)).await;
+            let _ = spawn_blocking(move || gone.into_iter().for_each(delete_node_flows)).await;
         }
         known_silent = silent;
-        relay.rest();
+        relay.close_idle();
         serves.send_if_modified(|known| std::mem::replace(known, now.number) != now.number);
         let raised = &entrance.alert.clone().or_else(|| unreachable_alert(&never));
         alert.send_if_modified(|known| std::mem::replace(known, raised.clone()) != *raised);
         // This runs last, so that reading the rules does not delay a change.
-        if has_ports && checked.elapsed() > FIREWALL_CHECK {
+        if has_ports && checked.elapsed() > FIREWALL_POLL_INTERVAL {
             checked = Instant::now();
             if entrance.refresh_firewall().await {
                 last = None;
@@ -223,11 +237,11 @@ async fn keep(
         // Without service ports there is no polling, so an idle gateway does not wake the CPU.
         tokio::select! {
             changed = sources.changed() => if changed.is_err() { return },
-            Ok(()) = machines.silent.changed() => {}
+            Ok(()) = machines.unreachable.changed() => {}
             Ok(()) = leaves.changed() => left = Some(Instant::now()),
-            () = sleep(LOOK_EVERY), if has_ports => {}
+            () = sleep(POLL_INTERVAL), if has_ports => {}
         }
-        if left.is_some_and(|left| left.elapsed() > ACCEPTS_ON) {
+        if left.is_some_and(|left| left.elapsed() > ACCEPT_GRACE_PERIOD) {
             entrance.close().await;
         }
     }
@@ -235,10 +249,10 @@ async fn keep(
 
 /// Returns the ports that other processes use. If the kernel query fails, the sets are empty, since
 /// the previous result would be stale too.
-fn look(entrance: &Entrance, silent: BTreeSet<IpAddr>) -> Seen {
+fn observe_host(entrance: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
     let look = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
-    let foreign = |tcp| look(tcp).filter(move |port| !entrance.has(tcp, *port)).collect();
-    Seen { tcp: foreign(true), udp: foreign(false), silent }
+    let foreign = |tcp| look(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();
+    HostObservation { tcp: foreign(true), udp: foreign(false), unreachable: silent }
 }
 
 fn unreachable_alert(never: &BTreeSet<IpAddr>) -> Option<HostAlert> {
@@ -247,15 +261,15 @@ fn unreachable_alert(never: &BTreeSet<IpAddr>) -> Option<HostAlert> {
     (!never.is_empty()).then(|| HostAlert { kind, detail, command: String::new() })
 }
 
-fn forget_machine(ip: IpAddr) {
+fn delete_node_flows(ip: IpAddr) {
     if let IpAddr::V4(ip) = ip {
         // Without conntrack there are no entries to delete.
-        let _ = forget_flows(ip);
+        let _ = delete_flows(ip);
     }
 }
 
 /// Returns the cluster-internal networks: all nodes, and this node's containers.
-fn inside(sources: &Sources) -> Vec<Cidr> {
+fn cluster_networks(sources: &Sources) -> Vec<Cidr> {
     let whole = |ip: IpAddr| Cidr { ip, bits: if ip.is_ipv4() { 32 } else { 128 } };
     let nodes = sources.table.nodes.iter().map(|node| whole(node.ip));
     let own = sources.machine.reach.map(whole);

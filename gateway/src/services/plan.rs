@@ -2,16 +2,17 @@
 
 use bramble_core::model::{AppId, Protocol};
 use bramble_core::services::{
-    Backend, HostProof, HttpRoutes, OpenTo, PortOptions, Routed, Service, ServiceTable, fingerprint,
+    AcmeChallenge, Backend, HttpRoutes, PortExposure, PortOptions, RouteEntry, Service,
+    ServiceTable, fingerprint,
 };
-use bramble_protocol::gateway::Machine;
+use bramble_protocol::gateway::NodeNetwork;
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 /// The ports on which HTTP routes are served.
-const WEB_PORTS: [(u16, Kind); 2] = [(80, Kind::Http), (443, Kind::Https)];
+const WEB_PORTS: [(u16, PortKind); 2] = [(80, PortKind::Http), (443, PortKind::Https)];
 
 /// Maximum weight of a task, because the kernel works with the sum of all weights.
 const WEIGHT_MAX: u32 = 100_000;
@@ -31,7 +32,7 @@ pub(crate) struct Plan {
     pub occupied: BTreeSet<u16>,
     /// The HTTP routes.
     pub web: HttpRoutes<Arc<Target>>,
-    pub proof: Option<HostProof>,
+    pub proof: Option<AcmeChallenge>,
 }
 
 /// The backends and options of a port.
@@ -41,8 +42,8 @@ pub(crate) struct Target {
     pub app: Option<AppId>,
     pub options: PortOptions,
     /// The backends, in table order.
-    pub servers: Vec<Server>,
-    pub kind: Kind,
+    pub servers: Vec<ResolvedBackend>,
+    pub kind: PortKind,
     /// The networks outside the cluster that may connect. Empty allows all.
     pub clients: Vec<String>,
 }
@@ -50,14 +51,14 @@ pub(crate) struct Target {
 impl Target {
     /// Returns whether only the cluster may connect. Anyone may connect to a port with HTTP routes,
     /// because access is checked per request against the matched app.
-    pub fn is_closed(&self) -> bool {
-        self.kind == Kind::Any && self.options.open_to == OpenTo::Cluster
+    pub fn is_internal(&self) -> bool {
+        self.kind == PortKind::Any && self.options.open_to == PortExposure::Cluster
     }
 }
 
 /// The application protocol of a port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PortKind {
     #[default]
     Any,
     /// HTTP, routed per request. Requests without a route go to the port's own app, if there is
@@ -69,7 +70,7 @@ pub(crate) enum Kind {
 
 /// A task and the address at which this node reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Server {
+pub(crate) struct ResolvedBackend {
     pub address: SocketAddr,
     /// Hash of the task ID, which is the same on every node.
     pub task: u64,
@@ -78,48 +79,49 @@ pub(crate) struct Server {
 
 /// State that this gateway observes locally.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct HostObservation {
     /// Ports on which processes of this host listen.
     pub tcp: BTreeSet<u16>,
     pub udp: BTreeSet<u16>,
     /// Nodes that do not respond.
-    pub silent: BTreeSet<IpAddr>,
+    pub unreachable: BTreeSet<IpAddr>,
 }
 
 impl Plan {
-    pub fn of(table: &ServiceTable, machine: &Machine, seen: &Seen) -> Plan {
+    pub fn of(table: &ServiceTable, machine: &NodeNetwork, seen: &HostObservation) -> Plan {
         let mut plan = Plan::default();
         if machine.services.is_none() {
             return plan;
         }
         plan.proof.clone_from(&table.proof);
-        let node = Node { machine, seen };
+        let node = LocalNode { machine, observed: seen };
         let mut ports: BTreeMap<(Transport, u16), Target> = BTreeMap::new();
         for (app, service) in &table.services {
             for (at, port) in service.ports.iter().enumerate() {
                 let open_to = port.options.open_to.max(machine.open_to);
-                if open_to == OpenTo::Nobody {
+                if open_to == PortExposure::Nobody {
                     continue;
                 }
-                let port_open_to = if port.options.route_only { OpenTo::Cluster } else { open_to };
+                let port_open_to =
+                    if port.options.route_only { PortExposure::Cluster } else { open_to };
                 let target = |transport| Target {
                     app: Some(app.clone()),
                     options: PortOptions { open_to: port_open_to, ..port.options },
                     servers: node.servers(service, at, transport),
-                    kind: Kind::Any,
+                    kind: PortKind::Any,
                     clients: port.clients.clone(),
                 };
                 if let Some(route) = &port.http {
                     let options = PortOptions { open_to, ..port.options };
                     let target = Target { options, ..target(Transport::Tcp) }.into();
-                    plan.web.add(&Routed { route: route.clone(), app: app.clone(), target });
+                    plan.web.add(&RouteEntry { route: route.clone(), app: app.clone(), target });
                 }
                 for number in port.numbers().filter(|number| !port.taken.contains_key(number)) {
                     for transport in transports(port.protocol) {
-                        if node.has(transport, number) {
+                        if node.uses_port(transport, number) {
                             // A task of the same app already listens there, so this is not a
                             // conflict.
-                            if !node.runs(service, at, number) {
+                            if !node.has_local_task_on(service, at, number) {
                                 plan.occupied.insert(number);
                             }
                             continue;
@@ -136,7 +138,7 @@ impl Plan {
         }
         plan.web.sort();
         for (port, kind) in WEB_PORTS.into_iter().filter(|_| !plan.web.is_empty()) {
-            if node.has(Transport::Tcp, port) {
+            if node.uses_port(Transport::Tcp, port) {
                 plan.occupied.insert(port);
                 continue;
             }
@@ -155,17 +157,17 @@ impl Plan {
 }
 
 /// The node on which this gateway runs.
-struct Node<'a> {
-    machine: &'a Machine,
-    seen: &'a Seen,
+struct LocalNode<'a> {
+    machine: &'a NodeNetwork,
+    observed: &'a HostObservation,
 }
 
-impl Node<'_> {
+impl LocalNode<'_> {
     /// Returns whether a process or a task on this host uses the port.
-    fn has(&self, transport: Transport, number: u16) -> bool {
+    fn uses_port(&self, transport: Transport, number: u16) -> bool {
         let by_program = match transport {
-            Transport::Tcp => &self.seen.tcp,
-            Transport::Udp => &self.seen.udp,
+            Transport::Tcp => &self.observed.tcp,
+            Transport::Udp => &self.observed.udp,
         };
         by_program.contains(&number)
             || self.machine.held.contains(&number)
@@ -180,20 +182,21 @@ impl Node<'_> {
     }
 
     /// Returns whether a local task of the service has this port.
-    fn runs(&self, service: &Service, at: usize, number: u16) -> bool {
+    fn has_local_task_on(&self, service: &Service, at: usize, number: u16) -> bool {
         let has = |task: &Backend| task.ports.get(at) == Some(&number);
-        service.backends.iter().any(|task| is_here(task, self.machine) && has(task))
+        service.backends.iter().any(|task| is_local(task, self.machine) && has(task))
     }
 
-    fn servers(&self, service: &Service, at: usize, transport: Transport) -> Vec<Server> {
+    fn servers(&self, service: &Service, at: usize, transport: Transport) -> Vec<ResolvedBackend> {
         let server = |task: &Backend| {
             let address = self.address(task, at, transport)?;
             let (id, weight) =
                 (fingerprint(task.task_id.as_str()), task.weight.clamp(1, WEIGHT_MAX));
-            Some(Server { address, task: id, weight })
+            Some(ResolvedBackend { address, task: id, weight })
         };
-        let reachable = |task: &Backend| !self.seen.silent.contains(&task.ip);
-        let servers: Vec<Server> = service.serving_among(reachable).filter_map(server).collect();
+        let reachable = |task: &Backend| !self.observed.unreachable.contains(&task.ip);
+        let servers: Vec<ResolvedBackend> =
+            service.serving_among(reachable).filter_map(server).collect();
         // An unreachable backend is still worth a try if there is no other.
         if servers.is_empty() { service.serving().filter_map(server).collect() } else { servers }
     }
@@ -202,7 +205,7 @@ impl Node<'_> {
     fn address(&self, task: &Backend, at: usize, transport: Transport) -> Option<SocketAddr> {
         let port = *task.ports.get(at).filter(|port| **port != 0)?;
         let machine = self.machine;
-        if !is_here(task, machine) {
+        if !is_local(task, machine) {
             let known = !task.ip.is_loopback() && !task.ip.is_unspecified();
             return known.then(|| SocketAddr::new(task.ip, port));
         }
@@ -216,7 +219,7 @@ impl Node<'_> {
 
 /// Returns whether a task runs on this node. A node without a network identifies its tasks by the
 /// loopback address, which no other node does.
-fn is_here(task: &Backend, machine: &Machine) -> bool {
+fn is_local(task: &Backend, machine: &NodeNetwork) -> bool {
     machine.reach == Some(task.ip) || (machine.reach.is_none() && task.ip.is_loopback())
 }
 

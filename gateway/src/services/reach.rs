@@ -15,14 +15,14 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Interval between pings.
-const PING_EVERY: Duration = Duration::from_millis(400);
+const PING_INTERVAL: Duration = Duration::from_millis(400);
 /// Nodes pinged per interval. With more nodes, each is pinged less often.
-const AT_ONCE: usize = 20;
+const PINGS_PER_INTERVAL: usize = 20;
 /// Consecutive lost pings after which a node is unreachable.
-const LOST: u32 = 3;
+const LOST_PINGS_MAX: u32 = 3;
 /// Rounds between TCP probes, and the timeout of a probe.
-const PROBE_EVERY: u32 = 12;
-const PROBE_MAX: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL_ROUNDS: u32 = 12;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// ICMP message types.
 const REQUEST: u8 = 8;
 const REPLY: u8 = 0;
@@ -34,11 +34,11 @@ const ICMP_HEAD_BYTES: usize = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Peer {
     /// Whether the node has ever replied to a ping.
-    answers: bool,
+    has_replied: bool,
     unanswered: u32,
     /// Whether the node has pinged this one since the last round, which saves a ping in return.
-    heard: bool,
-    turns: u32,
+    pinged_us: bool,
+    rounds: u32,
     /// A TCP port of one of its tasks.
     port: Option<u16>,
     /// The result of the last TCP probe.
@@ -47,7 +47,7 @@ struct Peer {
 
 /// The nodes that this node cannot reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Unreached {
+pub(crate) struct UnreachableNodes {
     pub all: BTreeSet<IpAddr>,
     /// Nodes that were never reachable, because they are behind NAT or a firewall.
     pub never: BTreeSet<IpAddr>,
@@ -68,12 +68,14 @@ impl Peers {
 
     /// Advances a node by one round. Returns whether to ping it, and the port to probe if a probe
     /// is due.
-    fn turn(&mut self, ip: Ipv4Addr) -> (bool, Option<u16>) {
+    fn next_round(&mut self, ip: Ipv4Addr) -> (bool, Option<u16>) {
         let peer = self.0.entry(ip).or_default();
-        peer.turns = peer.turns.wrapping_add(1);
+        peer.rounds = peer.rounds.wrapping_add(1);
         // The probes stop after one success, so that an overloaded task does not exclude its node.
-        let is_due = peer.connects != Some(true) && peer.turns % PROBE_EVERY == LOST;
-        let is_known_up = std::mem::take(&mut peer.heard) && peer.answers && peer.unanswered == 0;
+        let is_due =
+            peer.connects != Some(true) && peer.rounds % PROBE_INTERVAL_ROUNDS == LOST_PINGS_MAX;
+        let is_known_up =
+            std::mem::take(&mut peer.pinged_us) && peer.has_replied && peer.unanswered == 0;
         if !is_known_up {
             peer.unanswered = peer.unanswered.wrapping_add(1);
         }
@@ -82,8 +84,8 @@ impl Peers {
 
     fn received(&mut self, ip: Ipv4Addr, echo: Echo) {
         match (self.0.get_mut(&ip), echo) {
-            (Some(peer), Echo::Reply) => (peer.answers, peer.unanswered) = (true, 0),
-            (Some(peer), Echo::Request) => peer.heard = true,
+            (Some(peer), Echo::Reply) => (peer.has_replied, peer.unanswered) = (true, 0),
+            (Some(peer), Echo::Request) => peer.pinged_us = true,
             (None, _) => {}
         }
     }
@@ -92,13 +94,13 @@ impl Peers {
         self.0.entry(ip).and_modify(|peer| peer.connects = Some(connects));
     }
 
-    fn unreached(&self) -> Unreached {
+    fn unreachable(&self) -> UnreachableNodes {
         let those = |test: fn(&Peer) -> bool| -> BTreeSet<IpAddr> {
             self.0.iter().filter(|(_, peer)| test(peer)).map(|(ip, _)| IpAddr::V4(*ip)).collect()
         };
-        let is_down = |peer: &Peer| peer.answers && peer.unanswered > LOST;
+        let is_down = |peer: &Peer| peer.has_replied && peer.unanswered > LOST_PINGS_MAX;
         let (down, blocked) = (those(is_down), those(|peer| peer.connects == Some(false)));
-        Unreached { all: &down | &blocked, never: &blocked - &down }
+        UnreachableNodes { all: &down | &blocked, never: &blocked - &down }
     }
 }
 
@@ -111,27 +113,27 @@ enum Echo {
 /// Returns whether packets reach a port and come back. A refused connection also proves that.
 ///
 /// The handshake ends with a reset in place of its last ACK, so the task never sees a connection.
-async fn connects(ip: Ipv4Addr, port: u16) -> bool {
+async fn probe_tcp(ip: Ipv4Addr, port: u16) -> bool {
     let probe = async {
         let socket = TcpSocket::new_v4()?;
         SockRef::from(&socket).set_tcp_quickack(false)?;
         SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
         socket.connect((ip, port).into()).await
     };
-    match timeout(PROBE_MAX, probe).await {
+    match timeout(PROBE_TIMEOUT, probe).await {
         Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
         connected => connected.is_ok(),
     }
 }
 
 /// Pings the nodes in `wanted` and publishes those that do not respond.
-pub(super) async fn watch_machines(
+pub(super) async fn watch_nodes(
     mut wanted: watch::Receiver<Watchlist>,
-    silent: watch::Sender<Unreached>,
+    silent: watch::Sender<UnreachableNodes>,
 ) {
-    let Ok(socket) = Pings::open() else { return };
+    let Ok(socket) = PingSocket::open() else { return };
     let mut peers = Peers::default();
-    let mut turns = interval(PING_EVERY);
+    let mut turns = interval(PING_INTERVAL);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut turn = 0;
     let mut probes = JoinSet::new();
@@ -149,21 +151,21 @@ pub(super) async fn watch_machines(
             Some(Ok((ip, connects))) = probes.join_next() => peers.probed(ip, connects),
             _ = turns.tick(), if !peers.0.is_empty() => {
                 turn += 1;
-                let parts = peers.0.len().div_ceil(AT_ONCE);
+                let parts = peers.0.len().div_ceil(PINGS_PER_INTERVAL);
                 let due: Vec<Ipv4Addr> = peers.0.keys().copied().skip(turn % parts).step_by(parts).collect();
                 for ip in due {
-                    let (ping, port) = peers.turn(ip);
+                    let (ping, port) = peers.next_round(ip);
                     if ping {
                         // A failed send, for example without a route, counts as a lost ping.
                         let _ = socket.send(ip);
                     }
                     if let Some(port) = port {
-                        probes.spawn(async move { (ip, connects(ip, port).await) });
+                        probes.spawn(async move { (ip, probe_tcp(ip, port).await) });
                     }
                 }
             }
         }
-        let now = peers.unreached();
+        let now = peers.unreachable();
         silent.send_if_modified(|known| {
             let changed = *known != now;
             *known = now;
@@ -172,18 +174,18 @@ pub(super) async fn watch_machines(
     }
 }
 
-struct Pings {
+struct PingSocket {
     /// A raw ICMP socket, which is read and written like a UDP socket.
     socket: UdpSocket,
     id: [u8; 2],
 }
 
-impl Pings {
-    fn open() -> io::Result<Pings> {
+impl PingSocket {
+    fn open() -> io::Result<PingSocket> {
         let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?;
         socket.set_nonblocking(true)?;
         let id = (std::process::id() as u16).to_be_bytes();
-        Ok(Pings { socket: UdpSocket::from_std(socket.into())?, id })
+        Ok(PingSocket { socket: UdpSocket::from_std(socket.into())?, id })
     }
 
     fn send(&self, to: Ipv4Addr) -> io::Result<usize> {
@@ -239,30 +241,30 @@ mod tests {
         peers.watch(&(1..=3).map(|last| (ip(last), Some(80))).collect());
         peers.received(ip(1), Echo::Reply);
         let mut probed = Vec::new();
-        for _ in 0..=LOST {
-            assert_eq!(peers.unreached(), Unreached::default());
-            probed.extend((1..=3).filter(|last| peers.turn(ip(*last)).1.is_some()));
+        for _ in 0..=LOST_PINGS_MAX {
+            assert_eq!(peers.unreachable(), UnreachableNodes::default());
+            probed.extend((1..=3).filter(|last| peers.next_round(ip(*last)).1.is_some()));
         }
         assert_eq!(probed, [1, 2, 3]);
         peers.probed(ip(1), true);
         peers.probed(ip(2), true);
         peers.probed(ip(3), false);
-        assert_eq!(peers.unreached(), Unreached { all: set(&[1, 3]), never: set(&[3]) });
-        assert!((0..PROBE_EVERY).all(|_| peers.turn(ip(2)).1.is_none()));
-        assert!((0..PROBE_EVERY).any(|_| peers.turn(ip(3)).1.is_some()));
+        assert_eq!(peers.unreachable(), UnreachableNodes { all: set(&[1, 3]), never: set(&[3]) });
+        assert!((0..PROBE_INTERVAL_ROUNDS).all(|_| peers.next_round(ip(2)).1.is_none()));
+        assert!((0..PROBE_INTERVAL_ROUNDS).any(|_| peers.next_round(ip(3)).1.is_some()));
         // An incoming ping does not prove that an unreachable node can be reached.
         peers.received(ip(1), Echo::Request);
-        assert!(peers.turn(ip(1)).0);
+        assert!(peers.next_round(ip(1)).0);
         [1, 3].into_iter().for_each(|last| peers.received(ip(last), Echo::Reply));
-        assert_eq!(peers.unreached().never, set(&[3]), "pings do not open its TCP ports");
+        assert_eq!(peers.unreachable().never, set(&[3]), "pings do not open its TCP ports");
         peers.probed(ip(3), true);
-        assert_eq!(peers.unreached(), Unreached::default());
+        assert_eq!(peers.unreachable(), UnreachableNodes::default());
         peers.received(ip(1), Echo::Request);
-        assert_eq!([peers.turn(ip(1)).0, peers.turn(ip(1)).0], [false, true]);
+        assert_eq!([peers.next_round(ip(1)).0, peers.next_round(ip(1)).0], [false, true]);
     }
 
     #[test]
-    fn answers_are_told_from_other_packets() {
+    fn echo_messages_are_distinguished_from_other_packets() {
         let mut packet = vec![0x45; 1];
         packet.resize(12, 0);
         packet.extend([10, 0, 0, 7, 10, 0, 0, 1]);

@@ -1,11 +1,11 @@
 //! Userspace proxy for connections that nftables cannot route.
 
 use super::choice::Connections;
-use super::http::{Visit, Web};
-use super::plan::{Kind, Plan, Target, Transport};
-use super::reach::Unreached;
-use super::wake::{LISTENS_AFTER, TRY_EVERY, Waker};
-use bramble_core::services::{Cidr, OpenTo};
+use super::http::{ClientInfo, HttpProxy};
+use super::plan::{Plan, PortKind, Target, Transport};
+use super::reach::UnreachableNodes;
+use super::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT, Waker};
+use bramble_core::services::{Cidr, PortExposure};
 use bramble_net::forward_tcp;
 use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
@@ -26,106 +26,113 @@ use tokio::time::{Instant, sleep, timeout};
 /// Maximum number of concurrent connections. Further clients wait in the accept queue.
 const CONNECTIONS_MAX: usize = 10_000;
 /// How long a task may take to accept a connection before the next one is tried.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of backends tried per client.
-const TRIES_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 4;
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 /// Delay after an error on a listening socket, since the error may persist.
-const ERROR_PAUSE: Duration = Duration::from_millis(100);
+const ERROR_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The userspace proxy, shared by all listeners.
 pub(crate) struct Relay {
-    known: Arc<RwLock<Arc<Known>>>,
+    state: Arc<RwLock<Arc<RoutingState>>>,
     connections: Connections,
-    web: Arc<Web>,
+    web: Arc<HttpProxy>,
     waker: Arc<Waker>,
-    room: Arc<Semaphore>,
+    connection_slots: Arc<Semaphore>,
 }
 
 /// The state used to admit and route connections.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct RoutingState {
     pub plan: Plan,
     /// Cluster-internal networks.
     pub inside: Vec<Cidr>,
 }
 
-impl Known {
+impl RoutingState {
     pub fn accepts(&self, target: &Target, client: IpAddr) -> bool {
         let inside = || client.is_loopback() || self.inside.iter().any(|net| net.holds(client));
-        let open = target.options.open_to == OpenTo::Network;
+        let open = target.options.open_to == PortExposure::Network;
         (open && Cidr::list_admits(&target.clients, client.to_canonical())) || inside()
     }
 }
 
 impl Relay {
     /// Creates the proxy. The receiver reports the unreachable nodes.
-    pub fn new(run_dir: &Path, silent: watch::Receiver<Unreached>) -> Self {
+    pub fn new(run_dir: &Path, silent: watch::Receiver<UnreachableNodes>) -> Self {
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let (known, connections) = (Arc::<RwLock<Arc<Known>>>::default(), Connections::default());
+        let (known, connections) =
+            (Arc::<RwLock<Arc<RoutingState>>>::default(), Connections::default());
         let waker = Arc::new(Waker::new(run_dir));
-        let web = Web::new(known.clone(), connections.clone(), silent, waker.clone()).into();
-        Self { known, connections, web, waker, room }
+        let web = HttpProxy::new(known.clone(), connections.clone(), silent, waker.clone()).into();
+        Self { state: known, connections, web, waker, connection_slots: room }
     }
 
-    pub fn learn(&self, known: Known) {
-        self.web.tidy(&known.plan);
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = known.into();
-        self.waker.notice();
+    pub fn set_state(&self, known: RoutingState) {
+        self.web.prune(&known.plan);
+        *self.state.write().unwrap_or_else(PoisonError::into_inner) = known.into();
+        self.waker.notify();
     }
 
     /// Releases idle connections and their memory.
-    pub fn rest(&self) {
-        self.web.rest();
+    pub fn close_idle(&self) {
+        self.web.close_idle();
     }
 
-    fn known(&self) -> Arc<Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn state(&self) -> Arc<RoutingState> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Serves the connections of a listener. `port` is the service port. If it is `None`, the port
     /// comes from each connection's original destination.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, port: Option<u16>) {
         loop {
-            let Ok(turn) = self.room.clone().acquire_owned().await else { return };
+            let Ok(turn) = self.connection_slots.clone().acquire_owned().await else { return };
             let Ok((stream, client)) = listener.accept().await else {
-                sleep(ERROR_PAUSE).await;
+                sleep(ERROR_RETRY_DELAY).await;
                 continue;
             };
             let relay = self.clone();
             tokio::spawn(async move {
                 // Connection errors are ignored: both peers notice them.
-                let _ = relay.lead(stream, client, port).await;
+                let _ = relay.proxy_connection(stream, client, port).await;
                 drop(turn);
             });
         }
     }
 
-    async fn lead(&self, client: TcpStream, from: SocketAddr, port: Option<u16>) -> io::Result<()> {
+    async fn proxy_connection(
+        &self,
+        client: TcpStream,
+        from: SocketAddr,
+        port: Option<u16>,
+    ) -> io::Result<()> {
         let asked = match port {
             Some(port) => SocketAddr::new(client.local_addr()?.ip(), port),
-            None => asked(&client)?,
+            None => original_destination(&client)?,
         };
-        let known = self.known();
+        let known = self.state();
         let target = known.plan.ports.get(&(Transport::Tcp, asked.port()));
         // A connection to a loopback address comes from this host, whatever its source address.
         let near = client.local_addr()?.ip().to_canonical().is_loopback();
         let whom = if near { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { from.ip() };
-        let may_enter = |target: &Target| !target.is_closed() || known.accepts(target, whom);
+        let may_enter = |target: &Target| !target.is_internal() || known.accepts(target, whom);
         let Some(target) = target.filter(|target| may_enter(target)) else {
             return refuse(&client);
         };
-        let visit = Visit { client: from, port: asked.port(), tls: target.kind == Kind::Https };
+        let visit =
+            ClientInfo { client: from, port: asked.port(), tls: target.kind == PortKind::Https };
         // An app that owns the port may terminate TLS itself for hosts without a route.
         let is_web = match target.kind {
-            Kind::Any => false,
-            Kind::Http => true,
-            Kind::Https => target.app.is_none() || self.web.has_route(&client).await,
+            PortKind::Any => false,
+            PortKind::Http => true,
+            PortKind::Https => target.app.is_none() || self.web.has_route(&client).await,
         };
         if is_web {
             drop(known);
-            prepare(&client)?;
+            set_socket_options(&client)?;
             Box::pin(self.web.clone().serve(client, visit)).await;
             return Ok(());
         }
@@ -135,38 +142,38 @@ impl Relay {
         let mut target = target.clone();
         drop(known);
         if target.options.wakes && target.servers.is_empty() {
-            let Some(awake) = self.awake(&target, asked.port()).await else {
+            let Some(awake) = self.wake_target(&target, asked.port()).await else {
                 return refuse(&client);
             };
             target = awake;
         }
         let began = Instant::now();
         let mut servers = self.connections.ranked(&target, from.ip());
-        servers.truncate(TRIES_MAX);
+        servers.truncate(ATTEMPTS_MAX);
         let mut left = servers.into_iter();
         loop {
             let Some(server) = left.next() else {
                 // A newly started task may not be listening yet.
-                if !target.options.wakes || began.elapsed() > LISTENS_AFTER {
+                if !target.options.wakes || began.elapsed() > LISTEN_TIMEOUT {
                     break;
                 }
-                sleep(TRY_EVERY).await;
+                sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.awake(&target, asked.port()).await else { break };
+                let Some(present) = self.wake_target(&target, asked.port()).await else { break };
                 target = present;
                 left = self.connections.ranked(&target, from.ip()).into_iter();
                 continue;
             };
             let counted = self.connections.count(&target, server.address);
-            let connecting = timeout(CONNECT_MAX, TcpStream::connect(server.address));
+            let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect(server.address));
             let Ok(Ok(mut stream)) = connecting.await else {
                 // Nothing was sent yet, so another task can take the connection.
                 continue;
             };
-            prepare(&client)?;
-            prepare(&stream)?;
+            set_socket_options(&client)?;
+            set_socket_options(&stream)?;
             if target.options.tells_client {
-                stream.write_all(introduction(from, asked).as_bytes()).await?;
+                stream.write_all(proxy_protocol_header(from, asked).as_bytes()).await?;
             }
             let ended = forward_tcp(client, stream).await;
             drop(counted);
@@ -176,12 +183,12 @@ impl Relay {
     }
 
     /// Wakes the app and returns the port's target once a task is running.
-    async fn awake(&self, target: &Target, port: u16) -> Option<Arc<Target>> {
-        let look = |known: &Known| {
+    async fn wake_target(&self, target: &Target, port: u16) -> Option<Arc<Target>> {
+        let look = |known: &RoutingState| {
             let found = known.plan.ports.get(&(Transport::Tcp, port))?;
             (!found.servers.is_empty()).then(|| found.clone())
         };
-        self.waker.wake(target.app.as_ref()?, || self.known(), look).await
+        self.waker.wake(target.app.as_ref()?, || self.state(), look).await
     }
 
     pub fn traffic(&self, with_log: bool) -> Traffic {
@@ -189,24 +196,24 @@ impl Relay {
     }
 
     /// Makes clients reconnect for their next request, which the next gateway then serves.
-    pub fn leave(&self) {
-        self.web.leave();
+    pub fn start_draining(&self) {
+        self.web.start_draining();
     }
 
     /// Sets the certificates for HTTPS.
-    pub fn certify(&self, certificates: BTreeMap<String, Secret>) {
-        self.web.certify(&certificates);
+    pub fn set_certificates(&self, certificates: BTreeMap<String, Secret>) {
+        self.web.set_certificates(&certificates);
     }
 
     /// Selects the backend for a UDP client of a service port. The previous backend is kept while
     /// it is still serving.
-    pub fn server(
+    pub fn udp_backend(
         &self,
         port: u16,
         client: IpAddr,
         before: Option<SocketAddr>,
     ) -> Option<SocketAddr> {
-        let known = self.known();
+        let known = self.state();
         let target = known.plan.ports.get(&(Transport::Udp, port))?;
         if before.is_some_and(|before| target.servers.iter().any(|one| one.address == before)) {
             return before;
@@ -216,13 +223,13 @@ impl Relay {
     }
 
     /// Waits for all connections to close, up to the given timeout.
-    pub async fn finish(&self, most: Duration) {
-        let _ = timeout(most, self.room.acquire_many(CONNECTIONS_MAX as u32)).await;
+    pub async fn drain(&self, most: Duration) {
+        let _ = timeout(most, self.connection_slots.acquire_many(CONNECTIONS_MAX as u32)).await;
     }
 }
 
 /// Returns the connection's destination before the kernel redirected it here.
-fn asked(client: &TcpStream) -> io::Result<SocketAddr> {
+fn original_destination(client: &TcpStream) -> io::Result<SocketAddr> {
     match client.local_addr()? {
         SocketAddr::V4(_) => {
             let asked = getsockopt(client, OriginalDst)?;
@@ -236,7 +243,7 @@ fn asked(client: &TcpStream) -> io::Result<SocketAddr> {
     }
 }
 
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE))
 }
@@ -247,7 +254,7 @@ fn refuse(client: &TcpStream) -> io::Result<()> {
 }
 
 /// Returns the PROXY protocol version 1 header.
-fn introduction(from: SocketAddr, asked: SocketAddr) -> String {
+fn proxy_protocol_header(from: SocketAddr, asked: SocketAddr) -> String {
     let kind = if from.is_ipv4() { "TCP4" } else { "TCP6" };
     format!("PROXY {kind} {} {} {} {}\r\n", from.ip(), asked.ip(), from.port(), asked.port())
 }
@@ -257,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_hold_the_addresses_that_begin_alike() {
+    fn a_cidr_contains_the_addresses_with_its_prefix() {
         let holds = |net: &str, bits: u8, ip: &str| {
             let network = Cidr::parse(&format!("{net}/{bits}")).expect("a network");
             network.holds(ip.parse().expect("an address"))
@@ -270,11 +277,11 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_told_who_its_client_is() {
+    fn the_proxy_protocol_header_names_the_client() {
         let address = |text: &str| text.parse().expect("an address");
-        let line = introduction(address("192.0.2.1:5000"), address("10.0.0.1:80"));
+        let line = proxy_protocol_header(address("192.0.2.1:5000"), address("10.0.0.1:80"));
         assert_eq!(line, "PROXY TCP4 192.0.2.1 10.0.0.1 5000 80\r\n");
-        let line = introduction(address("[fd00::1]:5000"), address("[fd00::2]:80"));
+        let line = proxy_protocol_header(address("[fd00::1]:5000"), address("[fd00::2]:80"));
         assert_eq!(line, "PROXY TCP6 fd00::1 fd00::2 5000 80\r\n");
     }
 }

@@ -5,8 +5,8 @@
 //! which a label requires more than the kernel can do. No socket is bound to a service port, so
 //! another process can still bind it later.
 
-use super::plan::{Kind, Plan, Server, Target, Transport};
-use bramble_core::services::{Balance, OpenTo, PortOptions};
+use super::plan::{Plan, PortKind, ResolvedBackend, Target, Transport};
+use bramble_core::services::{Balance, PortExposure, PortOptions};
 use bramble_net::{NftError, nft};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -43,15 +43,15 @@ const HOOKS: &str = "\
 
 /// The ports on which the userspace proxy accepts traffic that the kernel does not route to a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Relays {
+pub(super) struct RelayPorts {
     pub tcp: u16,
     /// Service port -> port of the relay.
     pub udp: BTreeMap<u16, u16>,
 }
 
-impl Relays {
+impl RelayPorts {
     /// Returns whether this is one of the proxy's ports.
-    pub fn has(&self, (transport, port): (Transport, u16)) -> bool {
+    pub fn contains(&self, (transport, port): (Transport, u16)) -> bool {
         match transport {
             Transport::Tcp => self.tcp == port,
             Transport::Udp => self.udp.values().any(|own| *own == port),
@@ -69,7 +69,7 @@ pub(super) struct Ruleset {
 impl Ruleset {
     /// Builds the rules for a plan. `inside` lists the cluster-internal networks, and `forwards`
     /// says whether the kernel may forward packets.
-    pub fn of(plan: &Plan, relays: &Relays, inside: &[String], forwards: bool) -> Ruleset {
+    pub fn of(plan: &Plan, relays: &RelayPorts, inside: &[String], forwards: bool) -> Ruleset {
         let mut rules = Ruleset::default();
         let mut element = |set, element: String| rules.elements.insert((set, element));
         inside.iter().for_each(|one| _ = element("inside", one.clone()));
@@ -80,7 +80,7 @@ impl Ruleset {
             };
             let Some(relay) = relay else { continue };
             // Without a rule, clients are refused as if nothing listened on the port.
-            if target.servers.is_empty() && target.kind == Kind::Any && !target.options.wakes {
+            if target.servers.is_empty() && target.kind == PortKind::Any && !target.options.wakes {
                 continue;
             }
             let (ports, services) = match transport {
@@ -88,12 +88,12 @@ impl Ruleset {
                 Transport::Udp => ("udp_ports", "udp_services"),
             };
             element(ports, format!("{port} : {relay}"));
-            let servers = in_kernel(target).filter(|_| forwards).unwrap_or_default();
+            let servers = dnat_targets(target).filter(|_| forwards).unwrap_or_default();
             for server in &servers {
                 element("remote", format!("{} . {}", server.ip, server.port));
             }
             // Services that only use the relay share its chain.
-            let chain = match servers.is_empty() && !target.is_closed() {
+            let chain = match servers.is_empty() && !target.is_internal() {
                 true => format!("{kind}_relay_{relay}"),
                 false => format!("{kind}_{port}"),
             };
@@ -148,18 +148,19 @@ impl Ruleset {
 /// # Errors
 /// nft is missing, or the kernel rejects a rule.
 pub async fn self_test() -> Result<(), NftError> {
-    let server = |weight| Server { address: ([10, 0, 0, 2], 31_000).into(), task: 1, weight };
-    let (mut plan, mut relays) = (Plan::default(), Relays { tcp: 4000, udp: BTreeMap::new() });
+    let server =
+        |weight| ResolvedBackend { address: ([10, 0, 0, 2], 31_000).into(), task: 1, weight };
+    let (mut plan, mut relays) = (Plan::default(), RelayPorts { tcp: 4000, udp: BTreeMap::new() });
     let variants = [
         PortOptions::default(),
-        PortOptions { open_to: OpenTo::Cluster, ..PortOptions::default() },
+        PortOptions { open_to: PortExposure::Cluster, ..PortOptions::default() },
         PortOptions { balance: Balance::LeastConnections, ..PortOptions::default() },
     ];
     for (port, options) in (80..).zip(variants) {
         for transport in [Transport::Tcp, Transport::Udp] {
             let servers = vec![server(1), server(3)];
             let target =
-                Target { app: None, options, servers, kind: Kind::Any, clients: Vec::new() };
+                Target { app: None, options, servers, kind: PortKind::Any, clients: Vec::new() };
             plan.ports.insert((transport, port), target.into());
         }
         relays.udp.insert(port, 4000 + port);
@@ -169,40 +170,40 @@ pub async fn self_test() -> Result<(), NftError> {
 }
 
 /// A backend to which the kernel routes connections.
-struct Led {
+struct DnatTarget {
     ip: Ipv4Addr,
     port: u16,
     weight: u32,
 }
 
 /// Returns the backends that the kernel can route to, or `None` if the target needs the relay.
-fn in_kernel(target: &Target) -> Option<Vec<Led>> {
+fn dnat_targets(target: &Target) -> Option<Vec<DnatTarget>> {
     let options = target.options;
     // Scale-to-zero apps need the relay to count their connections.
     let plain = options.balance == Balance::Random && !options.tells_client && !options.wakes;
     // The relay enforces allow-lists.
-    if !plain || target.kind != Kind::Any || !target.clients.is_empty() {
+    if !plain || target.kind != PortKind::Any || !target.clients.is_empty() {
         return None;
     }
-    let v4 = |server: &Server| match server.address.ip() {
+    let v4 = |server: &ResolvedBackend| match server.address.ip() {
         IpAddr::V4(ip) if !ip.is_loopback() => {
-            Some(Led { ip, port: server.address.port(), weight: server.weight })
+            Some(DnatTarget { ip, port: server.address.port(), weight: server.weight })
         }
         _ => None,
     };
     target.servers.iter().map(v4).collect()
 }
 
-fn chain_text(kind: &str, relay: u16, target: &Target, servers: &[Led]) -> String {
+fn chain_text(kind: &str, relay: u16, target: &Target, servers: &[DnatTarget]) -> String {
     let mut rules = String::new();
-    if target.is_closed() {
+    if target.is_internal() {
         rules.push_str("meta nfproto ipv4 ip saddr != @inside return\n");
     }
     if !servers.is_empty() {
         // Each backend gets a range of numbers as large as its weight.
         let mut count = 0;
         let mut parts = Vec::new();
-        for Led { ip, port, weight } in servers {
+        for DnatTarget { ip, port, weight } in servers {
             let (first, last) = (count, count + weight - 1);
             let numbers = if first == last { first.to_string() } else { format!("{first}-{last}") };
             parts.push(format!("{numbers} : {ip} . {port}"));
@@ -226,29 +227,34 @@ mod tests {
 
     fn plan(ports: &[(u16, &[&str], PortOptions)]) -> Plan {
         let target = |(port, servers, options): &(u16, &[&str], PortOptions)| {
-            let server = |one: &&str| Server {
+            let server = |one: &&str| ResolvedBackend {
                 address: one.parse().expect("an address"),
                 task: 1,
                 weight: 1,
             };
             let servers = servers.iter().map(server).collect();
             let app = Some(AppId::new("/web"));
-            let target =
-                Target { app, options: *options, servers, kind: Kind::Any, clients: Vec::new() };
+            let target = Target {
+                app,
+                options: *options,
+                servers,
+                kind: PortKind::Any,
+                clients: Vec::new(),
+            };
             ((Transport::Tcp, *port), target.into())
         };
         Plan { ports: ports.iter().map(target).collect(), ..Plan::default() }
     }
 
     fn rules(plan: &Plan, forwards: bool) -> Ruleset {
-        let relays = Relays { tcp: 4000, udp: BTreeMap::new() };
+        let relays = RelayPorts { tcp: 4000, udp: BTreeMap::new() };
         Ruleset::of(plan, &relays, &["10.0.0.0/24".to_string()], forwards)
     }
 
     #[test]
-    fn the_kernel_leads_to_tasks_where_it_can() {
+    fn the_kernel_routes_to_tasks_where_possible() {
         let by_count = PortOptions { balance: Balance::LeastConnections, ..<_>::default() };
-        let inner = PortOptions { open_to: OpenTo::Cluster, ..<_>::default() };
+        let inner = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
         let plan = plan(&[
             (80, &["10.0.0.2:31000", "10.0.0.3:31000"], <_>::default()),
             (81, &["10.0.0.2:31001"], by_count),
@@ -281,20 +287,20 @@ mod tests {
     }
 
     #[test]
-    fn an_inner_app_does_not_close_the_port_of_websites() {
-        let inner = PortOptions { open_to: OpenTo::Cluster, ..<_>::default() };
+    fn an_internal_app_does_not_restrict_a_port_with_http_routes() {
+        let inner = PortOptions { open_to: PortExposure::Cluster, ..<_>::default() };
         let mut plan = plan(&[(80, &["10.0.0.2:31000"], inner)]);
         let closed =
             |plan: &Plan| rules(plan, true).script("inet t", None).contains("@inside return");
         assert!(closed(&plan));
         for target in plan.ports.values_mut() {
-            Arc::make_mut(target).kind = Kind::Http;
+            Arc::make_mut(target).kind = PortKind::Http;
         }
         assert!(!closed(&plan));
     }
 
     #[test]
-    fn a_change_touches_what_changed() {
+    fn updates_are_incremental() {
         let before = rules(&plan(&[(80, &["10.0.0.2:31000"], <_>::default())]), true);
         assert_eq!(before.script("inet t", Some(&before)), "");
         let web = (80, &["10.0.0.3:31000"][..], <_>::default());

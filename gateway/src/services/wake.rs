@@ -1,7 +1,7 @@
 //! Scale from zero: the first request to an idle app requests an instance and waits until it is
 //! running.
 
-use super::relay::Known;
+use super::relay::RoutingState;
 use bramble_core::model::AppId;
 use bytes::Bytes;
 use http::{Method, Request};
@@ -18,21 +18,21 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a client waits for an instance.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before the wake request for an app is repeated.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for a wake request.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a running task may take to start listening, and the delay between connection attempts.
-pub(super) const LISTENS_AFTER: Duration = WAIT_MAX;
-pub(super) const TRY_EVERY: Duration = Duration::from_millis(15);
+pub(super) const LISTEN_TIMEOUT: Duration = WAKE_TIMEOUT;
+pub(super) const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(15);
 /// The node's API socket in the run directory.
 const API_SOCKET: &str = "bramble.sock";
 
 /// Whether this caller should send the wake request for an app.
-enum Turn {
-    Own,
-    Other,
+enum WakeAction {
+    Send,
+    Wait,
     Stopped,
 }
 
@@ -40,20 +40,20 @@ enum Turn {
 pub(super) struct Waker {
     socket: PathBuf,
     /// When each app was last requested, and whether the response was that it stays stopped.
-    asked: Mutex<HashMap<AppId, (Instant, bool)>>,
+    requested: Mutex<HashMap<AppId, (Instant, bool)>>,
     /// Incremented on every routing update.
-    learned: watch::Sender<u64>,
+    updates: watch::Sender<u64>,
 }
 
 impl Waker {
     pub fn new(run_dir: &Path) -> Self {
         let (asked, learned) = Default::default();
-        Self { socket: run_dir.join(API_SOCKET), asked, learned }
+        Self { socket: run_dir.join(API_SOCKET), requested: asked, updates: learned }
     }
 
     /// Notifies waiting clients that the routing state has changed.
-    pub fn notice(&self) {
-        self.learned.send_modify(|number| *number += 1);
+    pub fn notify(&self) {
+        self.updates.send_modify(|number| *number += 1);
     }
 
     /// Requests an instance of an app until the callback finds one. Returns `None` on timeout, or
@@ -61,54 +61,55 @@ impl Waker {
     pub async fn wake<T>(
         &self,
         app: &AppId,
-        known: impl Fn() -> Arc<Known>,
-        look: impl Fn(&Known) -> Option<T>,
+        known: impl Fn() -> Arc<RoutingState>,
+        look: impl Fn(&RoutingState) -> Option<T>,
     ) -> Option<T> {
-        let until = Instant::now() + WAIT_MAX;
-        let mut learned = self.learned.subscribe();
+        let until = Instant::now() + WAKE_TIMEOUT;
+        let mut learned = self.updates.subscribe();
         loop {
             learned.mark_unchanged();
             if let Some(found) = look(&known()) {
                 return Some(found);
             }
-            match self.turn(app) {
-                Turn::Stopped => return None,
+            match self.next_action(app) {
+                WakeAction::Stopped => return None,
                 _ if Instant::now() >= until => return None,
-                Turn::Own => {
+                WakeAction::Send => {
                     // A failed request is retried, since the node may be restarting.
-                    if let Ok(Ok(true)) = timeout(ANSWER_MAX, self.ask(app)).await {
-                        self.note_stopped(app);
+                    if let Ok(Ok(true)) = timeout(REQUEST_TIMEOUT, self.request_instance(app)).await
+                    {
+                        self.mark_stopped(app);
                     }
                     continue;
                 }
-                Turn::Other => {}
+                WakeAction::Wait => {}
             }
-            let pause = (Instant::now() + ASK_AGAIN).min(until);
+            let pause = (Instant::now() + RETRY_DELAY).min(until);
             let _ = timeout_at(pause, learned.changed()).await;
         }
     }
 
     /// Decides whether to send a wake request, or to wait because one was just sent.
-    fn turn(&self, app: &AppId) -> Turn {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.retain(|_, (at, _)| at.elapsed() < ASK_AGAIN);
+    fn next_action(&self, app: &AppId) -> WakeAction {
+        let mut asked = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        asked.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
         match asked.get(app) {
-            Some((_, true)) => Turn::Stopped,
-            Some(_) => Turn::Other,
+            Some((_, true)) => WakeAction::Stopped,
+            Some(_) => WakeAction::Wait,
             None => {
                 asked.insert(app.clone(), (Instant::now(), false));
-                Turn::Own
+                WakeAction::Send
             }
         }
     }
 
-    fn note_stopped(&self, app: &AppId) {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+    fn mark_stopped(&self, app: &AppId) {
+        let mut asked = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
         asked.insert(app.clone(), (Instant::now(), true));
     }
 
     /// Requests an instance from the cluster. Returns `true` if the request was refused.
-    async fn ask(&self, app: &AppId) -> io::Result<bool> {
+    async fn request_instance(&self, app: &AppId) -> io::Result<bool> {
         let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
         let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection);

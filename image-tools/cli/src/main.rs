@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use bramble_disk::board::Board;
-use bramble_disk::build::{self, Order};
+use bramble_disk::build::{self, BuildOptions};
 use bramble_disk::card;
 use bramble_disk::format::Format;
 use bramble_disk::manifest;
@@ -21,11 +21,11 @@ use std::process::ExitCode;
 #[command(version = option_env!("BRAMBLE_BUILD_VERSION").unwrap_or(env!("CARGO_PKG_VERSION")))]
 struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum Command {
     /// Build a node image and the matching update file for running nodes
     Build(BuildArgs),
     /// Change the settings in an image or on an SD card
@@ -142,7 +142,7 @@ struct BoxArgs {
     #[arg(long, value_enum, default_value = "libvirt")]
     provider: Provider,
     /// Set the VM's disk size
-    #[arg(long, value_parser = size, default_value = "8G")]
+    #[arg(long, value_parser = parse_size, default_value = "8G")]
     size: u64,
 }
 
@@ -192,7 +192,7 @@ struct BuildArgs {
     #[arg(long, value_name = "TAR")]
     preload: Vec<PathBuf>,
     /// Set the disk size, for example 4G; nodes grow to fill their disk at boot
-    #[arg(long, value_parser = size)]
+    #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
     /// Set the version name [default: bramble's version and a content digest]
     #[arg(long, value_name = "VERSION")]
@@ -209,7 +209,7 @@ struct BuildArgs {
 }
 
 /// Parses a size: `512M`, `4G`.
-fn size(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> Result<u64, String> {
     const FORM: &str = "expected a number followed by M or G, for example 4G";
     let text = text.trim_end_matches("iB").trim_end_matches('B');
     let (number, unit) = match text.strip_suffix(['M', 'm']) {
@@ -236,12 +236,12 @@ fn main() -> ExitCode {
     }
     let Arguments { verb } = Arguments::parse();
     let done = match verb {
-        Verb::Build(args) => build(args),
-        Verb::Configure(args) => configure(args),
-        Verb::Flash(args) => flash(args),
-        Verb::Box(args) => make_box(args),
-        Verb::Lab(args) => lab::run(args).map_err(Into::into),
-        Verb::Manifest(args) => list(args),
+        Command::Build(args) => build(args),
+        Command::Configure(args) => configure(args),
+        Command::Flash(args) => flash(args),
+        Command::Box(args) => make_box(args),
+        Command::Lab(args) => lab::run(args).map_err(Into::into),
+        Command::Manifest(args) => print_manifest(args),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -253,7 +253,7 @@ fn main() -> ExitCode {
 }
 
 /// Returns the path of a binary built from this source tree for a board.
-fn built(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
+fn find_binary(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
     if let Some(path) = given {
         return Ok(path);
     }
@@ -272,10 +272,10 @@ fn built(given: Option<PathBuf>, name: &str, board: Board) -> Result<PathBuf> {
 }
 
 fn build(args: BuildArgs) -> Result<()> {
-    let order = Order {
+    let order = BuildOptions {
         board: args.board,
-        bramble: built(args.bramble, "bramble", args.board)?,
-        init: built(args.init, "bramble-init", args.board)?,
+        bramble: find_binary(args.bramble, "bramble", args.board)?,
+        init: find_binary(args.init, "bramble-init", args.board)?,
         output: args.output,
         format: args.format,
         cache: args.cache,
@@ -305,15 +305,15 @@ fn build(args: BuildArgs) -> Result<()> {
     } else {
         println!("{}: bramble {} for {}", built.image.display(), built.version, order.board.name());
         println!("{}: update file for `bramble os update`", built.update.display());
-        tell(&built.notes);
+        print_lines(&built.notes);
     }
     Ok(())
 }
 
 impl SettingsArgs {
-    fn order(self, cluster: Option<String>, keys: PathBuf) -> Result<card::Order> {
+    fn card_options(self, cluster: Option<String>, keys: PathBuf) -> Result<card::CardOptions> {
         let bramble = self.bramble.clone().map(PathBuf::from);
-        Ok(card::Order { settings: self.read()?, cluster, keys, bramble })
+        Ok(card::CardOptions { settings: self.read()?, cluster, keys, bramble })
     }
 
     fn read(self) -> Result<Settings> {
@@ -358,19 +358,19 @@ impl SettingsArgs {
 }
 
 fn configure(args: ConfigureArgs) -> Result<()> {
-    let mut order = args.settings.order(args.cluster, args.keys)?;
+    let mut order = args.settings.card_options(args.cluster, args.keys)?;
     order.settings.unset = args.unset;
-    tell(&card::configure(&args.image, order)?);
+    print_lines(&card::configure(&args.image, order)?);
     Ok(())
 }
 
 fn flash(args: FlashArgs) -> Result<()> {
-    let order = args.settings.order(args.cluster, args.keys)?;
-    tell(&card::flash(&args.image, &args.device, order)?);
+    let order = args.settings.card_options(args.cluster, args.keys)?;
+    print_lines(&card::flash(&args.image, &args.device, order)?);
     Ok(())
 }
 
-fn tell(lines: &[String]) {
+fn print_lines(lines: &[String]) {
     for line in lines {
         println!("{line}");
     }
@@ -382,7 +382,7 @@ fn make_box(args: BoxArgs) -> Result<()> {
     Ok(())
 }
 
-fn list(args: ManifestArgs) -> Result<()> {
+fn print_manifest(args: ManifestArgs) -> Result<()> {
     // In UTC, from the machine's clock.
     let form = time::macros::format_description!("[year]-[month]-[day]");
     let date = match args.date {
@@ -396,7 +396,7 @@ fn list(args: ManifestArgs) -> Result<()> {
         bail!("invalid --url {:?}: expected a URL such as https://example.org/images", args.url);
     }
     let (url, version) = (args.url.as_str(), args.release.as_str());
-    let about = manifest::About { url, version, date: &date, pi_5: args.pi_5 };
+    let about = manifest::ReleaseInfo { url, version, date: &date, pi_5: args.pi_5 };
     let list = manifest::make(&args.images, &about)?;
     println!("{}", serde_json::to_string_pretty(&list)?);
     Ok(())

@@ -4,7 +4,7 @@
 //! leaves the host's configuration unchanged. It uses the host's sources and keys. Packages are
 //! cached, so a second image with the same packages needs no network.
 
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::tool::{run, tool};
 use nix::fcntl::{Flock, FlockArg};
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub struct Apt {
     architecture: &'static str,
     refreshed: bool,
     /// Serializes builds that share this cache.
-    _alone: Flock<File>,
+    _lock: Flock<File>,
 }
 
 impl Apt {
@@ -44,17 +44,18 @@ impl Apt {
         let packages = cache.join("packages");
         let directories = ["sources", "keys", "state/lists/partial", "cache/archives/partial"];
         for directory in directories.map(|name| root.join(name)).iter().chain([&packages]) {
-            fs::create_dir_all(directory).doing(at("create", directory))?;
+            fs::create_dir_all(directory).with_context(failed_to("create", directory))?;
         }
-        let root = root.canonicalize().doing(at("resolve", &root))?;
+        let root = root.canonicalize().with_context(failed_to("resolve", &root))?;
         let lock = packages.join("lock");
-        let file = File::create(&lock).doing(at("write", &lock))?;
+        let file = File::create(&lock).with_context(failed_to("write", &lock))?;
         let alone = Flock::lock(file, FlockArg::LockExclusive);
-        let alone =
-            alone.map_err(|(_, error)| std::io::Error::from(error)).doing(at("lock", &lock))?;
-        let apt = Apt { root, packages, architecture, refreshed: false, _alone: alone };
+        let alone = alone
+            .map_err(|(_, error)| std::io::Error::from(error))
+            .with_context(failed_to("lock", &lock))?;
+        let apt = Apt { root, packages, architecture, refreshed: false, _lock: alone };
         apt.write("state/status", "")?;
-        apt.write("sources/own.list", &machine_sources(suite)?)?;
+        apt.write("sources/own.list", &host_sources(suite)?)?;
         apt.write("apt.conf", &apt.configuration())?;
         apt.link_keys()?;
         Ok(apt)
@@ -66,7 +67,7 @@ impl Apt {
         if fs::read_to_string(&path).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        fs::write(&path, text).doing(at("write", &path))
+        fs::write(&path, text).with_context(failed_to("write", &path))
     }
 
     /// Re-enables apt's list caches. Container images disable them, and apt then spends seconds
@@ -109,7 +110,7 @@ impl Apt {
                 let key = name.ends_with(".gpg") || name.ends_with(".asc");
                 let link = keys.join(&name);
                 if key && name.contains(wanted) && !link.exists() {
-                    symlink(entry.path(), &link).doing(at("link", &link))?;
+                    symlink(entry.path(), &link).with_context(failed_to("link", &link))?;
                 }
             }
         }
@@ -232,9 +233,11 @@ impl Apt {
         let tree = self.packages.join(stem);
         if !tree.exists() {
             let partial = self.packages.join(format!("{stem}.partial-{}", std::process::id()));
-            let unpacked =
-                run(tool("dpkg-deb").arg("-x").arg(self.packages.join(file)).arg(&partial))
-                    .and_then(|_| fs::rename(&partial, &tree).doing(at("create", &tree)));
+            let unpacked = run(tool("dpkg-deb")
+                .arg("-x")
+                .arg(self.packages.join(file))
+                .arg(&partial))
+            .and_then(|_| fs::rename(&partial, &tree).with_context(failed_to("create", &tree)));
             if let Err(error) = unpacked {
                 let _ = fs::remove_dir_all(&partial);
                 // Another process may have unpacked it meanwhile.
@@ -259,7 +262,7 @@ pub struct Package {
 
 /// Returns the host's distribution sources in one-line format. They are recognized by the `main`
 /// component, which third-party repositories lack.
-fn machine_sources(suite: Option<&str>) -> Result<String, DiskError> {
+fn host_sources(suite: Option<&str>) -> Result<String, DiskError> {
     let format = "$(REPO_URI) $(RELEASE) $(COMPONENT) $(ORIGIN)";
     let mut command = tool("apt-get");
     command.args(["indextargets", "--format", format, "Created-By: Packages"]);

@@ -229,10 +229,10 @@ const ON_DEMAND_PI_5: &[&str] = &[
 ];
 /// Modules that some kernels lack: parts of brcmfmac that are new in Linux 6.2, and modules that
 /// only the Raspberry Pi vendor kernel has.
-const OF_SOME_KERNELS: &[&str] = &["brcmfmac_wcc", "brcmfmac_cyw", "raspberrypi_hwmon", "rp1"];
+const OPTIONAL_MODULES: &[&str] = &["brcmfmac_wcc", "brcmfmac_cyw", "raspberrypi_hwmon", "rp1"];
 /// The modules required of a Raspberry Pi vendor kernel, whose configuration changes between
 /// releases: SD card, network and containers.
-const OF_MAKERS: &[&str] = &[
+const VENDOR_REQUIRED_MODULES: &[&str] = &[
     "sdhci_iproc",
     "vfat",
     "ext4",
@@ -272,7 +272,7 @@ impl Board {
     }
 
     /// Returns the board that a disk was built for, or `None` if it is not a bramble image.
-    pub fn of_disk(signature: u32) -> Option<Board> {
+    pub fn from_disk_signature(signature: u32) -> Option<Board> {
         let mut all = Board::value_variants().iter().copied();
         all.find(|board| board.disk_signature() == signature)
     }
@@ -307,7 +307,7 @@ impl Board {
     }
 
     /// Returns the ELF `e_machine` value.
-    pub fn machine(self) -> u64 {
+    pub fn elf_machine(self) -> u64 {
         if self == Board::X86 { super::elf::MACHINE_X86_64 } else { super::elf::MACHINE_AARCH64 }
     }
 
@@ -388,13 +388,13 @@ impl Board {
     /// vendor's.
     pub fn needed_modules(self, makers: bool) -> Vec<&'static str> {
         if makers {
-            return OF_MAKERS.to_vec();
+            return VENDOR_REQUIRED_MODULES.to_vec();
         }
-        self.modules().filter(|name| !OF_SOME_KERNELS.contains(name)).collect()
+        self.modules().filter(|name| !OPTIONAL_MODULES.contains(name)).collect()
     }
 
     /// Returns the kernel command line without the slot. PID 1 writes to the last console.
-    pub fn arguments(self) -> String {
+    pub fn kernel_cmdline(self) -> String {
         let own = match self {
             Board::Pi => "console=tty1 console=ttyS1,115200 cgroup_enable=memory",
             Board::Pi5 => "console=tty1 console=ttyAMA10,115200 cgroup_enable=memory",

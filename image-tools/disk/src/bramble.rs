@@ -1,6 +1,6 @@
 //! Runs the host's bramble binary to create keys and validate settings.
 
-use super::error::{DiskError, Doing};
+use super::error::{DiskError, ErrorContext};
 use super::settings::Settings;
 use super::tool::tool;
 use bramble_image_format::NodeConfig;
@@ -21,17 +21,17 @@ const ENVIRONMENT: &str = "BRAMBLE_";
 /// The settings are read from this file, whose name then appears in messages.
 const INPUT: &str = "/dev/stdin";
 /// bramble responds immediately, but an unrelated binary with the same name may hang.
-const PATIENCE: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of bytes of its error message that are shown.
-const SAID_MAX: u64 = 2000;
+const STDERR_BYTES_MAX: u64 = 2000;
 
 /// Finds the bramble binary: the given path, then next to this executable, then the local build,
 /// then `PATH`. Returns `None` if there is none.
 ///
 /// # Errors
 /// The given path is not an executable.
-pub fn program(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
+pub fn find_binary(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     let is_program = |path: &PathBuf| {
         path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 1 != 0)
     };
@@ -39,8 +39,8 @@ pub fn program(given: Option<&Path>) -> Result<Option<PathBuf>, DiskError> {
     if let Some(path) = given.filter(|path| !path.as_os_str().is_empty()) {
         if is_program(&path.to_path_buf()) {
             // Without a directory in front, the name would be searched in PATH.
-            let path =
-                fs::canonicalize(path).doing(|| format!("failed to resolve {}", path.display()))?;
+            let path = fs::canonicalize(path)
+                .with_context(|| format!("failed to resolve {}", path.display()))?;
             return Ok(Some(path));
         }
         let text = format!(
@@ -79,7 +79,7 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
     if text.is_empty() {
         return Ok(());
     }
-    let Some(program) = program(given)? else { return Ok(()) };
+    let Some(program) = find_binary(given)? else { return Ok(()) };
     let mut command = tool(&program.to_string_lossy());
     command.args(["up", "--print-config", "--config", INPUT]);
     // Settings in the user's environment are not those of the node.
@@ -89,15 +89,17 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
         }
     }
     let who = program.display();
-    let (status, said) = answer(&mut command, &text)
-        .doing(|| format!("failed to validate the settings with {who}"))?;
+    let (status, said) = run_with_input(&mut command, &text)
+        .with_context(|| format!("failed to validate the settings with {who}"))?;
     if status.is_some_and(|status| status.success()) {
         return Ok(());
     }
     let said = said.trim().trim_start_matches("bramble: ");
     let said = said.replace(&format!("{INPUT}: "), "").replace(&format!(" ({INPUT})"), "");
     Err(DiskError::Refused(match status {
-        None => format!("{who} did not validate the settings within {} s", PATIENCE.as_secs()),
+        None => {
+            format!("{who} did not validate the settings within {} s", RESPONSE_TIMEOUT.as_secs())
+        }
         Some(status) if said.is_empty() => {
             format!("{who} failed ({status}) while validating the settings")
         }
@@ -112,7 +114,7 @@ pub fn check(given: Option<&Path>, settings: &Settings) -> Result<(), DiskError>
 
 /// Pipes `text` to a command and returns its exit status and stderr. The status is `None` on
 /// timeout.
-fn answer(command: &mut Command, text: &str) -> io::Result<(Option<ExitStatus>, String)> {
+fn run_with_input(command: &mut Command, text: &str) -> io::Result<(Option<ExitStatus>, String)> {
     let command = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
     let (input, errors, text) = (child.stdin.take(), child.stderr.take(), text.to_string());
@@ -121,7 +123,7 @@ fn answer(command: &mut Command, text: &str) -> io::Result<(Option<ExitStatus>, 
         // The program may end before it has read everything; the exit status shows the result.
         let _ = input.map(|mut input| input.write_all(text.as_bytes()));
         if let Some(mut errors) = errors {
-            let _ = (&mut errors).take(SAID_MAX).read_to_end(&mut said);
+            let _ = (&mut errors).take(STDERR_BYTES_MAX).read_to_end(&mut said);
             let _ = io::copy(&mut errors, &mut io::sink());
         }
         said
@@ -130,7 +132,7 @@ fn answer(command: &mut Command, text: &str) -> io::Result<(Option<ExitStatus>, 
     let status = loop {
         match child.try_wait()? {
             Some(status) => break Some(status),
-            None if begun.elapsed() < PATIENCE => thread::sleep(LOOK_EVERY),
+            None if begun.elapsed() < RESPONSE_TIMEOUT => thread::sleep(POLL_INTERVAL),
             None => {
                 child.kill()?;
                 child.wait()?;
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_bramble_refuses_is_refused_before_a_card_is_written() {
+    fn invalid_settings_are_rejected_before_flashing() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("bramble");
         fs::write(
@@ -157,10 +159,10 @@ mod tests {
              time' >&2; exit 1;; esac\n",
         )
         .unwrap();
-        let said = super::program(Some(&program)).unwrap_err().to_string();
+        let said = super::find_binary(Some(&program)).unwrap_err().to_string();
         assert!(said.contains("is not an executable"), "{said}");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        let found = super::program(Some(&program)).unwrap();
+        let found = super::find_binary(Some(&program)).unwrap();
         assert_eq!(found, Some(program.canonicalize().unwrap()));
         let with = |value: &str| Settings {
             bramble: vec![("agent-timeout".into(), value.into())],

@@ -5,18 +5,18 @@
 use super::board::Board;
 use super::data;
 use super::elf::Elf;
-use super::error::{DiskError, Doing, at};
-use super::fat::{Content, Volume, Written};
-use super::format::{Format, QEMU_IMG, check_output, place};
+use super::error::{DiskError, ErrorContext, failed_to};
+use super::fat::{Content, Volume, VolumeSize};
+use super::format::{Format, QEMU_IMG, check_output, move_into_place};
 use super::grub;
 use super::initramfs;
 use super::mbr::{self, Partition, SECTOR_BYTES};
-use super::parts::{Parts, gather};
+use super::parts::{Parts, fetch_parts};
 use super::progress::Progress;
 use super::root;
 use super::tool;
 use super::update;
-use super::work::Work;
+use super::work::WorkDir;
 use bramble_image_format::{Release, Slot, boot, config, layout};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ const COPY_BYTES: usize = 1 << 20;
 
 /// Options for building an image.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct BuildOptions {
     pub board: Board,
     pub output: PathBuf,
     pub format: Format,
@@ -57,7 +57,7 @@ pub struct Order {
 
 /// The result of a build.
 #[derive(Clone, Debug)]
-pub struct Built {
+pub struct BuildOutput {
     pub version: String,
     pub image: PathBuf,
     /// The update file with the slot, for nodes that run already.
@@ -75,7 +75,7 @@ pub struct Built {
 ///
 /// # Errors
 /// A part is missing or unreadable, or a tool of the machine failed; then no image is left.
-pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
+pub fn build(order: &BuildOptions, progress: &Progress) -> Result<BuildOutput, DiskError> {
     check_output(&order.output)?;
     let update = order.output.with_extension("update");
     if update == order.output {
@@ -96,16 +96,16 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
         }
     }
     check_programs(order)?;
-    tool::check(&programs(order))?;
+    tool::check(&required_tools(order))?;
     order.release.as_deref().map_or(Ok(()), check_release)?;
     data::check(&order.preload)?;
     check_size(order)?;
-    fs::create_dir_all(&order.cache).doing(at("create", &order.cache))?;
-    let work = Work::new(&order.cache)?;
+    fs::create_dir_all(&order.cache).with_context(failed_to("create", &order.cache))?;
+    let work = WorkDir::new(&order.cache)?;
     let parts =
-        gather(order.board, &order.cache, order.pi_files.as_deref(), order.refresh, progress)?;
+        fetch_parts(order.board, &order.cache, order.pi_files.as_deref(), order.refresh, progress)?;
     progress.step("building the root file system");
-    let (slot, version, notes) = slot_of(order, &parts, &work)?;
+    let (slot, version, notes) = build_slot(order, &parts, &work)?;
     let raw = work.path("disk");
     progress.step("writing the partitions");
     let (written, bytes) = write_disk(order, &parts, &slot, &work, &raw)?;
@@ -114,7 +114,7 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     let slot = partitions(layout::DATA_BYTES)[1].1.start;
     update::write(order.board, &version, (&raw, slot, written), &made)?;
     progress.step("writing the image");
-    place(&made, &update)?;
+    move_into_place(&made, &update)?;
     let converted = order.format.convert(&raw, &order.output, &work);
     if converted.is_err() {
         // Without its image, the update file could be taken for that of an earlier build.
@@ -122,7 +122,7 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
     }
     converted?;
     let packages = parts.packages;
-    Ok(Built {
+    Ok(BuildOutput {
         version,
         image: order.output.clone(),
         update,
@@ -134,7 +134,7 @@ pub fn build(order: &Order, progress: &Progress) -> Result<Built, DiskError> {
 }
 
 /// Returns the tools of this machine that the build needs.
-fn programs(order: &Order) -> Vec<&'static str> {
+fn required_tools(order: &BuildOptions) -> Vec<&'static str> {
     let mut programs = vec!["mksquashfs", "mke2fs"];
     // A Pi needs no boot loader besides its firmware.
     if !order.board.is_pi() {
@@ -147,12 +147,12 @@ fn programs(order: &Order) -> Vec<&'static str> {
 }
 
 /// Validates the inputs before the slow download starts.
-fn check_programs(order: &Order) -> Result<(), DiskError> {
+fn check_programs(order: &BuildOptions) -> Result<(), DiskError> {
     for (path, flag) in [(&order.bramble, "--bramble"), (&order.init, "--init")] {
-        let bytes = fs::read(path).doing(at("read", path))?;
+        let bytes = fs::read(path).with_context(failed_to("read", path))?;
         let shown = path.display();
         let machine = Elf::new(&bytes).and_then(|elf| elf.machine());
-        if machine != Ok(order.board.machine()) {
+        if machine != Ok(order.board.elf_machine()) {
             let (board, cpu) = (order.board.name(), order.board.cpu());
             let text = format!(
                 "{shown} is not an executable for {board}. Pass {flag} a binary built \
@@ -199,7 +199,7 @@ fn check_release(name: &str) -> Result<(), DiskError> {
     Err(DiskError::Refused(text))
 }
 
-fn check_size(order: &Order) -> Result<(), DiskError> {
+fn check_size(order: &BuildOptions) -> Result<(), DiskError> {
     let least = partitions(data::size(&order.preload)?)[3].1.end;
     match order.size.filter(|bytes| *bytes < least) {
         None => Ok(()),
@@ -211,14 +211,14 @@ fn check_size(order: &Order) -> Result<(), DiskError> {
 }
 
 /// Returns the slot's files, the version derived from them, and warnings for the user.
-fn slot_of(
-    order: &Order,
+fn build_slot(
+    order: &BuildOptions,
     parts: &Parts,
-    work: &Work,
+    work: &WorkDir,
 ) -> Result<(Volume, String, Vec<String>), DiskError> {
     let board = order.board;
     let initramfs = initramfs::make(board, &order.init, &parts.modules, &parts.modules_directory)?;
-    let kernel = fs::read(&parts.kernel).doing(at("read", &parts.kernel))?;
+    let kernel = fs::read(&parts.kernel).with_context(failed_to("read", &parts.kernel))?;
     // An ARM kernel cannot unpack itself, but boot loaders can unpack it, and then read less from a
     // slow card.
     let packed = kernel.starts_with(&[0x1f, 0x8b]) || board == Board::X86;
@@ -227,7 +227,7 @@ fn slot_of(
     for bytes in [&initramfs, &kernel] {
         digest.update(Sha256::digest(bytes));
     }
-    let bramble = fs::read(&order.bramble).doing(at("read", &order.bramble))?;
+    let bramble = fs::read(&order.bramble).with_context(failed_to("read", &order.bramble))?;
     digest.update(Sha256::digest(&bramble));
     for (name, version) in &parts.packages {
         digest.update(format!("{name} {version}\n"));
@@ -262,7 +262,7 @@ fn slot_of(
     for (name, content) in slot.files() {
         files.insert(
             name.to_string(),
-            digest_of(content).doing(|| format!("failed to read {name}"))?,
+            digest_of(content).with_context(|| format!("failed to read {name}"))?,
         );
     }
     let release = Release { version: version.clone(), board: board.name().into(), files };
@@ -291,21 +291,21 @@ fn partitions(data: u64) -> [(u8, std::ops::Range<u64>); 4] {
 }
 
 fn write_disk(
-    order: &Order,
+    order: &BuildOptions,
     parts: &Parts,
     slot: &Volume,
-    work: &Work,
+    work: &WorkDir,
     path: &Path,
-) -> Result<(Written, u64), DiskError> {
+) -> Result<(VolumeSize, u64), DiskError> {
     let [config, a, b, data] = partitions(data::size(&order.preload)?);
     let bytes = order.size.unwrap_or(data.1.end).next_multiple_of(SECTOR_BYTES);
-    let mut disk = File::create_new(path).doing(at("write", path))?;
-    disk.set_len(bytes).doing(at("write", path))?;
+    let mut disk = File::create_new(path).with_context(failed_to("write", path))?;
+    disk.set_len(bytes).with_context(failed_to("write", path))?;
     let mut volume = |number: &(u8, std::ops::Range<u64>), volume: &Volume, name: &str| {
         let seek = disk.seek(SeekFrom::Start(number.1.start));
-        seek.doing(at("write", path))?;
+        seek.with_context(failed_to("write", path))?;
         let bytes = number.1.end - number.1.start;
-        volume.write(&mut disk, bytes).doing(|| format!("failed to write partition {name}"))
+        volume.write(&mut disk, bytes).with_context(|| format!("failed to write partition {name}"))
     };
     let bios = (order.board == Board::X86).then(|| grub::bios(&parts.firmware, work.top()));
     let bios = bios.transpose()?;
@@ -328,17 +328,21 @@ fn write_disk(
         .and_then(|_| disk.write_all(&first))
         .and_then(|()| disk.write_all(core))
         .and_then(|()| disk.sync_all())
-        .doing(at("write", path))?;
+        .with_context(failed_to("write", path))?;
     Ok((written, bytes))
 }
 
-fn first_partition(order: &Order, parts: &Parts, work: &Work) -> Result<Volume, DiskError> {
+fn first_partition(
+    order: &BuildOptions,
+    parts: &Parts,
+    work: &WorkDir,
+) -> Result<Volume, DiskError> {
     let mut first = Volume::new(layout::CONFIG_LABEL);
     first.add(layout::CONFIG_FILE, Content::Bytes(config::TEMPLATE.into()));
     match &parts.pi {
         Some(pi) => {
-            pi.add_to_first(&mut first);
-            let choice = boot::write_autoboot(boot::Choice::lasting(Slot::A)).into_bytes();
+            pi.add_to_config_partition(&mut first);
+            let choice = boot::write_autoboot(boot::BootChoice::permanent(Slot::A)).into_bytes();
             first.add(layout::AUTOBOOT_FILE, Content::Bytes(choice));
         }
         None => {
@@ -346,7 +350,7 @@ fn first_partition(order: &Order, parts: &Parts, work: &Work) -> Result<Volume, 
             first.add(path, Content::Bytes(program));
             let text = grub::configuration(order.board);
             first.add(layout::GRUB_CONFIG_FILE, Content::Bytes(text.into_bytes()));
-            let choice = boot::write_grub(None, boot::Choice::lasting(Slot::A));
+            let choice = boot::write_grub(None, boot::BootChoice::permanent(Slot::A));
             let choice = choice.expect("two slots fit into an empty block");
             first.add(layout::GRUB_ENVIRONMENT_FILE, Content::Bytes(choice));
         }
@@ -356,18 +360,18 @@ fn first_partition(order: &Order, parts: &Parts, work: &Work) -> Result<Volume, 
 
 /// Copies a file to a position on the disk, leaving out parts of zeros.
 fn copy_into(source: &Path, disk: &mut File, start: u64) -> Result<(), DiskError> {
-    let mut file = File::open(source).doing(at("read", source))?;
+    let mut file = File::open(source).with_context(failed_to("read", source))?;
     let mut part = vec![0; COPY_BYTES];
     let mut position = start;
     loop {
-        let read = file.read(&mut part).doing(at("read", source))?;
+        let read = file.read(&mut part).with_context(failed_to("read", source))?;
         if read == 0 {
             return Ok(());
         }
         if part[..read].iter().any(|byte| *byte != 0) {
             disk.seek(SeekFrom::Start(position))
                 .and_then(|_| disk.write_all(&part[..read]))
-                .doing(|| "failed to write the data partition".into())?;
+                .with_context(|| "failed to write the data partition".into())?;
         }
         position += read as u64;
     }
@@ -378,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_words() {
+    fn release_names_are_validated() {
         for good in ["next", "0.1.0-2026.12.18+a~b_c"] {
             assert!(check_release(good).is_ok(), "{good}");
         }

@@ -1,7 +1,9 @@
 //! The `configure` and `flash` commands. Both return the messages to print.
 
 use super::bramble;
-use super::cluster::{Founding, Keys, Lost, Part, founded_by, token_of};
+use super::cluster::{
+    BootstrapWrite, CardRole, ClusterKeys, OverwrittenBootstrap, cluster_name_of, token_of,
+};
 use super::configure::Changes;
 use super::error::DiskError;
 use super::flash::{self, Image, Target};
@@ -12,7 +14,7 @@ use bramble_image_format::layout;
 use std::path::{Path, PathBuf};
 
 /// The settings, and the cluster to join.
-pub struct Order {
+pub struct CardOptions {
     pub settings: Settings,
     /// The cluster whose keys the card gets.
     pub cluster: Option<String>,
@@ -27,11 +29,11 @@ pub struct Order {
 /// # Errors
 /// There is nothing to change, keys or card are missing, or a node would refuse the settings: then
 /// nothing was changed.
-pub fn configure(path: &Path, order: Order) -> Result<Vec<String>, DiskError> {
-    let Order { mut settings, cluster, keys, bramble } = order;
+pub fn configure(path: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
+    let CardOptions { mut settings, cluster, keys, bramble } = order;
     match &cluster {
         Some(name) if settings.token.is_none() => {
-            Keys::new(name, &keys).give_token(&mut settings)?
+            ClusterKeys::new(name, &keys).apply_token(&mut settings)?
         }
         _ => settings.cluster = cluster,
     }
@@ -48,12 +50,12 @@ pub fn configure(path: &Path, order: Order) -> Result<Vec<String>, DiskError> {
             "{} is set up to bootstrap cluster {} and would not start with another \
              cluster's token. Reflash it with `bramble-image flash`",
             path.display(),
-            founded_by(&held)
+            cluster_name_of(&held)
         )));
     }
     target.change(&Changes { settings, founding: None })?;
     let told = [format!("{}: settings written", path.display())];
-    Ok(told.into_iter().chain(alone(&target)).collect())
+    Ok(told.into_iter().chain(missing_token_warning(&target)).collect())
 }
 
 /// Writes an image to an SD card that joins or bootstraps the requested cluster. Returns messages
@@ -62,7 +64,7 @@ pub fn configure(path: &Path, order: Order) -> Result<Vec<String>, DiskError> {
 /// # Errors
 /// The image, keys or card are missing or invalid, and nothing was written; or writing failed, and
 /// the card does not boot.
-pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, DiskError> {
+pub fn flash(image: &Path, device: &Path, order: CardOptions) -> Result<Vec<String>, DiskError> {
     let mut changes = Changes { settings: order.settings, founding: None };
     let image = Image::open(image)?;
     let mut target = Target::open(device)?;
@@ -72,42 +74,46 @@ pub fn flash(image: &Path, device: &Path, order: Order) -> Result<Vec<String>, D
     let part = if cluster.is_empty() {
         None
     } else {
-        Some(Keys::new(&cluster, &order.keys).give(&shown, held.as_deref(), &mut changes)?)
+        Some(ClusterKeys::new(&cluster, &order.keys).assign(
+            &shown,
+            held.as_deref(),
+            &mut changes,
+        )?)
     };
     let founding = match &part {
-        Some(Part::Founds(founding)) => Some(founding),
+        Some(CardRole::Bootstraps(founding)) => Some(founding),
         _ => None,
     };
     let lost = held.filter(|_| founding.is_none_or(|founding| !founding.again));
-    let lost = lost.and_then(|held| Lost::new(&held, &order.keys, &shown));
+    let lost = lost.and_then(|held| OverwrittenBootstrap::new(&held, &order.keys, &shown));
     // The new bootstrap file replaces an earlier one for a cluster of the same name.
     let lost = lost.filter(|lost| founding.is_none() || lost.cluster != cluster);
     bramble::check(order.bramble.as_deref(), &changes.settings)?;
     let ready = flash::check(&image, &target, &changes)?;
-    founding.map_or(Ok(()), Founding::begins)?;
-    lost.as_ref().map_or(Ok(()), Lost::begins)?;
+    founding.map_or(Ok(()), BootstrapWrite::begin)?;
+    lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::begin)?;
     let written = flash::write(&ready, &mut target, &changes, false)?;
-    lost.as_ref().map_or(Ok(()), Lost::done)?;
-    founding.map_or(Ok(()), Founding::placed)?;
+    lost.as_ref().map_or(Ok(()), OverwrittenBootstrap::done)?;
+    founding.map_or(Ok(()), BootstrapWrite::placed)?;
     let mut told = vec![format!("{shown}: {} bytes written and verified", written.finish()?.bytes)];
     match part {
-        Some(Part::Founds(founding)) => {
+        Some(CardRole::Bootstraps(founding)) => {
             founding.done()?;
             told.push(format!("This card bootstraps cluster {cluster}."));
         }
-        Some(Part::Joins(other)) => {
+        Some(CardRole::Joins(other)) => {
             told.push(format!("This card joins cluster {cluster}: {other}."))
         }
         None => {}
     }
     told.extend(lost.map(|lost| lost.to_string()));
-    told.extend(alone(&target));
-    told.push(next(&target.settings().unwrap_or_default()));
+    told.extend(missing_token_warning(&target));
+    told.push(next_steps(&target.settings().unwrap_or_default()));
     Ok(told)
 }
 
 /// Returns instructions for the user's next steps.
-fn next(node: &NodeConfig) -> String {
+fn next_steps(node: &NodeConfig) -> String {
     let port = node.api_port();
     let named = node
         .hostname
@@ -129,7 +135,7 @@ fn next(node: &NodeConfig) -> String {
 
 /// Warns about an agent without a token. This is not an error, because the node may have joined a
 /// cluster already or may get its token later.
-fn alone(target: &Target) -> Option<String> {
+fn missing_token_warning(target: &Target) -> Option<String> {
     let node = target.settings()?;
     let text = "This node is an agent without a token, so it has no cluster unless it joined one \
          before. Pass --token or --cluster.";
@@ -143,7 +149,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_cluster_has_a_founding_card_whatever_becomes_of_one() {
+    fn overwritten_bootstrap_card_can_be_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         image(&path("x.img"));
@@ -152,7 +158,7 @@ mod tests {
             let founding = format!("name: {name}\ntoken: {token}\n");
             fs::write(path(&format!("{name}.founding")), founding).unwrap();
         }
-        let order = |cluster: &str, role: &str| Order {
+        let order = |cluster: &str, role: &str| CardOptions {
             settings: Settings { role: Some(role.into()), ..Settings::default() },
             cluster: Some(cluster.to_string()).filter(|name| !name.is_empty()),
             keys: dir.path().into(),

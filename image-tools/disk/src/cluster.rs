@@ -7,7 +7,7 @@
 //! card is harmless.
 
 use super::configure::Changes;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::settings::Settings;
 use nix::fcntl::{Flock, FlockArg};
 use std::fmt;
@@ -26,21 +26,21 @@ const STATE: &str = "state: ";
 const DEVICE: &str = "device: ";
 
 /// A cluster's keys, in a directory.
-pub struct Keys {
+pub struct ClusterKeys {
     name: String,
     directory: PathBuf,
 }
 
 /// Whether a card bootstraps or joins the cluster.
-pub enum Part {
-    Founds(Founding),
+pub enum CardRole {
+    Bootstraps(BootstrapWrite),
     /// Another card bootstraps the cluster; the text says which.
     Joins(String),
 }
 
 /// The bootstrap file is being written to a card.
-pub struct Founding {
-    mark: Mark,
+pub struct BootstrapWrite {
+    mark: BootstrapRecord,
     /// The card already has the bootstrap file.
     pub again: bool,
     /// Prevents other processes from writing a bootstrap card concurrently.
@@ -48,7 +48,7 @@ pub struct Founding {
 }
 
 /// `NAME.founded`, and the card that it names.
-struct Mark {
+struct BootstrapRecord {
     path: PathBuf,
     /// Its device while it was written.
     card: String,
@@ -57,24 +57,24 @@ struct Mark {
 
 /// The card's state according to `NAME.founded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MarkState {
+enum RecordState {
     /// The card has the bootstrap file but may not be bootable.
     Unfinished,
-    Founds,
+    Complete,
 }
 
 /// A bootstrap card that is being overwritten with something else.
-pub struct Lost {
+pub struct OverwrittenBootstrap {
     pub cluster: String,
     /// None: the cluster's keys are not in the directory, or no card was recorded.
-    mark: Option<Mark>,
+    mark: Option<BootstrapRecord>,
     /// Whether the keys are in the directory.
     here: bool,
 }
 
-impl Keys {
-    pub fn new(name: &str, directory: &Path) -> Keys {
-        Keys { name: name.into(), directory: directory.into() }
+impl ClusterKeys {
+    pub fn new(name: &str, directory: &Path) -> ClusterKeys {
+        ClusterKeys { name: name.into(), directory: directory.into() }
     }
 
     fn path(&self, end: &str) -> PathBuf {
@@ -97,7 +97,7 @@ impl Keys {
     ///
     /// # Errors
     /// The token is missing, or cannot be read.
-    pub fn give_token(&self, settings: &mut Settings) -> Result<(), DiskError> {
+    pub fn apply_token(&self, settings: &mut Settings) -> Result<(), DiskError> {
         settings.token = Some(self.read(&self.path("token"))?.trim().to_string());
         settings.cluster = Some(self.name.clone());
         Ok(())
@@ -108,31 +108,31 @@ impl Keys {
     ///
     /// # Errors
     /// The files are missing or unreadable, or the bootstrap card was left incomplete.
-    pub fn give(
+    pub fn assign(
         &self,
         card: &str,
         held: Option<&[u8]>,
         changes: &mut Changes,
-    ) -> Result<Part, DiskError> {
-        self.give_token(&mut changes.settings)?;
+    ) -> Result<CardRole, DiskError> {
+        self.apply_token(&mut changes.settings)?;
         if changes.settings.role.as_deref() == Some("agent") {
-            return Ok(Part::Joins(
+            return Ok(CardRole::Joins(
                 "an agent cannot bootstrap a cluster, so a card with another role must".into(),
             ));
         }
         let path = self.path("founding");
         let founding = self.read(&path)?;
-        let file = File::open(&path).doing(at("open", &path))?;
+        let file = File::open(&path).with_context(failed_to("open", &path))?;
         let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) else {
-            return Ok(Part::Joins(
+            return Ok(CardRole::Joins(
                 "the card that is being written right now bootstraps it".into(),
             ));
         };
         let held = held.filter(|held| token_of(held) == token_of(founding.as_bytes()));
         let mark = self.path("founded");
         if let Ok(text) = fs::read_to_string(&mark) {
-            let (state, device) = MarkState::read(&text);
-            if state == MarkState::Unfinished {
+            let (state, device) = RecordState::read(&text);
+            if state == RecordState::Unfinished {
                 let text = format!(
                     "the bootstrap card of cluster {} was not finished ({}). Remove that \
                      file and flash the same card again",
@@ -148,7 +148,7 @@ impl Keys {
                     "" => "another card".to_string(),
                     device => format!("the card flashed at {device}"),
                 };
-                return Ok(Part::Joins(format!(
+                return Ok(CardRole::Joins(format!(
                     "{card} bootstraps it, according to {}",
                     mark.display()
                 )));
@@ -168,13 +168,13 @@ impl Keys {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let id = format!("{:x}", since.as_nanos());
         changes.founding = Some(format!("{}\n{CARD}{id}\n", founding.trim_end()).into_bytes());
-        let mark = Mark { path: mark, card: card.into(), id };
-        Ok(Part::Founds(Founding { mark, again: held.is_some(), _lock: lock }))
+        let mark = BootstrapRecord { path: mark, card: card.into(), id };
+        Ok(CardRole::Bootstraps(BootstrapWrite { mark, again: held.is_some(), _lock: lock }))
     }
 }
 
 /// Returns the cluster name in a bootstrap file.
-pub fn founded_by(founding: &[u8]) -> String {
+pub fn cluster_name_of(founding: &[u8]) -> String {
     line(founding, NAME)
 }
 
@@ -189,23 +189,23 @@ fn line(founding: &[u8], beginning: &str) -> String {
     found.unwrap_or_default().trim().to_string()
 }
 
-impl MarkState {
+impl RecordState {
     /// Returns the state, and the device of the card.
-    fn read(text: &str) -> (MarkState, String) {
+    fn read(text: &str) -> (RecordState, String) {
         match line(text.as_bytes(), STATE).as_str() {
-            "unfinished" => (MarkState::Unfinished, line(text.as_bytes(), DEVICE)),
-            "founds" => (MarkState::Founds, line(text.as_bytes(), DEVICE)),
-            _ => MarkState::read_sentence(text),
+            "unfinished" => (RecordState::Unfinished, line(text.as_bytes(), DEVICE)),
+            "founds" => (RecordState::Complete, line(text.as_bytes(), DEVICE)),
+            _ => RecordState::read_legacy(text),
         }
     }
 
     /// Parses the legacy format, which has only a sentence.
-    fn read_sentence(text: &str) -> (MarkState, String) {
+    fn read_legacy(text: &str) -> (RecordState, String) {
         let device = text.split_once("on the card that was ").map_or("", |(_, rest)| rest);
         let device = device.split(". ").next().unwrap_or_default().lines().next();
         let state = match text.starts_with("unfinished") {
-            true => MarkState::Unfinished,
-            false => MarkState::Founds,
+            true => RecordState::Unfinished,
+            false => RecordState::Complete,
         };
         (state, device.unwrap_or_default().to_string())
     }
@@ -213,38 +213,38 @@ impl MarkState {
     /// Returns the value stored in `NAME.founded`.
     fn name(self) -> &'static str {
         match self {
-            MarkState::Unfinished => "unfinished",
-            MarkState::Founds => "founds",
+            RecordState::Unfinished => "unfinished",
+            RecordState::Complete => "founds",
         }
     }
 }
 
-impl Mark {
+impl BootstrapRecord {
     /// Writes the record. `sentence` is for people and for versions that only read the legacy
     /// format.
-    fn note(&self, state: MarkState, sentence: &str) -> Result<(), DiskError> {
-        let Mark { card, id, .. } = self;
+    fn write(&self, state: RecordState, sentence: &str) -> Result<(), DiskError> {
+        let BootstrapRecord { card, id, .. } = self;
         let state = state.name();
         let text = format!("{sentence}\n{CARD}{id}\n{STATE}{state}\n{DEVICE}{card}\n");
         let mut file = OpenOptions::new();
         let file = file.write(true).create(true).truncate(true).open(&self.path);
         file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .doing(at("write", &self.path))
+            .with_context(failed_to("write", &self.path))
     }
 
     fn unfinished(&self) -> Result<(), DiskError> {
         let sentence =
             format!("unfinished: the founding file is on the card that was {}", self.card);
-        self.note(MarkState::Unfinished, &sentence)
+        self.write(RecordState::Unfinished, &sentence)
     }
 }
 
-impl Lost {
+impl OverwrittenBootstrap {
     /// Tracks overwriting a card that has the bootstrap file `held`. The keys may be in
     /// `directory`. Returns `None` if another card now bootstraps that cluster.
-    pub fn new(held: &[u8], directory: &Path, card: &str) -> Option<Lost> {
-        let (cluster, id) = (founded_by(held), line(held, CARD));
-        let keys = Keys::new(&cluster, directory);
+    pub fn new(held: &[u8], directory: &Path, card: &str) -> Option<OverwrittenBootstrap> {
+        let (cluster, id) = (cluster_name_of(held), line(held, CARD));
+        let keys = ClusterKeys::new(&cluster, directory);
         let founding = fs::read(keys.path("founding"));
         let here = founding.is_ok_and(|founding| token_of(&founding) == token_of(held));
         let path = keys.path("founded");
@@ -252,16 +252,16 @@ impl Lost {
         if text.as_ref().is_some_and(|text| line(text.as_bytes(), CARD) != id) {
             return None;
         }
-        let mark = text.map(|_| Mark { path, card: card.into(), id });
-        Some(Lost { cluster, mark, here })
+        let mark = text.map(|_| BootstrapRecord { path, card: card.into(), id });
+        Some(OverwrittenBootstrap { cluster, mark, here })
     }
 
     /// Records that writing begins: until it is done, the card's state is unknown.
     ///
     /// # Errors
     /// The record cannot be written.
-    pub fn begins(&self) -> Result<(), DiskError> {
-        self.mark.as_ref().map_or(Ok(()), Mark::unfinished)
+    pub fn begin(&self) -> Result<(), DiskError> {
+        self.mark.as_ref().map_or(Ok(()), BootstrapRecord::unfinished)
     }
 
     /// Records that the bootstrap file is gone, so that another card may get it.
@@ -270,11 +270,11 @@ impl Lost {
     /// The record cannot be removed.
     pub fn done(&self) -> Result<(), DiskError> {
         let Some(mark) = &self.mark else { return Ok(()) };
-        fs::remove_file(&mark.path).doing(at("remove", &mark.path))
+        fs::remove_file(&mark.path).with_context(failed_to("remove", &mark.path))
     }
 }
 
-impl fmt::Display for Lost {
+impl fmt::Display for OverwrittenBootstrap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = &self.cluster;
         write!(f, "Cluster {cluster} no longer has a bootstrap card: ")?;
@@ -285,12 +285,12 @@ impl fmt::Display for Lost {
     }
 }
 
-impl Founding {
+impl BootstrapWrite {
     /// Records that writing begins, which destroys the content of the card.
     ///
     /// # Errors
-    /// As [`Founding::placed`].
-    pub fn begins(&self) -> Result<(), DiskError> {
+    /// As [`BootstrapWrite::placed`].
+    pub fn begin(&self) -> Result<(), DiskError> {
         if self.again { self.placed() } else { Ok(()) }
     }
 
@@ -305,14 +305,14 @@ impl Founding {
     /// Records that the card can start.
     ///
     /// # Errors
-    /// As [`Founding::placed`].
+    /// As [`BootstrapWrite::placed`].
     pub fn done(self) -> Result<(), DiskError> {
         let sentence = format!(
             "The founding file is on the card that was {}. Remove this file to put it on another \
              one instead, and never use the first one again.",
             self.mark.card
         );
-        self.mark.note(MarkState::Founds, &sentence)
+        self.mark.write(RecordState::Complete, &sentence)
     }
 }
 
@@ -321,48 +321,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_of_the_first_format_are_read() {
+    fn legacy_records_are_parsed() {
         let rows = [
             (
                 "unfinished: the founding file is on the card that was /dev/sdx\ncard: 1f\n",
-                MarkState::Unfinished,
+                RecordState::Unfinished,
             ),
             (
                 "The founding file is on the card that was /dev/sdx. Remove this file to put it on \
                  another one instead, and never use the first one again.\ncard: 1f\n",
-                MarkState::Founds,
+                RecordState::Complete,
             ),
         ];
         for (text, state) in rows {
-            assert_eq!(MarkState::read(text), (state, "/dev/sdx".to_string()));
+            assert_eq!(RecordState::read(text), (state, "/dev/sdx".to_string()));
         }
         let mark = "?\ncard: 1f\nstate: unfinished\ndevice: /dev/disk 2\n";
-        assert_eq!(MarkState::read(mark), (MarkState::Unfinished, "/dev/disk 2".to_string()));
+        assert_eq!(RecordState::read(mark), (RecordState::Unfinished, "/dev/disk 2".to_string()));
     }
 
     const KEY: &[u8] = b"name: home\ntoken: BRAMBLE-1-ab-cd\nkey: x\n";
 
     #[test]
-    fn one_card_founds_and_all_join() {
+    fn one_card_bootstraps_and_the_others_join() {
         let dir = tempfile::tempdir().unwrap();
-        let keys = Keys::new("home", dir.path());
+        let keys = ClusterKeys::new("home", dir.path());
         let give = |held: Option<&[u8]>| {
             let mut changes = Changes::default();
-            keys.give("/dev/sdx", held, &mut changes).map(|part| (part, changes))
+            keys.assign("/dev/sdx", held, &mut changes).map(|part| (part, changes))
         };
         // Also returns the bootstrap file that the card gets.
         let founds = |held| match give(held).unwrap() {
-            (Part::Founds(founding), changes) => {
+            (CardRole::Bootstraps(founding), changes) => {
                 assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ab-cd"));
                 let holds = changes.founding.unwrap();
                 assert!(holds.starts_with(KEY));
                 (founding, holds)
             }
-            (Part::Joins(other), _) => panic!("{other}"),
+            (CardRole::Joins(other), _) => panic!("{other}"),
         };
         let joins = || match give(None).unwrap() {
-            (Part::Founds(_), _) => panic!("two bootstrap cards"),
-            (Part::Joins(other), changes) => {
+            (CardRole::Bootstraps(_), _) => panic!("two bootstrap cards"),
+            (CardRole::Joins(other), changes) => {
                 assert_eq!(
                     (changes.founding, changes.settings.cluster.as_deref()),
                     (None, Some("home"))
@@ -380,7 +380,7 @@ mod tests {
         let role = Some("agent".into());
         let agent = Settings { role, ..Settings::default() };
         let mut agent = Changes { settings: agent, founding: None };
-        assert!(matches!(keys.give("/dev/sdx", None, &mut agent), Ok(Part::Joins(_))));
+        assert!(matches!(keys.assign("/dev/sdx", None, &mut agent), Ok(CardRole::Joins(_))));
         assert_eq!(agent.founding, None);
         // An interrupted write does not use up the bootstrap file. Other cards join during the
         // write.
@@ -399,38 +399,42 @@ mod tests {
         // The cluster may have a new token by now, with which cards still join.
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ef-gh\n").unwrap();
         let (part, changes) = give(None).unwrap();
-        assert!(matches!(part, Part::Joins(_)));
+        assert!(matches!(part, CardRole::Joins(_)));
         assert_eq!(changes.settings.token.as_deref(), Some("BRAMBLE-1-ef-gh"));
         fs::write(dir.path().join("home.token"), "BRAMBLE-1-ab-cd\n").unwrap();
         // Reflashing the bootstrap card keeps its role.
         let (again, second) = founds(Some(&first));
-        again.begins().unwrap();
+        again.begin().unwrap();
         again.done().unwrap();
         for other in [b"other", &first[..]] {
-            assert!(matches!(give(Some(other)).unwrap().0, Part::Joins(_)));
+            assert!(matches!(give(Some(other)).unwrap().0, CardRole::Joins(_)));
         }
         // So does a flash that is rejected before writing.
         drop(founds(Some(&second)));
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // If it is overwritten with something else, the next card bootstraps the cluster.
-        let lost = Lost::new(&second, dir.path(), "/dev/sdx").unwrap();
-        lost.begins().unwrap();
+        let lost = OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").unwrap();
+        lost.begin().unwrap();
         assert!(give(None).err().unwrap().to_string().contains("was not finished"));
         lost.done().unwrap();
         let (founding, third) = founds(None);
         founding.done().unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // A card that is not the recorded one does not change the record.
-        assert!(Lost::new(&second, dir.path(), "/dev/sdx").is_none(), "another card bootstraps it");
-        let other = Lost::new(b"name: home\ntoken: y\n", dir.path(), "/dev/sdx").unwrap();
+        assert!(
+            OverwrittenBootstrap::new(&second, dir.path(), "/dev/sdx").is_none(),
+            "another card bootstraps it"
+        );
+        let other =
+            OverwrittenBootstrap::new(b"name: home\ntoken: y\n", dir.path(), "/dev/sdx").unwrap();
         assert!(
             other.to_string().contains("remove home.founded from its key directory"),
             "{other}"
         );
-        other.begins().and_then(|()| other.done()).unwrap();
+        other.begin().and_then(|()| other.done()).unwrap();
         assert!(joins().contains("/dev/sdx bootstraps it"), "{}", joins());
         // After an interrupted reflash, the card no longer counts as the bootstrap card.
-        founds(Some(&third)).0.begins().unwrap();
+        founds(Some(&third)).0.begin().unwrap();
         assert!(give(None).err().unwrap().to_string().contains("flash the same card again"));
     }
 }

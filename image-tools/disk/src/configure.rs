@@ -1,6 +1,6 @@
 //! Changes the settings of a node in an image or on a card: `bramble.toml` on its first partition.
 
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::Editor;
 use super::mbr::{self, Partition};
 use super::settings::Settings;
@@ -30,14 +30,14 @@ fn partition(
     number: u32,
 ) -> Result<Partition, DiskError> {
     let mut sector = [0; 512];
-    let bytes = disk.seek(SeekFrom::End(0)).doing(|| format!("failed to read {name}"))?;
+    let bytes = disk.seek(SeekFrom::End(0)).with_context(|| format!("failed to read {name}"))?;
     if bytes < sector.len() as u64 {
         return Err(too_short(name));
     }
     disk.seek(SeekFrom::Start(0))
         .and_then(|_| disk.read_exact(&mut sector))
-        .doing(|| format!("failed to read the partition table of {name}"))?;
-    whole(&sector, bytes, name)?;
+        .with_context(|| format!("failed to read the partition table of {name}"))?;
+    check_complete(&sector, bytes, name)?;
     mbr::partition(&sector, number).map_err(|error| DiskError::Mbr(name.into(), error))
 }
 
@@ -52,7 +52,7 @@ pub fn too_short(name: &str) -> DiskError {
 ///
 /// # Errors
 /// The disk is truncated or has no partition table.
-pub fn whole(sector: &[u8; 512], bytes: u64, name: &str) -> Result<(), DiskError> {
+pub fn check_complete(sector: &[u8; 512], bytes: u64, name: &str) -> Result<(), DiskError> {
     let end = mbr::end(sector).map_err(|error| DiskError::Mbr(name.into(), error))?;
     if end > bytes {
         let text = format!(
@@ -88,7 +88,7 @@ pub fn change_at<D: Read + Write + Seek>(
     changes: &Changes,
 ) -> Result<(), DiskError> {
     let doing = || format!("failed to open the first partition of {name}");
-    let mut editor = Editor::open(disk, first.bytes().start).doing(doing)?;
+    let mut editor = Editor::open(disk, first.bytes().start).with_context(doing)?;
     let old = match editor.read(layout::CONFIG_FILE) {
         Ok(bytes) => match bramble_image_format::text::read(&bytes) {
             Ok(text) => text.into_owned(),
@@ -99,12 +99,12 @@ pub fn change_at<D: Read + Write + Seek>(
         },
         Err(super::fat::FatError::Absent(_)) => config::TEMPLATE.to_string(),
         Err(error) => {
-            return Err(error).doing(|| format!("failed to read {}", layout::CONFIG_FILE));
+            return Err(error).with_context(|| format!("failed to read {}", layout::CONFIG_FILE));
         }
     };
     let new = changes.settings.apply(&old)?;
     let mut write = |file: &str, bytes: &[u8]| {
-        editor.write(file, bytes).doing(|| format!("failed to write {file} in {name}"))
+        editor.write(file, bytes).with_context(|| format!("failed to write {file} in {name}"))
     };
     if new != old {
         write(layout::CONFIG_FILE, new.as_bytes())?;
@@ -112,7 +112,7 @@ pub fn change_at<D: Read + Write + Seek>(
     if let Some(founding) = &changes.founding {
         write(layout::FOUNDING_FILE, founding)?;
     }
-    editor.finish().doing(|| format!("failed to write to {name}"))?;
+    editor.finish().with_context(|| format!("failed to write to {name}"))?;
     Ok(())
 }
 
@@ -127,9 +127,9 @@ pub fn read<D: Read + Write + Seek>(
     file: &str,
 ) -> Result<Vec<u8>, DiskError> {
     let partition = partition(&mut disk, name, number)?;
-    let mut editor =
-        Editor::open(disk, partition.bytes().start).doing(|| format!("failed to open {name}"))?;
-    editor.read(file).doing(|| format!("failed to read {file} in {name}"))
+    let mut editor = Editor::open(disk, partition.bytes().start)
+        .with_context(|| format!("failed to open {name}"))?;
+    editor.read(file).with_context(|| format!("failed to read {file} in {name}"))
 }
 
 /// Returns the release in slot A of an image.
@@ -138,7 +138,11 @@ pub fn read<D: Read + Write + Seek>(
 /// This is not a node image.
 pub fn release(path: &Path) -> Result<Release, DiskError> {
     let name = path.display().to_string();
-    let disk = OpenOptions::new().read(true).write(true).open(path).doing(at("open", path))?;
+    let disk = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(path)
+        .with_context(failed_to("open", path))?;
     let text = read(disk, &name, layout::SLOT_A_PARTITION, layout::RELEASE_FILE)?;
     Release::parse(&String::from_utf8_lossy(&text))
         .map_err(|error| DiskError::Refused(format!("{error} in {name}")))
@@ -149,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_keeps_all_but_what_is_changed() {
+    fn changing_settings_preserves_other_files() {
         use crate::fat::{Content, Volume};
         let mut disk = std::io::Cursor::new(Vec::new());
         let mut volume = Volume::new("BRAMBLE");

@@ -1,6 +1,6 @@
 //! The data partition of a new image: an ext4 that can grow to any disk, with preloaded images.
 
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::tool::{run, tool};
 use bramble_image_format::layout;
 use bramble_oci::check_archive;
@@ -25,11 +25,11 @@ const DATE: &str = "1767225600";
 pub fn make(work: &Path, image: &Path, bytes: u64, preload: &[PathBuf]) -> Result<(), DiskError> {
     let tree = work.join("data");
     let directory = tree.join(layout::PRELOAD_DIR);
-    fs::create_dir_all(&directory).doing(at("create", &directory))?;
+    fs::create_dir_all(&directory).with_context(failed_to("create", &directory))?;
     let mut names = Vec::new();
     for archive in preload {
         let name = name(archive);
-        fs::copy(archive, directory.join(&name)).doing(at("read", archive))?;
+        fs::copy(archive, directory.join(&name)).with_context(failed_to("read", archive))?;
         names.push(format!("/{}/{name}", layout::PRELOAD_DIR));
     }
     make_file_system(&tree, image, bytes)?;
@@ -59,7 +59,7 @@ pub fn check(preload: &[PathBuf]) -> Result<(), DiskError> {
 }
 
 fn check_one(archive: &Path) -> Result<(), DiskError> {
-    let file = fs::File::open(archive).doing(at("open", archive))?;
+    let file = fs::File::open(archive).with_context(failed_to("open", archive))?;
     check_archive(file).map_err(|error| {
         let mut text = error.to_string();
         let mut cause = std::error::Error::source(&error);
@@ -82,15 +82,15 @@ pub fn size(preload: &[PathBuf]) -> Result<u64, DiskError> {
     let mut bytes = layout::DATA_BYTES;
     for archive in preload {
         // Add 5% for file system metadata.
-        let size = archive.metadata().doing(at("read", archive))?.len();
+        let size = archive.metadata().with_context(failed_to("read", archive))?.len();
         bytes += size + size / 20;
     }
     Ok(bytes.next_multiple_of(layout::ALIGN_BYTES))
 }
 
 fn make_file_system(tree: &Path, image: &Path, bytes: u64) -> Result<(), DiskError> {
-    let file = fs::File::create(image).doing(at("write", image))?;
-    file.set_len(bytes).doing(at("write", image))?;
+    let file = fs::File::create(image).with_context(failed_to("write", image))?;
+    file.set_len(bytes).with_context(failed_to("write", image))?;
     let mut command = tool("mke2fs");
     command.env("E2FSPROGS_FAKE_TIME", DATE).env("MKE2FS_CONFIG", "/dev/null");
     command.args(["-q", "-F", "-t", "ext4", "-b", "4096", "-I", "256", "-i", "16384", "-m", "1"]);
@@ -122,11 +122,11 @@ fn owned_by_root(image: &Path, names: &[String]) -> Result<(), DiskError> {
         }
     }
     let script = image.with_extension("debugfs");
-    fs::write(&script, commands.join("\n") + "\n").doing(at("write", &script))?;
+    fs::write(&script, commands.join("\n") + "\n").with_context(failed_to("write", &script))?;
     let mut command = tool("debugfs");
     command.env("E2FSPROGS_FAKE_TIME", DATE).arg("-w").arg("-f").arg(&script).arg(image);
     run(&mut command)?;
-    fs::remove_file(&script).doing(at("remove", &script))
+    fs::remove_file(&script).with_context(failed_to("remove", &script))
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_archives_of_images_are_preloaded() {
+    fn only_complete_image_archives_are_preloaded() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         let archive = |name: &str, list: &str| {

@@ -32,9 +32,9 @@ impl<'a> Elf<'a> {
     /// # Errors
     /// This is not an ELF file, or one for other machines.
     pub fn new(bytes: &'a [u8]) -> Result<Self, NotElf> {
-        const MARK: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
+        const MAGIC: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
         let elf = Self { bytes };
-        if bytes.starts_with(&MARK) && bytes.len() >= 64 { Ok(elf) } else { Err(NotElf) }
+        if bytes.starts_with(&MAGIC) && bytes.len() >= 64 { Ok(elf) } else { Err(NotElf) }
     }
 
     /// Number of the machine for which the file was built.
@@ -63,7 +63,7 @@ impl<'a> Elf<'a> {
     }
 
     /// Returns a kernel module's `.modinfo` entries, such as `depends=a,b` and `alias=..`.
-    pub fn module_words(&self) -> Result<Vec<&'a str>, NotElf> {
+    pub fn modinfo(&self) -> Result<Vec<&'a str>, NotElf> {
         let sections = self.sections()?;
         let names = self.section(self.number(62, 2)?)?.offset;
         for section in sections {
@@ -121,17 +121,17 @@ mod tests {
         let loaded = !cfg!(target_feature = "crt-static");
         assert_eq!(needed.iter().any(|name| name.starts_with("libc.so")), loaded, "{needed:?}");
         assert_eq!(needed.iter().any(|name| name.starts_with('/')), loaded, "{needed:?}");
-        assert!(Elf::new(&own).unwrap().module_words().unwrap().is_empty());
+        assert!(Elf::new(&own).unwrap().modinfo().unwrap().is_empty());
     }
 
     #[test]
-    fn a_part_of_a_file_is_none() {
+    fn truncated_files_are_rejected() {
         let own = std::fs::read(std::env::current_exe().unwrap()).unwrap();
         assert!(Elf::new(b"#!/bin/sh").is_err());
         assert_eq!(Elf::new(&own[..100]).unwrap().needed(), Err(NotElf));
         let mut broken = own[..64].to_vec();
         broken[32..64].fill(0xff);
         let broken = Elf::new(&broken).unwrap();
-        assert_eq!((broken.needed(), broken.module_words()), (Err(NotElf), Err(NotElf)));
+        assert_eq!((broken.needed(), broken.modinfo()), (Err(NotElf), Err(NotElf)));
     }
 }

@@ -24,23 +24,23 @@ pub enum DiskError {
 }
 
 /// Adds the failed operation to an error.
-pub trait Doing<T> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T, DiskError>;
+pub trait ErrorContext<T> {
+    fn with_context(self, what: impl FnOnce() -> String) -> Result<T, DiskError>;
 }
 
-impl<T> Doing<T> for Result<T, io::Error> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T, DiskError> {
+impl<T> ErrorContext<T> for Result<T, io::Error> {
+    fn with_context(self, what: impl FnOnce() -> String) -> Result<T, DiskError> {
         self.map_err(|cause| DiskError::Io { doing: what(), cause })
     }
 }
 
-impl<T> Doing<T> for Result<T, FatError> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T, DiskError> {
+impl<T> ErrorContext<T> for Result<T, FatError> {
+    fn with_context(self, what: impl FnOnce() -> String) -> Result<T, DiskError> {
         self.map_err(|cause| DiskError::Fat { doing: what(), cause })
     }
 }
 
-/// Returns a closure that formats `failed to VERB PATH`, for [`Doing`].
-pub fn at<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce() -> String + 'a {
+/// Returns a closure that formats `failed to VERB PATH`, for [`ErrorContext`].
+pub fn failed_to<'a>(verb: &'a str, path: &'a Path) -> impl FnOnce() -> String + 'a {
     move || format!("failed to {verb} {}", path.display())
 }

@@ -3,8 +3,8 @@
 mod used;
 
 use super::board::Board;
-use super::configure::{Changes, change, change_at, read, too_short, whole};
-use super::error::{DiskError, Doing, at};
+use super::configure::{Changes, change, change_at, check_complete, read, too_short};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::mbr;
 use super::progress::Progress;
 use bramble_image_format::{NodeConfig, layout};
@@ -15,7 +15,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use used::{BLOCK_DEVICES, refuse_file, refuse_used};
+use used::{BLOCK_DEVICES, refuse_file, reject_if_in_use};
 
 /// Bytes written at a time: a card's erase block.
 const BLOCK: usize = 4 << 20;
@@ -39,11 +39,11 @@ pub struct Flashed {
 /// An image, compressed or not.
 pub struct Image {
     path: PathBuf,
-    packing: Packing,
+    packing: Compression,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Packing {
+enum Compression {
     None,
     Xz,
     Gzip,
@@ -53,17 +53,17 @@ impl Image {
     /// # Errors
     /// It cannot be read, or has a format for virtual machines.
     pub fn open(path: &Path) -> Result<Image, DiskError> {
-        let mut file = File::open(path).doing(at("open", path))?;
+        let mut file = File::open(path).with_context(failed_to("open", path))?;
         let mut head = [0; 6];
-        let read = file.read(&mut head).doing(at("read", path))?;
+        let read = file.read(&mut head).with_context(failed_to("read", path))?;
         let packing = match &head[..read] {
-            [0xfd, b'7', b'z', b'X', b'Z', 0] => Packing::Xz,
-            [0x1f, 0x8b, ..] => Packing::Gzip,
+            [0xfd, b'7', b'z', b'X', b'Z', 0] => Compression::Xz,
+            [0x1f, 0x8b, ..] => Compression::Gzip,
             [b'Q', b'F', b'I', 0xfb, ..] | [b'K', b'D', b'M', b'V', ..] => {
                 let text = "is a virtual machine image. Build one with --format raw";
                 return Err(DiskError::Refused(format!("{} {text}", path.display())));
             }
-            _ => Packing::None,
+            _ => Compression::None,
         };
         Ok(Image { path: path.into(), packing })
     }
@@ -71,16 +71,17 @@ impl Image {
     /// Its size, if it can be known before reading, in bytes.
     pub fn bytes(&self) -> Option<u64> {
         let bytes = self.path.metadata().ok()?.len();
-        (self.packing == Packing::None).then_some(bytes)
+        (self.packing == Compression::None).then_some(bytes)
     }
 
     /// Returns the sector with the partition table.
     ///
     /// # Errors
     /// It cannot be read, or is shorter than a sector.
-    pub fn first(&self) -> Result<[u8; 512], DiskError> {
+    pub fn first_sector(&self) -> Result<[u8; 512], DiskError> {
         let mut first = [0; 512];
-        let read = fill(&mut *self.reader()?, &mut first).doing(|| self.reading())?;
+        let read =
+            fill(&mut *self.reader()?, &mut first).with_context(|| self.read_error_context())?;
         self.head(&first[..read]).copied()
     }
 
@@ -90,16 +91,16 @@ impl Image {
     }
 
     /// Returns the position of the settings.
-    fn settings_in(&self, first: &[u8; 512]) -> Result<mbr::Partition, DiskError> {
+    fn config_partition(&self, first: &[u8; 512]) -> Result<mbr::Partition, DiskError> {
         mbr::partition(first, layout::CONFIG_PARTITION)
             .map_err(|error| DiskError::Mbr(self.path.display().to_string(), error))
     }
 
     /// Returns the error context for a failed read.
-    pub fn reading(&self) -> String {
+    pub fn read_error_context(&self) -> String {
         let shown = self.path.display();
         match self.packing {
-            Packing::None => format!("failed to read {shown}"),
+            Compression::None => format!("failed to read {shown}"),
             _ => format!("failed to decompress {shown}, which is corrupt or truncated"),
         }
     }
@@ -107,11 +108,11 @@ impl Image {
     /// # Errors
     /// It cannot be opened.
     pub fn reader(&self) -> Result<Box<dyn Read>, DiskError> {
-        let file = File::open(&self.path).doing(at("open", &self.path))?;
+        let file = File::open(&self.path).with_context(failed_to("open", &self.path))?;
         Ok(match self.packing {
-            Packing::None => Box::new(file),
-            Packing::Xz => Box::new(lzma_rust2::XzReader::new(io::BufReader::new(file), true)),
-            Packing::Gzip => Box::new(flate2::read::MultiGzDecoder::new(file)),
+            Compression::None => Box::new(file),
+            Compression::Xz => Box::new(lzma_rust2::XzReader::new(io::BufReader::new(file), true)),
+            Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(file)),
         })
     }
 }
@@ -129,13 +130,13 @@ pub struct Target {
 
 /// Locks a file, so that no other process writes to it.
 fn lock(file: &File, path: &Path) -> Result<Flock<File>, DiskError> {
-    let same = file.try_clone().doing(at("open", path))?;
+    let same = file.try_clone().with_context(failed_to("open", path))?;
     Flock::lock(same, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| match error {
         nix::errno::Errno::EWOULDBLOCK => DiskError::Refused(format!(
             "{} is in use by another bramble-image process. Wait for it to finish",
             path.display()
         )),
-        error => DiskError::Io { doing: at("lock", path)(), cause: error.into() },
+        error => DiskError::Io { doing: failed_to("lock", path)(), cause: error.into() },
     })
 }
 
@@ -164,7 +165,7 @@ impl Target {
         if !device {
             refuse_file(path, Path::new(BLOCK_DEVICES))?;
         } else {
-            refuse_used(path)?;
+            reject_if_in_use(path)?;
             // For a disk, this also fails if it is mounted or opened exclusively by another
             // process.
             options.custom_flags(nix::libc::O_EXCL);
@@ -175,7 +176,7 @@ impl Target {
                  container or service). Stop that first",
                 path.display()
             )),
-            _ => DiskError::Io { doing: at("open", path)(), cause },
+            _ => DiskError::Io { doing: failed_to("open", path)(), cause },
         })?;
         let lock = if device { None } else { Some(lock(&file, path)?) };
         Ok(Target { file, path: path.into(), device, made, _lock: lock })
@@ -186,7 +187,7 @@ impl Target {
     /// # Errors
     /// As [`Target::open`], and when it does not exist.
     pub fn existing(path: &Path) -> Result<Target, DiskError> {
-        fs::metadata(path).doing(at("open", path))?;
+        fs::metadata(path).with_context(failed_to("open", path))?;
         Target::open(path)
     }
 
@@ -209,11 +210,11 @@ impl Target {
     /// This is not a node image, or the settings are refused.
     pub fn change(&self, changes: &Changes) -> Result<(), DiskError> {
         change(&self.file, &self.path.display().to_string(), changes)?;
-        self.file.sync_all().doing(at("write", &self.path))
+        self.file.sync_all().with_context(failed_to("write", &self.path))
     }
 
     /// Size of a disk; none for a file, which can grow, in bytes.
-    fn room(&self) -> Result<Option<u64>, DiskError> {
+    fn capacity(&self) -> Result<Option<u64>, DiskError> {
         if !self.device {
             return Ok(None);
         }
@@ -221,18 +222,18 @@ impl Target {
         #[expect(unsafe_code)]
         // SAFETY: BLKGETSIZE64 writes one u64 to the given place, which outlives the call.
         let told = unsafe { ioctl::size(self.file.as_raw_fd(), &mut bytes) };
-        told.map_err(io::Error::from).doing(at("get the size of", &self.path))?;
+        told.map_err(io::Error::from).with_context(failed_to("get the size of", &self.path))?;
         Ok(Some(bytes))
     }
 
     /// Drops cached data, so that the next reads come from the disk.
-    fn forget(&self) -> Result<(), DiskError> {
-        self.file.sync_all().doing(at("write", &self.path))?;
+    fn drop_cache(&self) -> Result<(), DiskError> {
+        self.file.sync_all().with_context(failed_to("write", &self.path))?;
         if self.device {
             #[expect(unsafe_code)]
             // SAFETY: BLKFLSBUF uses no memory of this process.
             let told = unsafe { ioctl::forget_buffers(self.file.as_raw_fd()) };
-            told.map_err(io::Error::from).doing(at("flush", &self.path))?;
+            told.map_err(io::Error::from).with_context(failed_to("flush", &self.path))?;
         }
         Ok(())
     }
@@ -248,14 +249,14 @@ impl Drop for Target {
 
 /// A card with an image and its settings that is not bootable yet.
 #[must_use = "the card does not boot until `finish` is called"]
-pub struct Written<'t> {
+pub struct PendingFlash<'t> {
     target: &'t mut Target,
     first: [u8; 512],
     flashed: Flashed,
 }
 
 /// An image that has passed all checks before writing.
-pub struct Ready<'i> {
+pub struct CheckedImage<'i> {
     image: &'i Image,
     /// Size of the card, in bytes.
     room: Option<u64>,
@@ -269,17 +270,17 @@ pub fn check<'i>(
     image: &'i Image,
     target: &Target,
     changes: &Changes,
-) -> Result<Ready<'i>, DiskError> {
-    refuse_itself(image, target)?;
-    let first = image.first()?;
-    if Board::of_disk(mbr::signature(&first)).is_none() {
+) -> Result<CheckedImage<'i>, DiskError> {
+    reject_same_file(image, target)?;
+    let first = image.first_sector()?;
+    if Board::from_disk_signature(mbr::signature(&first)).is_none() {
         let text = "is not a node image. Create one with `bramble-image build`";
         return Err(DiskError::Refused(format!("{} {text}", image.path.display())));
     }
-    rehearse(image, &first, changes)?;
-    let room = target.room()?;
+    dry_run(image, &first, changes)?;
+    let room = target.capacity()?;
     if let Some(bytes) = image.bytes() {
-        whole(&first, bytes, &image.path.display().to_string())?;
+        check_complete(&first, bytes, &image.path.display().to_string())?;
         if let Some(room) = room.filter(|room| bytes > *room) {
             let shown = target.path.display();
             let text =
@@ -287,7 +288,7 @@ pub fn check<'i>(
             return Err(DiskError::Refused(text));
         }
     }
-    Ok(Ready { image, room })
+    Ok(CheckedImage { image, room })
 }
 
 /// Writes the image except its first sector, verifies it and applies the settings. An interrupted
@@ -296,41 +297,45 @@ pub fn check<'i>(
 /// # Errors
 /// A compressed image is truncated or too large, or verification failed.
 pub fn write<'t>(
-    ready: &Ready<'_>,
+    ready: &CheckedImage<'_>,
     target: &'t mut Target,
     changes: &Changes,
     hidden: bool,
-) -> Result<Written<'t>, DiskError> {
-    let Ready { image, room } = *ready;
+) -> Result<PendingFlash<'t>, DiskError> {
+    let CheckedImage { image, room } = *ready;
     let shown = target.path.display().to_string();
     let bar = |bytes, what| if hidden { Progress::hidden() } else { Progress::bytes(bytes, what) };
     let total = image.bytes().unwrap_or(0);
     target.made = false;
     let (first, flashed) = copy(image, target, room, &bar(total, "writing"))?;
-    target.forget()?;
+    target.drop_cache()?;
     verify(target, &first, &flashed, &bar(flashed.bytes, "verifying"))?;
     if !changes.is_empty() {
-        change_at(&target.file, image.settings_in(&first)?, &shown, changes)?;
-        target.file.sync_all().doing(at("write", &target.path))?;
+        change_at(&target.file, image.config_partition(&first)?, &shown, changes)?;
+        target.file.sync_all().with_context(failed_to("write", &target.path))?;
     }
-    Ok(Written { target, first, flashed })
+    Ok(PendingFlash { target, first, flashed })
 }
 
 /// Applies the changes in memory first, because they may conflict with the image's own settings.
-fn rehearse(image: &Image, first: &[u8; 512], changes: &Changes) -> Result<(), DiskError> {
+fn dry_run(image: &Image, first: &[u8; 512], changes: &Changes) -> Result<(), DiskError> {
     if changes.is_empty() {
         return Ok(());
     }
-    let part = image.settings_in(first)?;
+    let part = image.config_partition(first)?;
     let mut head = Vec::new();
-    image.reader()?.take(part.bytes().end).read_to_end(&mut head).doing(|| image.reading())?;
+    image
+        .reader()?
+        .take(part.bytes().end)
+        .read_to_end(&mut head)
+        .with_context(|| image.read_error_context())?;
     change_at(io::Cursor::new(head), part, &image.path.display().to_string(), changes)
 }
 
 /// Refuses to write an image to itself: it would be destroyed.
-fn refuse_itself(image: &Image, target: &Target) -> Result<(), DiskError> {
-    let source = image.path.metadata().doing(at("read", &image.path))?;
-    let card = target.file.metadata().doing(at("read", &target.path))?;
+fn reject_same_file(image: &Image, target: &Target) -> Result<(), DiskError> {
+    let source = image.path.metadata().with_context(failed_to("read", &image.path))?;
+    let card = target.file.metadata().with_context(failed_to("read", &target.path))?;
     if (source.dev(), source.ino()) == (card.dev(), card.ino()) {
         let text =
             format!("{} is the image itself. Pass the SD card device", target.path.display());
@@ -339,27 +344,27 @@ fn refuse_itself(image: &Image, target: &Target) -> Result<(), DiskError> {
     Ok(())
 }
 
-impl Written<'_> {
+impl PendingFlash<'_> {
     /// Writes the first sector, which makes the card bootable.
     ///
     /// # Errors
     /// The sector cannot be written or reads back differently.
     pub fn finish(self) -> Result<Flashed, DiskError> {
-        let Written { target, first, flashed } = self;
+        let PendingFlash { target, first, flashed } = self;
         let mut found = [0; 512];
         target
             .file
             .seek(SeekFrom::Start(0))
             .and_then(|_| target.file.write_all(&first))
-            .doing(at("write", &target.path))?;
-        target.forget()?;
+            .with_context(failed_to("write", &target.path))?;
+        target.drop_cache()?;
         target
             .file
             .seek(SeekFrom::Start(0))
             .and_then(|_| target.file.read_exact(&mut found))
-            .doing(at("read back", &target.path))?;
+            .with_context(failed_to("read back", &target.path))?;
         if found != first {
-            return Err(worn(target));
+            return Err(verification_error(target));
         }
         if target.device {
             #[expect(unsafe_code)]
@@ -383,9 +388,9 @@ fn copy(
     let mut bytes = 0u64;
     let mut first = None;
     let mut block = vec![0; BLOCK];
-    target.file.seek(SeekFrom::Start(0)).doing(at("write", &target.path))?;
+    target.file.seek(SeekFrom::Start(0)).with_context(failed_to("write", &target.path))?;
     loop {
-        let read = fill(&mut *reader, &mut block).doing(|| image.reading())?;
+        let read = fill(&mut *reader, &mut block).with_context(|| image.read_error_context())?;
         if read == 0 {
             break;
         }
@@ -393,7 +398,7 @@ fn copy(
         digest.update(&*part);
         if first.is_none() {
             let head = *image.head(part)?;
-            image.settings_in(&head)?;
+            image.config_partition(&head)?;
             first = Some(head);
             part[..512].fill(UNFINISHED);
         }
@@ -402,13 +407,13 @@ fn copy(
             let text = format!("{} is too small for the image", target.path.display());
             return Err(DiskError::Refused(text));
         }
-        target.file.write_all(part).doing(at("write", &target.path))?;
+        target.file.write_all(part).with_context(failed_to("write", &target.path))?;
         bar.advance(read as u64);
     }
     let Some(first) = first else {
         return Err(DiskError::Refused(format!("{} is empty", image.path.display())));
     };
-    whole(&first, bytes, &image.path.display().to_string())?;
+    check_complete(&first, bytes, &image.path.display().to_string())?;
     Ok((first, Flashed { bytes, sha256: hex::encode(digest.finalize()) }))
 }
 
@@ -437,20 +442,25 @@ fn verify(
     digest.update(first);
     let mut block = vec![0; BLOCK];
     let start = first.len() as u64;
-    target.file.seek(SeekFrom::Start(start)).doing(at("read", &target.path))?;
+    target.file.seek(SeekFrom::Start(start)).with_context(failed_to("read", &target.path))?;
     let mut reader = (&target.file).take(written.bytes - start);
     loop {
-        let read = fill(&mut reader, &mut block).doing(at("read back", &target.path))?;
+        let read =
+            fill(&mut reader, &mut block).with_context(failed_to("read back", &target.path))?;
         if read == 0 {
             break;
         }
         digest.update(&block[..read]);
         bar.advance(read as u64);
     }
-    if hex::encode(digest.finalize()) == written.sha256 { Ok(()) } else { Err(worn(target)) }
+    if hex::encode(digest.finalize()) == written.sha256 {
+        Ok(())
+    } else {
+        Err(verification_error(target))
+    }
 }
 
-fn worn(target: &Target) -> DiskError {
+fn verification_error(target: &Target) -> DiskError {
     let shown = target.path.display();
     let text =
         format!("verification of {shown} failed: the card is worn out or smaller than it reports");

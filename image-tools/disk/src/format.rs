@@ -1,8 +1,8 @@
 //! Image file formats: raw, and those for virtual machines.
 
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::tool::{run, tool};
-use super::work::Work;
+use super::work::WorkDir;
 use clap::ValueEnum;
 use sha2::{Digest, Sha256};
 use std::fs::{self, File, OpenOptions};
@@ -29,18 +29,18 @@ impl Format {
     ///
     /// # Errors
     /// Reading or writing failed, or `qemu-img` failed.
-    pub fn convert(self, raw: &Path, output: &Path, work: &Work) -> Result<(), DiskError> {
+    pub fn convert(self, raw: &Path, output: &Path, work: &WorkDir) -> Result<(), DiskError> {
         let made = work.path("converted");
         let options: &[&str] = match self {
-            Format::Raw => return place(raw, output),
+            Format::Raw => return move_into_place(raw, output),
             Format::Qcow2 => &["-c", "-O", "qcow2"],
             Format::Vmdk => &["-O", "vmdk", "-o", "subformat=streamOptimized"],
         };
         run(tool(QEMU_IMG).args(["convert", "-f", "raw"]).args(options).arg(raw).arg(&made))?;
         if self == Format::Vmdk {
-            name_by_content(raw, &made)?;
+            set_deterministic_cid(raw, &made)?;
         }
-        place(&made, output)
+        move_into_place(&made, output)
     }
 }
 
@@ -69,7 +69,7 @@ pub fn check_output(output: &Path) -> Result<(), DiskError> {
 ///
 /// # Errors
 /// Writing failed; then nothing is left.
-pub fn place(made: &Path, output: &Path) -> Result<(), DiskError> {
+pub fn move_into_place(made: &Path, output: &Path) -> Result<(), DiskError> {
     if fs::rename(made, output).is_ok() {
         return Ok(());
     }
@@ -78,31 +78,35 @@ pub fn place(made: &Path, output: &Path) -> Result<(), DiskError> {
     if copied.is_err() {
         let _ = fs::remove_file(&partial);
     }
-    copied.doing(at("write", output))
+    copied.with_context(failed_to("write", output))
 }
 
 /// Replaces the random CID that qemu-img gives a vmdk with one derived from the content.
-fn name_by_content(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
+fn set_deterministic_cid(raw: &Path, vmdk: &Path) -> Result<(), DiskError> {
     const DIGITS: usize = 8;
     const HEAD_BYTES: u64 = 1 << 16;
     let mut digest = Sha256::new();
-    let mut source = File::open(raw).doing(at("read", raw))?;
-    io::copy(&mut source, &mut digest).doing(at("read", raw))?;
+    let mut source = File::open(raw).with_context(failed_to("read", raw))?;
+    io::copy(&mut source, &mut digest).with_context(failed_to("read", raw))?;
     let number = &hex::encode(digest.finalize())[..DIGITS];
-    let mut file = OpenOptions::new().read(true).write(true).open(vmdk).doing(at("open", vmdk))?;
+    let mut file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(vmdk)
+        .with_context(failed_to("open", vmdk))?;
     let mut head = Vec::new();
-    (&file).take(HEAD_BYTES).read_to_end(&mut head).doing(at("read", vmdk))?;
-    let (place, text) = renamed(&head, number)
+    (&file).take(HEAD_BYTES).read_to_end(&mut head).with_context(failed_to("read", vmdk))?;
+    let (place, text) = replace_cid(&head, number)
         .ok_or_else(|| DiskError::Refused("qemu-img wrote a vmdk without CID".into()))?;
     file.seek(SeekFrom::Start(place as u64))
         .and_then(|_| file.write_all(&text))
-        .doing(at("write", vmdk))
+        .with_context(failed_to("write", vmdk))
 }
 
 /// Returns the offset of the CID in a vmdk descriptor, and the rest of the descriptor with the new
 /// CID. qemu-img omits leading zeros, so CIDs differ in length; the descriptor is padded with
 /// zeros. Returns `None` if there is no CID or not enough space.
-fn renamed(head: &[u8], number: &str) -> Option<(usize, Vec<u8>)> {
+fn replace_cid(head: &[u8], number: &str) -> Option<(usize, Vec<u8>)> {
     const KEY: &[u8] = b"\nCID=";
     let place = head.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
     let rest = &head[place..];
@@ -120,18 +124,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_of_any_length_is_replaced_whole() {
+    fn cid_of_any_length_is_replaced() {
         for old in ["8ed1faf", "a45b4ecf", "1"] {
             let text = |number: &str| format!("# x\nversion=1\nCID={number}\nparentCID=ffffffff\n");
             let mut head = text(old).into_bytes();
             head.resize(200, 0);
-            let (place, new) = renamed(&head, "0123abcd").unwrap();
+            let (place, new) = replace_cid(&head, "0123abcd").unwrap();
             head[place..place + new.len()].copy_from_slice(&new);
             let mut expected = text("0123abcd").into_bytes();
             expected.resize(200, 0);
             assert_eq!(head, expected, "{old}");
         }
-        assert_eq!(renamed(b"no number\0\0\0", "0123abcd"), None);
-        assert_eq!(renamed(b"\nCID=1\nx\0y", "0123abcd"), None, "no room");
+        assert_eq!(replace_cid(b"no number\0\0\0", "0123abcd"), None);
+        assert_eq!(replace_cid(b"\nCID=1\nx\0y", "0123abcd"), None, "no room");
     }
 }

@@ -1,7 +1,7 @@
 //! GRUB for BIOS and UEFI: its programs, and the configuration that chooses a slot.
 
 use super::board::Board;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::mbr::{CODE_BYTES, SECTOR_BYTES};
 use super::tool::{run, tool};
 use bramble_image_format::layout;
@@ -26,7 +26,7 @@ const MODULES: &[&str] = &[
 /// BIOSes give a wrong number, so the jump is replaced by two bytes that do nothing, as in
 /// grub-install.
 const DRIVE_CHECK_AT: usize = 0x66;
-const NOTHING: [u8; 2] = [0x90, 0x90];
+const NOPS: [u8; 2] = [0x90, 0x90];
 
 /// GRUB's code before the first partition.
 pub struct Bios {
@@ -43,12 +43,12 @@ pub struct Bios {
 pub fn bios(packages: &[PathBuf], work: &Path) -> Result<Bios, DiskError> {
     let directory = directory(packages, "i386-pc")?;
     let first = directory.join("boot.img");
-    let mut code = fs::read(&first).doing(at("read", &first))?;
+    let mut code = fs::read(&first).with_context(failed_to("read", &first))?;
     code.truncate(CODE_BYTES);
     if code.len() < CODE_BYTES {
         return Err(DiskError::Refused(format!("{} is too short", first.display())));
     }
-    code[DRIVE_CHECK_AT..DRIVE_CHECK_AT + 2].copy_from_slice(&NOTHING);
+    code[DRIVE_CHECK_AT..DRIVE_CHECK_AT + 2].copy_from_slice(&NOPS);
     let core = image(&directory, "i386-pc", "(,msdos1)/boot/grub", &["biosdisk"], work)?;
     let room = layout::ALIGN_BYTES - SECTOR_BYTES;
     if core.len() as u64 > room {
@@ -93,13 +93,13 @@ fn image(
     let mut command = tool("grub-mkimage");
     command.arg("-d").arg(directory).args(["-O", format, "-p", prefix]).arg("-o").arg(&made);
     run(command.args(MODULES).args(more))?;
-    fs::read(&made).doing(at("read", &made))
+    fs::read(&made).with_context(failed_to("read", &made))
 }
 
 /// Returns `grub.cfg`. A trial slot boots at most once, and not at all if the attempt cannot be
 /// recorded. If a slot's kernel is unreadable, the other slot boots with the fallback argument.
 pub fn configuration(board: Board) -> String {
-    let arguments = board.arguments();
+    let arguments = board.kernel_cmdline();
     let [slot, fallback, a, b] = [
         layout::SLOT_ARGUMENT.into(),
         layout::FALLBACK_ARGUMENT.into(),
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_configuration_names_what_the_layout_says() {
+    fn configuration_matches_the_disk_layout() {
         let text = configuration(Board::X86);
         for part in [
             "($disk,$part)/vmlinuz console=tty0",

@@ -2,7 +2,7 @@
 
 use super::board::Board;
 use super::cpio::Archive;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::modules::{Modules, module_bytes};
 use bramble_image_format::layout;
 use flate2::{Compression, GzBuilder};
@@ -27,7 +27,7 @@ pub fn make(
     }
     archive.device("dev/console", 0o600, (5, 1));
     archive.device("dev/null", 0o666, (1, 3));
-    let init = fs::read(init).doing(at("read", init))?;
+    let init = fs::read(init).with_context(failed_to("read", init))?;
     archive.file(layout::INIT_FILE, 0o755, &init);
     let mut list = String::new();
     let count = modules.closure(board.first_modules()).len();

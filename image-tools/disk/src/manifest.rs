@@ -1,8 +1,8 @@
 //! Creates the list of images that Raspberry Pi Imager reads (`rpi-imager --repo URL`).
 
 use super::board::Board;
-use super::configure::whole;
-use super::error::{DiskError, Doing, at};
+use super::configure::check_complete;
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::flash::Image;
 use super::mbr;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ const DEVICES: [(&str, &str); 4] = [
 ];
 
 /// Information about all images.
-pub struct About<'a> {
+pub struct ReleaseInfo<'a> {
     /// The URL of the directory from which they are downloaded.
     pub url: &'a str,
     pub version: &'a str,
@@ -33,7 +33,7 @@ pub struct About<'a> {
 ///
 /// # Errors
 /// An image cannot be read.
-pub fn make(images: &[PathBuf], about: &About<'_>) -> Result<Value, DiskError> {
+pub fn make(images: &[PathBuf], about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let entries: Vec<Value> =
         images.iter().map(|path| entry(path, about)).collect::<Result<_, _>>()?;
     let known: Vec<&Value> =
@@ -56,7 +56,7 @@ pub fn make(images: &[PathBuf], about: &About<'_>) -> Result<Value, DiskError> {
 }
 
 /// Imager's tags for the models on which an image boots.
-fn models(board: Board, about: &About<'_>) -> &'static [&'static str] {
+fn models(board: Board, about: &ReleaseInfo<'_>) -> &'static [&'static str] {
     match board {
         Board::Pi5 => &["pi5-64bit"],
         _ if about.pi_5 => &["pi5-64bit", "pi4-64bit", "pi3-64bit"],
@@ -64,10 +64,10 @@ fn models(board: Board, about: &About<'_>) -> &'static [&'static str] {
     }
 }
 
-fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
+fn entry(path: &Path, about: &ReleaseInfo<'_>) -> Result<Value, DiskError> {
     let image = Image::open(path)?;
-    let first = image.first()?;
-    let board = Board::of_disk(mbr::signature(&first));
+    let first = image.first_sector()?;
+    let board = Board::from_disk_signature(mbr::signature(&first));
     let Some(board) = board.filter(|board| board.is_pi()) else {
         let found = board
             .map_or("not a bramble image".into(), |board| format!("built for {}", board.name()));
@@ -76,10 +76,10 @@ fn entry(path: &Path, about: &About<'_>) -> Result<Value, DiskError> {
             path.display()
         )));
     };
-    let plain = digest(&mut image.reader()?).doing(|| image.reading())?;
-    whole(&first, plain.0, &path.display().to_string())?;
-    let mut file = File::open(path).doing(at("open", path))?;
-    let packed = digest(&mut file).doing(at("read", path))?;
+    let plain = digest(&mut image.reader()?).with_context(|| image.read_error_context())?;
+    check_complete(&first, plain.0, &path.display().to_string())?;
+    let mut file = File::open(path).with_context(failed_to("open", path))?;
+    let packed = digest(&mut file).with_context(failed_to("read", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let version = about.version;
     Ok(json!({
@@ -118,7 +118,7 @@ mod tests {
     use crate::mbr::Partition;
 
     #[test]
-    fn sizes_and_digests_are_of_both_forms() {
+    fn manifest_has_raw_and_compressed_sizes_and_digests() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pi.img.gz");
         let end = 4 << 20;
@@ -127,7 +127,8 @@ mod tests {
         plain[..512].copy_from_slice(&mbr::write(&[], Board::Pi.disk_signature(), &table));
         let packed = crate::initramfs::gzip(&plain);
         std::fs::write(&path, &packed).unwrap();
-        let about = About { url: "mirror://x/", version: "1", date: "2026-11-28", pi_5: false };
+        let about =
+            ReleaseInfo { url: "mirror://x/", version: "1", date: "2026-11-28", pi_5: false };
         let list = make(&[path], &about).unwrap();
         let entry = &list["os_list"][0];
         assert_eq!(entry["url"], "mirror://x/pi.img.gz");

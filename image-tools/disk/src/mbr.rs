@@ -9,7 +9,7 @@ pub const SECTOR_BYTES: u64 = 512;
 pub const CODE_BYTES: usize = 440;
 const TABLE_AT: usize = 446;
 const ENTRY_BYTES: usize = 16;
-const MARK: [u8; 2] = [0x55, 0xaa];
+const BOOT_SIGNATURE: [u8; 2] = [0x55, 0xaa];
 const ACTIVE: u8 = 0x80;
 /// Placeholder CHS address, which tells readers to use the LBA.
 const NO_CYLINDER: [u8; 3] = [0xfe, 0xff, 0xff];
@@ -64,7 +64,7 @@ pub fn write(code: &[u8], signature: u32, partitions: &[Partition; 4]) -> [u8; 5
         entry[8..12].copy_from_slice(&partition.start.to_le_bytes());
         entry[12..16].copy_from_slice(&partition.sectors.to_le_bytes());
     }
-    sector[510..].copy_from_slice(&MARK);
+    sector[510..].copy_from_slice(&BOOT_SIGNATURE);
     sector
 }
 
@@ -91,7 +91,7 @@ pub fn end(sector: &[u8; 512]) -> Result<u64, MbrError> {
 /// There is no partition table, or no such partition in it.
 pub fn partition(sector: &[u8; 512], number: u32) -> Result<Partition, MbrError> {
     const PROTECTIVE: u8 = 0xee;
-    if sector[510..] != MARK {
+    if sector[510..] != BOOT_SIGNATURE {
         return Err(MbrError::None);
     }
     let entry = |index: usize| &sector[TABLE_AT + index * ENTRY_BYTES..][..ENTRY_BYTES];
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_table_of_ours_is_said() {
+    fn invalid_tables_are_rejected() {
         assert_eq!(partition(&[0; 512], 1), Err(MbrError::None));
         let mut sector = write(&[], 0, &four());
         assert_eq!(partition(&sector, 5), Err(MbrError::Partition(5)));

@@ -3,7 +3,7 @@
 //! The index files cover only the selected modules, so that no alias resolves to a missing module.
 
 use super::elf::Elf;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -29,14 +29,14 @@ pub struct Modules {
 }
 
 /// Normalizes a module name, in which `-` and `_` are equivalent.
-fn plain(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
 fn name_of(path: &str) -> Option<String> {
     let file = path.rsplit('/').next()?;
     let (name, _) = file.split_once(".ko")?;
-    Some(plain(name))
+    Some(normalize_name(name))
 }
 
 impl Modules {
@@ -47,7 +47,7 @@ impl Modules {
     /// The directory cannot be read, or a file in it is not a valid module.
     pub fn read(directory: &Path, built_in: &Path) -> Result<Modules, DiskError> {
         let mut modules = Modules::default();
-        let built_in = fs::read_to_string(built_in).doing(at("read", built_in))?;
+        let built_in = fs::read_to_string(built_in).with_context(failed_to("read", built_in))?;
         modules.built_in = built_in.lines().filter_map(name_of).collect();
         modules.collect(directory, "kernel")?;
         Ok(modules)
@@ -55,16 +55,16 @@ impl Modules {
 
     fn collect(&mut self, top: &Path, within: &str) -> Result<(), DiskError> {
         let directory = top.join(within);
-        for entry in fs::read_dir(&directory).doing(at("read", &directory))? {
-            let entry = entry.doing(at("read", &directory))?;
+        for entry in fs::read_dir(&directory).with_context(failed_to("read", &directory))? {
+            let entry = entry.with_context(failed_to("read", &directory))?;
             let path = format!("{within}/{}", entry.file_name().to_string_lossy());
-            if entry.file_type().doing(at("read", &directory))?.is_dir() {
+            if entry.file_type().with_context(failed_to("read", &directory))?.is_dir() {
                 self.collect(top, &path)?;
             } else if let Some(name) = name_of(&path) {
                 let bytes = module_bytes(&top.join(&path))?;
-                let elf = Elf::new(&bytes).and_then(|elf| elf.module_words());
+                let elf = Elf::new(&bytes).and_then(|elf| elf.modinfo());
                 let words = elf.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
-                self.insert(name, Module::of_words(plain_path(&path), &words));
+                self.insert(name, Module::from_modinfo(plain_path(&path), &words));
             }
         }
         Ok(())
@@ -72,7 +72,7 @@ impl Modules {
 
     fn insert(&mut self, name: String, module: Module) {
         for alias in module.aliases.iter().filter(|alias| !alias.contains(['*', ':'])) {
-            self.by_alias.entry(plain(alias)).or_default().push(name.clone());
+            self.by_alias.entry(normalize_name(alias)).or_default().push(name.clone());
         }
         self.by_name.insert(name, module);
     }
@@ -83,7 +83,8 @@ impl Modules {
     /// The kernel lacks some, which are named: a machine would start without its card or its
     /// network.
     pub fn check(&self, names: &[&str]) -> Result<(), DiskError> {
-        let known = |name: &&str| self.has(name) || self.by_alias.contains_key(&plain(name));
+        let known =
+            |name: &&str| self.has(name) || self.by_alias.contains_key(&normalize_name(name));
         let absent: Vec<_> = names.iter().copied().filter(|name| !known(name)).collect();
         if absent.is_empty() {
             return Ok(());
@@ -99,7 +100,7 @@ impl Modules {
         let mut order = Vec::new();
         let mut seen = BTreeSet::new();
         for name in names {
-            self.visit(&plain(name), &mut seen, &mut order);
+            self.visit(&normalize_name(name), &mut seen, &mut order);
         }
         order
     }
@@ -130,18 +131,20 @@ impl Modules {
 
     /// Returns whether the kernel has this module, as a file or built in.
     pub fn has(&self, name: &str) -> bool {
-        let name = plain(name);
+        let name = normalize_name(name);
         self.by_name.contains_key(&name) || self.built_in.contains(&name)
     }
 }
 
 impl Module {
-    fn of_words(path: String, words: &[&str]) -> Module {
+    fn from_modinfo(path: String, words: &[&str]) -> Module {
         let mut module = Module { path, ..Module::default() };
         for (key, value) in words.iter().filter_map(|word| word.split_once('=')) {
             match key {
                 "depends" => {
-                    module.depends.extend(value.split(',').filter(|n| !n.is_empty()).map(plain));
+                    module
+                        .depends
+                        .extend(value.split(',').filter(|n| !n.is_empty()).map(normalize_name));
                 }
                 "alias" => module.aliases.push(value.into()),
                 "softdep" => module.soft(value),
@@ -158,8 +161,8 @@ impl Module {
             match word {
                 "pre:" => after = false,
                 "post:" => after = true,
-                name if after => self.soft_after.push(plain(name)),
-                name => self.soft_before.push(plain(name)),
+                name if after => self.soft_after.push(normalize_name(name)),
+                name => self.soft_before.push(normalize_name(name)),
             }
         }
     }
@@ -183,19 +186,19 @@ fn plain_path(path: &str) -> String {
 /// The file cannot be read.
 pub fn module_bytes(path: &Path) -> Result<Vec<u8>, DiskError> {
     let mut bytes = unpacked(path)?;
-    bytes.truncate(unsigned(&bytes));
+    bytes.truncate(unsigned_len(&bytes));
     Ok(bytes)
 }
 
 /// Returns a module's length without the appended signature: the signer and key ID, the signature,
 /// their lengths (`struct module_signature` in the kernel's scripts/sign-file.c) and a magic
 /// string.
-fn unsigned(bytes: &[u8]) -> usize {
-    const WORDS: &[u8] = b"~Module signature appended~\n";
+fn unsigned_len(bytes: &[u8]) -> usize {
+    const MAGIC: &[u8] = b"~Module signature appended~\n";
     const LENGTHS_BYTES: usize = 12;
     let whole = bytes.len();
     let Some((rest, lengths)) =
-        bytes.strip_suffix(WORDS).and_then(|rest| rest.split_last_chunk::<LENGTHS_BYTES>())
+        bytes.strip_suffix(MAGIC).and_then(|rest| rest.split_last_chunk::<LENGTHS_BYTES>())
     else {
         return whole;
     };
@@ -208,18 +211,19 @@ fn unpacked(path: &Path) -> Result<Vec<u8>, DiskError> {
     let packed = path
         .with_file_name(format!("{}.xz", path.file_name().unwrap_or_default().to_string_lossy()));
     let path = if !path.exists() && packed.exists() { packed.as_path() } else { path };
-    let bytes = fs::read(path).doing(at("read", path))?;
+    let bytes = fs::read(path).with_context(failed_to("read", path))?;
     if path.extension().is_none_or(|extension| extension != "xz") {
         return Ok(bytes);
     }
     let mut unpacked = Vec::new();
     let mut reader = lzma_rust2::XzReader::new(bytes.as_slice(), true);
-    std::io::Read::read_to_end(&mut reader, &mut unpacked).doing(at("decompress", path))?;
+    std::io::Read::read_to_end(&mut reader, &mut unpacked)
+        .with_context(failed_to("decompress", path))?;
     Ok(unpacked)
 }
 
 /// depmod's files for these modules: name and content.
-pub fn lists(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, String)> {
+pub fn depmod_files(all: &Modules, chosen: &[&Module]) -> Vec<(&'static str, String)> {
     let (mut dep, mut alias, mut soft) = (String::new(), String::new(), String::new());
     for module in chosen {
         let name = module.name();
@@ -288,7 +292,7 @@ mod tests {
             let words: Vec<String> = words.split(' ').map(|word| word.replace('_', " ")).collect();
             // Only names in soft dependencies contain spaces here.
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let module = Module::of_words(path.into(), &words);
+            let module = Module::from_modinfo(path.into(), &words);
             let module = Module {
                 depends: module.depends.iter().map(|name| name.replace(' ', "_")).collect(),
                 ..module
@@ -304,19 +308,19 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_is_left_out_and_nothing_else() {
+    fn only_the_signature_is_stripped() {
         let end = b"~Module signature appended~\n";
         let lengths =
             |signature| [&[0, 0, 2, 3, 4, 0, 0, 0][..], &u32::to_be_bytes(signature)].concat();
         let signed = [b"module", &b"signerkey!"[..7], &[7; 5], &lengths(5), end].concat();
-        assert_eq!(unsigned(&signed), 6);
+        assert_eq!(unsigned_len(&signed), 6);
         for other in [&b"module"[..], end, &[&lengths(5), &end[..]].concat(), &signed[..30]] {
-            assert_eq!(unsigned(other), other.len());
+            assert_eq!(unsigned_len(other), other.len());
         }
     }
 
     #[test]
-    fn what_is_needed_comes_first_also_by_alias() {
+    fn dependencies_load_first_including_aliases() {
         let modules = modules();
         assert_eq!(
             names(&modules, &["ext4"]),
@@ -335,7 +339,7 @@ mod tests {
     fn lists_are_as_depmod_writes_them() {
         let modules = modules();
         let lists: BTreeMap<_, _> =
-            lists(&modules, &modules.closure(["ext4", "uas"])).into_iter().collect();
+            depmod_files(&modules, &modules.closure(["ext4", "uas"])).into_iter().collect();
         assert!(
             lists["modules.dep"]
                 .contains("kernel/fs/ext4/ext4.ko: kernel/fs/jbd2/jbd2.ko kernel/fs/mbcache.ko\n")

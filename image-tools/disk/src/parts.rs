@@ -26,7 +26,7 @@ pub struct Parts {
 ///
 /// # Errors
 /// A package cannot be fetched, or lacks a file or module that the board needs.
-pub fn gather(
+pub fn fetch_parts(
     board: Board,
     cache: &Path,
     pi_files: Option<&Path>,
@@ -63,7 +63,7 @@ pub fn gather(
     let built_in;
     let (kernel, modules_directory, pi) = match pi_files {
         Some(directory) => {
-            let files = PiFiles::of_directory(directory)?;
+            let files = PiFiles::from_directory(directory)?;
             built_in = files.modules.join("modules.builtin");
             (files.kernel.clone(), files.modules.clone(), Some(files))
         }
@@ -119,6 +119,7 @@ fn locate_kernel(
     }
     let device_trees = below_modules("dtb/broadcom")
         .or(find(trees, &format!("lib/linux-image-{version}/broadcom")))?;
-    let pi = PiFiles::of_packages(board, firmware, device_trees, kernel.clone(), modules.clone())?;
+    let pi =
+        PiFiles::from_packages(board, firmware, device_trees, kernel.clone(), modules.clone())?;
     Ok((kernel, modules, Some(pi)))
 }

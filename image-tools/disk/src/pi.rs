@@ -1,7 +1,7 @@
 //! Raspberry Pi boot files, from the distribution's packages or from a directory of vendor files.
 
 use super::board::Board;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::{Content, Volume};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ pub struct PiFiles {
     trees: PathBuf,
     overlays: Option<PathBuf>,
     /// Whether this is the vendor kernel, which needs different firmware settings.
-    makers: bool,
+    vendor_kernel: bool,
 }
 
 impl PiFiles {
@@ -45,7 +45,7 @@ impl PiFiles {
     ///
     /// # Errors
     /// A package lacks a part.
-    pub fn of_packages(
+    pub fn from_packages(
         board: Board,
         firmware: &[PathBuf],
         trees: PathBuf,
@@ -68,7 +68,15 @@ impl PiFiles {
                 format!("the packages do not contain {name}, which a Raspberry Pi {model} needs");
             return Err(DiskError::Refused(text));
         }
-        Ok(PiFiles { board, kernel, modules, firmware, trees, overlays: None, makers: false })
+        Ok(PiFiles {
+            board,
+            kernel,
+            modules,
+            firmware,
+            trees,
+            overlays: None,
+            vendor_kernel: false,
+        })
     }
 
     /// Uses a directory: `boot/` (or the directory itself) with stages, device trees, `overlays/`
@@ -76,7 +84,7 @@ impl PiFiles {
     ///
     /// # Errors
     /// A part is missing, or there are modules of several kernels.
-    pub fn of_directory(directory: &Path) -> Result<PiFiles, DiskError> {
+    pub fn from_directory(directory: &Path) -> Result<PiFiles, DiskError> {
         let shown = directory.display();
         let boots = ["boot/firmware", "boot", "."].map(|name| directory.join(name));
         let boot = boots.into_iter().find(|boot| boot.join(KERNEL).exists());
@@ -112,7 +120,7 @@ impl PiFiles {
             trees: boot.clone(),
             board: Board::Pi,
             firmware: Some(boot),
-            makers: true,
+            vendor_kernel: true,
         })
     }
 
@@ -144,8 +152,8 @@ impl PiFiles {
             }
         }
         slot.add("config.txt", Content::Bytes(self.configuration().into_bytes()));
-        let mut arguments = format!("{}\n", self.board.arguments());
-        if self.makers {
+        let mut arguments = format!("{}\n", self.board.kernel_cmdline());
+        if self.vendor_kernel {
             // The vendor firmware maps `serial0` to the model's UART, which differs on a Pi 5.
             arguments = arguments.replace("ttyS1", "serial0");
         }
@@ -154,7 +162,7 @@ impl PiFiles {
     }
 
     /// Adds the files that must be on the first partition.
-    pub fn add_to_first(&self, first: &mut Volume) {
+    pub fn add_to_config_partition(&self, first: &mut Volume) {
         if let Some(path) = self.stage(FIRST_STAGE) {
             first.add(FIRST_STAGE, Content::File(path));
         }
@@ -171,7 +179,7 @@ impl PiFiles {
         let kernel = bramble_image_format::layout::KERNEL_FILE;
         let initramfs = bramble_image_format::layout::INITRAMFS_FILE;
         // The distribution's device trees have no parameters.
-        let (own, parameters) = match self.makers {
+        let (own, parameters) = match self.vendor_kernel {
             true => ("", "dtparam=i2c_arm=on\ndtparam=spi=on\ndtparam=watchdog=on\n"),
             false if self.board == Board::Pi5 => (
                 "os_check=0\n",
@@ -191,8 +199,8 @@ impl PiFiles {
 
 fn files(directory: &Path) -> Result<Vec<(String, PathBuf)>, DiskError> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(directory).doing(at("read", directory))? {
-        let entry = entry.doing(at("read", directory))?;
+    for entry in fs::read_dir(directory).with_context(failed_to("read", directory))? {
+        let entry = entry.with_context(failed_to("read", directory))?;
         if entry.path().is_file() {
             found.push((entry.file_name().to_string_lossy().into_owned(), entry.path()));
         }
@@ -205,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_of_the_makers_is_read() {
+    fn vendor_directory_is_read() {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path();
         let put = |path: &str| {
@@ -214,7 +222,7 @@ mod tests {
             fs::write(path, b"x").unwrap();
         };
         let refused = |part: &str| {
-            let Err(error) = PiFiles::of_directory(top) else { panic!("{part}") };
+            let Err(error) = PiFiles::from_directory(top) else { panic!("{part}") };
             assert!(error.to_string().contains(part), "{error}");
         };
         refused("has no kernel8.img");
@@ -228,7 +236,7 @@ mod tests {
         put("modules/6.6.1-v7+/modules.builtin");
         put("boot/bcm2712-rpi-5-b.dtb");
         put("boot/overlays/spi.dtbo");
-        let files = PiFiles::of_directory(top).unwrap();
+        let files = PiFiles::from_directory(top).unwrap();
         assert!(files.modules.ends_with("6.6.1-v8+"));
         assert!(files.add_to_slot(&mut Volume::new("X")).is_ok());
         assert!(!files.configuration().contains("upstream"));

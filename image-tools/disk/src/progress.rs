@@ -37,12 +37,12 @@ impl Progress {
     }
 
     /// Sets the status message.
-    pub fn tell(&self, text: String) {
+    pub fn set_message(&self, text: String) {
         self.bar.set_message(text);
     }
 
     /// Prints a line above the bar, which remains.
-    pub fn say(&self, line: &str) {
+    pub fn println(&self, line: &str) {
         self.bar.suspend(|| println!("{line}"));
     }
 

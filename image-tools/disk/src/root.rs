@@ -2,9 +2,9 @@
 
 use super::board::{Board, NFTABLES_PREFIX};
 use super::elf::Elf;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::fat::Content;
-use super::modules::{Modules, lists, module_bytes};
+use super::modules::{Modules, depmod_files, module_bytes};
 use super::tool::{run, tool};
 use super::wireless;
 use bramble_image_format::layout;
@@ -23,7 +23,7 @@ const MERGED: [&str; 4] = ["bin", "sbin", "lib", "lib64"];
 /// The squashfs is uncompressed because images and updates are compressed as a whole: xz reduces it
 /// to 11 MB, but a zstd squashfs only to 14 MB. Nodes also boot faster: an emulated PC read the
 /// bramble binary in 0.6 s uncompressed, 1.9 s with zstd and 9 s with xz.
-const PLAIN: [&str; 3] = ["-noI", "-noD", "-noF"];
+const UNCOMPRESSED_FLAGS: [&str; 3] = ["-noI", "-noD", "-noF"];
 
 /// The files of a root, by their path without a leading `/`.
 #[derive(Default)]
@@ -60,10 +60,11 @@ impl Tree {
 
     /// Writes all files below a directory that does not exist yet.
     fn write(&self, top: &Path) -> Result<(), DiskError> {
-        let make = |path: &Path| fs::create_dir_all(path).doing(at("create", path));
+        let make = |path: &Path| fs::create_dir_all(path).with_context(failed_to("create", path));
         make(top)?;
         let permit = |path: &Path, mode: u32| {
-            fs::set_permissions(path, fs::Permissions::from_mode(mode)).doing(at("write", path))
+            fs::set_permissions(path, fs::Permissions::from_mode(mode))
+                .with_context(failed_to("write", path))
         };
         for (path, node) in &self.nodes {
             // Set the mode explicitly, independent of the user's umask.
@@ -78,12 +79,15 @@ impl Tree {
                     permit(&path, *mode)?;
                 }
                 Node::File(content, mode) => {
-                    let mut file = File::create(&path).doing(at("write", &path))?;
-                    let mut reader = content.reader().doing(at("read the source of", &path))?;
-                    io::copy(&mut reader, &mut file).doing(at("write", &path))?;
+                    let mut file = File::create(&path).with_context(failed_to("write", &path))?;
+                    let mut reader =
+                        content.reader().with_context(failed_to("read the source of", &path))?;
+                    io::copy(&mut reader, &mut file).with_context(failed_to("write", &path))?;
                     permit(&path, *mode)?;
                 }
-                Node::Link(target) => symlink(target, &path).doing(at("write", &path))?,
+                Node::Link(target) => {
+                    symlink(target, &path).with_context(failed_to("write", &path))?
+                }
             }
         }
         Ok(())
@@ -97,11 +101,11 @@ impl Tree {
         let top = work.join("root");
         self.write(&top)?;
         let permit = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(&top, permit).doing(at("write", &top))?;
+        fs::set_permissions(&top, permit).with_context(failed_to("write", &top))?;
         let mut command = tool("mksquashfs");
         command.arg(&top).arg(image);
         command.args(["-noappend", "-no-progress", "-quiet", "-all-root", "-no-xattrs"]);
-        command.args(["-mkfs-time", "0", "-all-time", "0"]).args(PLAIN);
+        command.args(["-mkfs-time", "0", "-all-time", "0"]).args(UNCOMPRESSED_FLAGS);
         run(&mut command)?;
         Ok(())
     }
@@ -183,11 +187,11 @@ fn settings(tree: &mut Tree, parts: &Parts<'_>) {
 /// Adds Mozilla's CA roots as one bundle. `/etc` holds only a link, because it is copied to memory.
 fn trust_store(tree: &mut Tree, package: &Path) -> Result<(), DiskError> {
     let directory = package.join("usr/share/ca-certificates/mozilla");
-    let entries = fs::read_dir(&directory).doing(at("read", &directory))?;
+    let entries = fs::read_dir(&directory).with_context(failed_to("read", &directory))?;
     let paths: BTreeSet<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     let mut bundle = String::new();
     for path in &paths {
-        bundle += fs::read_to_string(path).doing(at("read", path))?.trim_end();
+        bundle += fs::read_to_string(path).with_context(failed_to("read", path))?.trim_end();
         bundle.push('\n');
     }
     tree.text(layout::CA_ROOTS, bundle);
@@ -209,7 +213,7 @@ fn programs(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
     }
     let mut seen = BTreeSet::new();
     while let Some((path, source)) = wanted.pop() {
-        let bytes = fs::read(&source).doing(at("read", &source))?;
+        let bytes = fs::read(&source).with_context(failed_to("read", &source))?;
         let needed = Elf::new(&bytes).and_then(|elf| elf.needed());
         let needed = needed.map_err(|error| DiskError::Refused(format!("{path}: {error}")))?;
         tree.file(&path, 0o755, Content::Bytes(bytes));
@@ -254,7 +258,7 @@ fn library_of(packages: &[PathBuf], name: &str) -> Option<PathBuf> {
 
 /// Adds busybox with links for all its names.
 fn busybox(tree: &mut Tree, path: &Path) -> Result<(), DiskError> {
-    let bytes = fs::read(path).doing(at("read", path))?;
+    let bytes = fs::read(path).with_context(failed_to("read", path))?;
     let names = applets(&bytes);
     if !names.iter().any(|name| name == "sh") {
         return Err(DiskError::Refused(format!("no busybox applets found in {}", path.display())));
@@ -298,7 +302,7 @@ fn modules(tree: &mut Tree, parts: &Parts<'_>) -> Result<(), DiskError> {
         let bytes = module_bytes(&parts.modules_directory.join(&module.path))?;
         tree.file(&format!("{top}/{}", module.path), 0o644, Content::Bytes(bytes));
     }
-    for (name, text) in lists(parts.modules, &chosen) {
+    for (name, text) in depmod_files(parts.modules, &chosen) {
         tree.text(&format!("{top}/{name}"), text);
     }
     Ok(())

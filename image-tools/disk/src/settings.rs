@@ -1,6 +1,6 @@
 //! Edits node settings in a `bramble.toml`, preserving comments.
 
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::unset::{not_toml, unset};
 use bramble_image_format::config::{Token, ca_certificates};
 use bramble_image_format::{NodeConfig, layout, text};
@@ -38,7 +38,7 @@ const CA_FILE_BYTES_MAX: usize = 48 << 10;
 /// # Errors
 /// The file is unreadable or holds no certificate.
 pub fn read_ca_certificates(path: &Path) -> Result<String, DiskError> {
-    let bytes = std::fs::read(path).doing(at("read", path))?;
+    let bytes = std::fs::read(path).with_context(failed_to("read", path))?;
     let refused = |advice| DiskError::Refused(format!("--ca-cert {}: {advice}", path.display()));
     // Comments around a certificate may be in a legacy encoding.
     let text = text::read(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
@@ -99,13 +99,13 @@ impl Settings {
             ("role", &self.role),
         ] {
             if text.is_some() {
-                reveal(&mut file, "", key);
+                uncomment_example(&mut file, "", key);
             }
             set(file.as_table_mut(), key, text);
         }
         if !self.attributes.is_empty() {
             let own = file.contains_key("attributes");
-            reveal(&mut file, "", "attributes");
+            uncomment_example(&mut file, "", "attributes");
             if !own && let Some(example) = file.get_mut("attributes") {
                 // Only the position of the example is used, not its value.
                 *example = value(InlineTable::new());
@@ -126,7 +126,7 @@ impl Settings {
             let plain = text.parse::<Value>().ok().filter(|value| !value.is_str());
             let plain = plain.filter(|value| value.is_bool() || value.is_integer());
             let written = plain.unwrap_or_else(|| text.as_str().into());
-            reveal(&mut file, "bramble", key);
+            uncomment_example(&mut file, "bramble", key);
             put(table(&mut file, "bramble")?, key, written);
         }
         let text = file.to_string();
@@ -141,7 +141,7 @@ impl Settings {
 /// Uncomments a key's example and its section header, so that the new value appears where the user
 /// expects it. Does nothing if there is no example or if other keys would change meaning. `section`
 /// is empty for top-level keys.
-fn reveal(file: &mut DocumentMut, section: &str, key: &str) {
+fn uncomment_example(file: &mut DocumentMut, section: &str, key: &str) {
     let text = file.to_string();
     let mut lines: Vec<String> = text.lines().map(String::from).collect();
     let head = format!("[{section}]");
@@ -229,7 +229,7 @@ fn section(
     }
     let given = texts.iter().filter(|(_, text)| text.is_some()).map(|(key, _)| *key);
     for key in given.chain(lists.iter().filter(|(_, list)| !list.is_empty()).map(|(key, _)| *key)) {
-        reveal(file, name, key);
+        uncomment_example(file, name, key);
     }
     let table = table(file, name)?;
     for (key, text) in texts {
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_that_its_owner_takes_away_later_means_what_it_says() {
+    fn examples_uncommented_later_stay_in_their_section() {
         let wifi = Settings { wifi_ssid: some("home"), ..Settings::default() };
         let open = Settings { bramble: vec![("http".into(), "0.0.0.0:80".into())], ..wifi };
         let text = open.apply(config::TEMPLATE).unwrap();
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_would_refuse_is_refused_here() {
+    fn invalid_settings_are_rejected() {
         let refused = |settings: Settings, text: &str, part: &str| {
             let error = settings.apply(text).unwrap_err().to_string();
             assert!(error.contains(part), "{error}");

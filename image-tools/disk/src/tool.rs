@@ -1,6 +1,6 @@
 //! Runs external tools on the host and captures their output for error messages.
 
-use super::error::{DiskError, Doing};
+use super::error::{DiskError, ErrorContext};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ const PACKAGES: [(&str, &str); 12] = [
     ("ssh-keygen", "openssh-client"),
 ];
 /// Error messages show at most this many trailing bytes of a tool's output.
-const SAID_MAX: usize = 2000;
+const OUTPUT_BYTES_MAX: usize = 2000;
 
 /// Creates a command whose output does not depend on the user's environment.
 pub fn tool(program: &str) -> Command {
@@ -65,18 +65,18 @@ pub fn run(command: &mut Command) -> Result<Vec<u8>, DiskError> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = match command.output() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(not_installed(&[&name])),
-        output => output.doing(|| format!("failed to start {name}"))?,
+        output => output.with_context(|| format!("failed to start {name}"))?,
     };
     if output.status.success() {
         return Ok(output.stdout);
     }
-    Err(DiskError::Tool { said: said(command, &output), program: name })
+    Err(DiskError::Tool { said: failure_details(command, &output), program: name })
 }
 
-fn said(command: &Command, output: &Output) -> String {
+fn failure_details(command: &Command, output: &Output) -> String {
     let words = [output.stderr.as_slice(), &output.stdout].concat();
     let words = String::from_utf8_lossy(&words).trim().to_string();
-    let from = words.len().saturating_sub(SAID_MAX);
+    let from = words.len().saturating_sub(OUTPUT_BYTES_MAX);
     let from = (from..words.len()).find(|at| words.is_char_boundary(*at)).unwrap_or(0);
     let arguments: Vec<_> = command.get_args().map(OsStr::to_string_lossy).collect();
     format!("{} ({}; arguments: {})", &words[from..], output.status, arguments.join(" "))
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_is_missing_is_told_at_once() {
+    fn all_missing_tools_are_reported_together() {
         assert!(check(&["true", "sh"]).is_ok());
         let said = check(&["true", "absent", "gone"]).unwrap_err().to_string();
         assert_eq!(said, "not installed: absent, gone (on Debian: apt-get install absent gone)");

@@ -17,7 +17,7 @@ pub fn unset(text: &str, names: &[String]) -> Result<String, DiskError> {
             Some((top, key)) => (top, Some(key)),
             None => (name.as_str(), None),
         };
-        let parts = config::parts(top);
+        let parts = config::section_keys(top);
         if !config::KEYS.contains(&top)
             || key.is_some_and(|key| !parts.is_none_or(|p| p.contains(&key)))
         {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_taken_out_takes_nothing_with_it() {
+    fn unset_removes_only_the_named_settings() {
         let text = "# a\nhostname = \"x\" # mine\nattributes = { rack = \"1\", row = \"b\" }\n# b\n\
                     [network]\n# c\naddress = \"10.0.0.5/24\"\ndns = [\n  \"10.0.0.1\", # d\n]\n\
                     # e\n[ssh]\nkeys = []\n";

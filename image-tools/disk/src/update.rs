@@ -1,8 +1,8 @@
 //! Writes the update file that upgrades running nodes to an image's system.
 
 use super::board::Board;
-use super::error::{DiskError, Doing, at};
-use super::fat::Written;
+use super::error::{DiskError, ErrorContext, failed_to};
+use super::fat::VolumeSize;
 use bramble_image_format::update;
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
@@ -12,7 +12,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 /// Higher compression levels take twice as long and save only 2.5%.
-const UPDATE_EFFORT: Compression = Compression::new(4);
+const COMPRESSION_LEVEL: Compression = Compression::new(4);
 
 /// Writes the used part of a disk's slot, which begins at `start`, compressed and after a header.
 ///
@@ -21,21 +21,22 @@ const UPDATE_EFFORT: Compression = Compression::new(4);
 pub fn write(
     board: Board,
     version: &str,
-    (disk, start, written): (&Path, u64, Written),
+    (disk, start, written): (&Path, u64, VolumeSize),
     path: &Path,
 ) -> Result<(), DiskError> {
-    let mut source = File::open(disk).doing(at("read", disk))?;
+    let mut source = File::open(disk).with_context(failed_to("read", disk))?;
     let mut used = |sink: &mut dyn Write| {
         source.seek(SeekFrom::Start(start))?;
         io::copy(&mut (&source).take(written.used), sink)
     };
     let mut digest = Sha256::new();
-    used(&mut digest).doing(at("read", disk))?;
-    let mut file = File::create(path).doing(at("write", path))?;
-    file.seek(SeekFrom::Start(update::HEADER_BYTES as u64)).doing(at("write", path))?;
-    let mut packer = DeflateEncoder::new(&mut file, UPDATE_EFFORT);
-    used(&mut packer).and_then(|_| packer.finish()).doing(at("write", path))?;
-    let end = file.stream_position().doing(at("write", path))?;
+    used(&mut digest).with_context(failed_to("read", disk))?;
+    let mut file = File::create(path).with_context(failed_to("write", path))?;
+    file.seek(SeekFrom::Start(update::HEADER_BYTES as u64))
+        .with_context(failed_to("write", path))?;
+    let mut packer = DeflateEncoder::new(&mut file, COMPRESSION_LEVEL);
+    used(&mut packer).and_then(|_| packer.finish()).with_context(failed_to("write", path))?;
+    let end = file.stream_position().with_context(failed_to("write", path))?;
     let header = update::Header {
         version: version.into(),
         board: board.name().into(),
@@ -45,5 +46,5 @@ pub fn write(
         sha256: hex::encode(digest.finalize()),
     };
     let header = header.render().map_err(|error| DiskError::Refused(error.to_string()))?;
-    file.rewind().and_then(|()| file.write_all(&header)).doing(at("write", path))
+    file.rewind().and_then(|()| file.write_all(&header)).with_context(failed_to("write", path))
 }

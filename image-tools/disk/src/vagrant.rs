@@ -3,9 +3,9 @@
 //! The machine has no login for Vagrant: the Vagrantfile that uses it has to say so (`tests/lab`).
 
 use super::configure::release;
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use super::format::{Format, check_output};
-use super::work::Work;
+use super::work::WorkDir;
 use clap::ValueEnum;
 use flate2::{Compression, GzBuilder};
 use std::fs::{self, File, OpenOptions};
@@ -43,7 +43,7 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
             "{path} is built for {board}, but a box needs an x86 image"
         )));
     }
-    let image_bytes = image.metadata().doing(at("read", image))?.len();
+    let image_bytes = image.metadata().with_context(failed_to("read", image))?.len();
     if !bytes.is_multiple_of(GIB) || bytes < image_bytes {
         let least = image_bytes.div_ceil(GIB);
         let text =
@@ -52,12 +52,12 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
     }
     let gib = bytes / GIB;
     let within = output.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let work = Work::new(within.unwrap_or(Path::new(".")))?;
+    let work = WorkDir::new(within.unwrap_or(Path::new(".")))?;
     let raw = work.path("raw");
     fs::copy(image, &raw)
-        .doing(|| format!("failed to copy {} to {}", image.display(), raw.display()))?;
-    let file = OpenOptions::new().write(true).open(&raw).doing(at("open", &raw))?;
-    file.set_len(bytes).doing(at("write", &raw))?;
+        .with_context(|| format!("failed to copy {} to {}", image.display(), raw.display()))?;
+    let file = OpenOptions::new().write(true).open(&raw).with_context(failed_to("open", &raw))?;
+    file.set_len(bytes).with_context(failed_to("write", &raw))?;
     let disk = work.path("box-disk");
     let (format, files) = match provider {
         Provider::Libvirt => (Format::Qcow2, libvirt(gib)),
@@ -65,8 +65,8 @@ pub fn make(image: &Path, provider: Provider, bytes: u64, output: &Path) -> Resu
     };
     format.convert(&raw, &disk, &work)?;
     let made = work.path("box");
-    pack(&files, &disk, &made).doing(at("write", output))?;
-    fs::rename(&made, output).doing(at("write", output))
+    pack(&files, &disk, &made).with_context(failed_to("write", output))?;
+    fs::rename(&made, output).with_context(failed_to("write", output))
 }
 
 /// The files of a box: text, or (empty) the disk.
@@ -88,7 +88,7 @@ fn virtualbox(bytes: u64) -> Files {
     vec![
         ("metadata.json", about.to_string()),
         ("Vagrantfile", vagrantfile("virtualbox", "    one.check_guest_additions = false\n")),
-        ("box.ovf", machine(bytes)),
+        ("box.ovf", ovf_descriptor(bytes)),
         ("box-disk.vmdk", String::new()),
     ]
 }
@@ -103,7 +103,7 @@ fn vagrantfile(provider: &str, more: &str) -> String {
 }
 
 /// Returns the OVF descriptor that VirtualBox imports.
-fn machine(bytes: u64) -> String {
+fn ovf_descriptor(bytes: u64) -> String {
     let item = |body: &str| format!("      <Item>{body}</Item>\n");
     let hardware = [
         "<rasd:ElementName>1 CPU</rasd:ElementName><rasd:InstanceID>1</rasd:InstanceID>\

@@ -97,10 +97,10 @@ fn read(place: &Path, files: &mut Files) {
             let file = match fs::read_link(entry.path()) {
                 // A link to /etc/alternatives, by which a system chooses between files.
                 Ok(target) if target.is_absolute() => continue,
-                Ok(target) => File::Link(below(directory, &target.to_string_lossy())),
+                Ok(target) => File::Link(resolve_relative(directory, &target.to_string_lossy())),
                 Err(_) => File::Here(entry.path()),
             };
-            files.insert(below(directory, &chosen(&name)), file);
+            files.insert(resolve_relative(directory, &chosen(&name)), file);
         }
     }
 }
@@ -119,7 +119,7 @@ fn chosen(name: &str) -> String {
 }
 
 /// Resolves a link target relative to the firmware root: in `brcm`, `../cypress/a` is `cypress/a`.
-fn below(directory: &str, name: &str) -> String {
+fn resolve_relative(directory: &str, name: &str) -> String {
     let mut parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty()).collect();
     for part in name.split('/') {
         match part {
@@ -150,7 +150,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn a_link_that_a_script_would_have_made_is_made() {
+    fn default_firmware_variants_are_linked() {
         let dir = tempfile::tempdir().unwrap();
         let firmware = dir.path().join("lib/firmware");
         let file = |name: &str| {

@@ -1,27 +1,29 @@
 //! A temporary directory, removed when it is dropped.
 
-use super::error::{DiskError, Doing, at};
+use super::error::{DiskError, ErrorContext, failed_to};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Removed with its content when dropped.
-pub struct Work {
+pub struct WorkDir {
     top: PathBuf,
 }
 
-impl Work {
+impl WorkDir {
     /// Creates a directory below `within` that only this process uses.
     ///
     /// # Errors
     /// It cannot be created.
-    pub fn new(within: &Path) -> Result<Work, DiskError> {
-        fs::create_dir_all(within).doing(at("create", within))?;
-        clear_left(within);
+    pub fn new(within: &Path) -> Result<WorkDir, DiskError> {
+        fs::create_dir_all(within).with_context(failed_to("create", within))?;
+        remove_stale(within);
         for number in 0.. {
             let top = within.join(format!("work-{}-{number}", std::process::id()));
             match fs::create_dir(&top) {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                made => return made.doing(at("create", &top)).map(|()| Work { top }),
+                made => {
+                    return made.with_context(failed_to("create", &top)).map(|()| WorkDir { top });
+                }
             }
         }
         unreachable!("the range is unbounded")
@@ -41,12 +43,12 @@ impl Work {
     /// It cannot be created.
     pub fn directory(&self, name: &str) -> Result<PathBuf, DiskError> {
         let path = self.path(name);
-        fs::create_dir_all(&path).doing(at("create", &path)).map(|()| path)
+        fs::create_dir_all(&path).with_context(failed_to("create", &path)).map(|()| path)
     }
 }
 
 /// Removes directories left by processes that were killed.
-fn clear_left(within: &Path) {
+fn remove_stale(within: &Path) {
     for entry in fs::read_dir(within).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let pid = name.strip_prefix("work-").and_then(|rest| rest.split('-').next());
@@ -57,7 +59,7 @@ fn clear_left(within: &Path) {
     }
 }
 
-impl Drop for Work {
+impl Drop for WorkDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.top);
     }
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_killed_left_goes_and_what_others_use_stays() {
+    fn only_stale_work_directories_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         // No process can have such a large number.
         let (left, used) = (dir.path().join("work-4194305-0"), dir.path().join("work-1-0"));
@@ -76,7 +78,7 @@ mod tests {
         for path in [&left, &used, &others] {
             fs::create_dir(path).unwrap();
         }
-        let work = Work::new(dir.path()).unwrap();
+        let work = WorkDir::new(dir.path()).unwrap();
         assert!(!left.exists() && used.exists() && others.exists() && work.top().exists());
         let top = work.top().to_path_buf();
         drop(work);

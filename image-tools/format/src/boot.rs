@@ -78,21 +78,21 @@ impl FromStr for Slot {
 
 /// The boot loader's slot selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Choice {
+pub struct BootChoice {
     /// The default slot.
     pub slot: Slot,
     /// A slot to boot once instead of the default.
     pub once: Option<Slot>,
 }
 
-impl Choice {
-    pub fn lasting(slot: Slot) -> Choice {
-        Choice { slot, once: None }
+impl BootChoice {
+    pub fn permanent(slot: Slot) -> BootChoice {
+        BootChoice { slot, once: None }
     }
 
     /// Returns the slot that is started next, and the choice after that, as grub.cfg decides.
-    pub fn next(self) -> (Slot, Choice) {
-        (self.once.unwrap_or(self.slot), Choice::lasting(self.slot))
+    pub fn next(self) -> (Slot, BootChoice) {
+        (self.once.unwrap_or(self.slot), BootChoice::permanent(self.slot))
     }
 }
 
@@ -101,10 +101,10 @@ impl Choice {
 ///
 /// # Errors
 /// This is not an environment block.
-pub fn read_grub(block: &[u8]) -> Result<Choice, BootError> {
+pub fn read_grub(block: &[u8]) -> Result<BootChoice, BootError> {
     let values = grub_values(block)?;
     let slot = |key| values.get(key).and_then(|value| value.parse().ok());
-    Ok(Choice { slot: slot(GRUB_SLOT).unwrap_or(Slot::A), once: slot(GRUB_TRY) })
+    Ok(BootChoice { slot: slot(GRUB_SLOT).unwrap_or(Slot::A), once: slot(GRUB_TRY) })
 }
 
 /// Writes a choice into a block, and keeps its other values; without a block, or with a damaged
@@ -112,7 +112,7 @@ pub fn read_grub(block: &[u8]) -> Result<Choice, BootError> {
 ///
 /// # Errors
 /// The other values in the block leave no space.
-pub fn write_grub(old: Option<&[u8]>, choice: Choice) -> Result<Vec<u8>, BootError> {
+pub fn write_grub(old: Option<&[u8]>, choice: BootChoice) -> Result<Vec<u8>, BootError> {
     let mut values = old.and_then(|old| grub_values(old).ok()).unwrap_or_default();
     values.insert(GRUB_SLOT.into(), choice.slot.to_string());
     let once = choice.once.map(|slot| slot.to_string());
@@ -142,7 +142,7 @@ fn grub_values(block: &[u8]) -> Result<BTreeMap<String, String>, BootError> {
 }
 
 /// Comment in `autoboot.txt` with the default slot.
-const AUTOBOOT_BACK: &str = "# lasting: ";
+const AUTOBOOT_DEFAULT_PREFIX: &str = "# lasting: ";
 
 /// Size of `autoboot.txt`, also in format 1. Because it never changes, a new choice overwrites one
 /// sector, completely or not at all.
@@ -150,7 +150,7 @@ const AUTOBOOT_BYTES: usize = 77;
 
 /// Returns the Pi's `autoboot.txt` for a kernel without `tryboot` support. The trial slot is
 /// written as the boot slot, and its system restores the default slot after booting.
-pub fn write_autoboot(choice: Choice) -> String {
+pub fn write_autoboot(choice: BootChoice) -> String {
     autoboot("", choice.next().0, "", choice.slot)
 }
 
@@ -163,7 +163,8 @@ pub fn write_tryboot(slot: Slot) -> String {
 
 fn autoboot(all: &str, next: Slot, more: &str, back: Slot) -> String {
     let next = next.partition();
-    let text = format!("[all]\n{all}boot_partition={next}\n{more}{AUTOBOOT_BACK}{back}\n");
+    let text =
+        format!("[all]\n{all}boot_partition={next}\n{more}{AUTOBOOT_DEFAULT_PREFIX}{back}\n");
     let gap = AUTOBOOT_BYTES.saturating_sub(text.len());
     text + &"\n".repeat(gap)
 }
@@ -172,11 +173,11 @@ fn autoboot(all: &str, next: Slot, more: &str, back: Slot) -> String {
 ///
 /// # Errors
 /// The text names no slot.
-pub fn read_autoboot(text: &str) -> Result<Choice, BootError> {
+pub fn read_autoboot(text: &str) -> Result<BootChoice, BootError> {
     let mut section = "[all]";
     let (mut found, mut back) = (None, None);
     for line in text.lines().map(str::trim) {
-        if let Some(slot) = line.strip_prefix(AUTOBOOT_BACK) {
+        if let Some(slot) = line.strip_prefix(AUTOBOOT_DEFAULT_PREFIX) {
             back = slot.parse().ok();
         } else if line.starts_with('[') {
             section = line;
@@ -187,7 +188,7 @@ pub fn read_autoboot(text: &str) -> Result<Choice, BootError> {
     }
     let next = found.ok_or(BootError::Autoboot)?;
     let slot = back.unwrap_or(next);
-    Ok(Choice { slot, once: (slot != next).then_some(next) })
+    Ok(BootChoice { slot, once: (slot != next).then_some(next) })
 }
 
 /// Returns the running slot, from the kernel's arguments.
@@ -206,43 +207,44 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_keeps_its_size_and_what_others_put_there() {
-        let block = write_grub(None, Choice::lasting(Slot::B)).unwrap();
+    fn grub_block_keeps_its_size_and_other_values() {
+        let block = write_grub(None, BootChoice::permanent(Slot::B)).unwrap();
         assert_eq!(block.len(), GRUB_ENVIRONMENT_BYTES);
-        assert_eq!(read_grub(&block), Ok(Choice::lasting(Slot::B)));
+        assert_eq!(read_grub(&block), Ok(BootChoice::permanent(Slot::B)));
         let text = String::from_utf8(block).unwrap().replacen("try=\n####", "try=\nx=y\n", 1);
-        let choice = Choice { slot: Slot::B, once: Some(Slot::A) };
+        let choice = BootChoice { slot: Slot::B, once: Some(Slot::A) };
         let block = write_grub(Some(text.as_bytes()), choice).unwrap();
         assert_eq!(read_grub(&block), Ok(choice));
         assert!(String::from_utf8_lossy(&block).contains("\nx=y"));
-        assert_eq!(choice.next(), (Slot::A, Choice::lasting(Slot::B)));
+        assert_eq!(choice.next(), (Slot::A, BootChoice::permanent(Slot::B)));
         assert_eq!(choice.next().1.next().0, Slot::B);
     }
 
     #[test]
-    fn a_damaged_block_boots_a_and_is_made_anew() {
-        let mut garbled = write_grub(None, Choice::lasting(Slot::B)).unwrap();
+    fn corrupt_grub_block_boots_slot_a_and_is_recreated() {
+        let mut garbled = write_grub(None, BootChoice::permanent(Slot::B)).unwrap();
         garbled[30..34].fill(0xff);
-        assert_eq!(read_grub(&garbled), Ok(Choice::lasting(Slot::A)));
+        assert_eq!(read_grub(&garbled), Ok(BootChoice::permanent(Slot::A)));
         assert_eq!(read_grub(&[0; 1024]), Err(BootError::Grub(1024)));
         assert_eq!(read_grub(b"# GRUB Environment Block\n"), Err(BootError::Grub(25)));
-        let block = write_grub(Some(&[0; 1024]), Choice::lasting(Slot::B)).unwrap();
-        assert_eq!(read_grub(&block), Ok(Choice::lasting(Slot::B)));
+        let block = write_grub(Some(&[0; 1024]), BootChoice::permanent(Slot::B)).unwrap();
+        assert_eq!(read_grub(&block), Ok(BootChoice::permanent(Slot::B)));
         let mut full = GRUB_HEADER.as_bytes().to_vec();
         full.resize(GRUB_ENVIRONMENT_BYTES, b'x');
         full[500] = b'=';
-        assert_eq!(write_grub(Some(&full), Choice::lasting(Slot::B)), Err(BootError::Full));
+        assert_eq!(write_grub(Some(&full), BootChoice::permanent(Slot::B)), Err(BootError::Full));
     }
 
     #[test]
-    fn autoboot_names_the_lasting_slot() {
+    fn autoboot_records_the_default_slot() {
         for slot in [Slot::A, Slot::B] {
-            let (always, once) = (Choice::lasting(slot), Choice { slot, once: Some(slot.other()) });
+            let (always, once) =
+                (BootChoice::permanent(slot), BootChoice { slot, once: Some(slot.other()) });
             assert_eq!(read_autoboot(&write_autoboot(always)), Ok(always));
             assert_eq!(read_autoboot(&write_autoboot(once)), Ok(once));
             // For the firmware, a slot to be tried is the slot to start.
             let firmware = |choice| write_autoboot(choice).split('#').next().map(String::from);
-            assert_eq!(firmware(once), firmware(Choice::lasting(slot.other())));
+            assert_eq!(firmware(once), firmware(BootChoice::permanent(slot.other())));
             assert!(!write_autoboot(once).contains("tryboot"));
             assert_eq!(read_autoboot(&write_tryboot(slot)), Ok(always));
             for text in [write_autoboot(once), write_autoboot(always), write_tryboot(slot)] {
@@ -252,16 +254,19 @@ mod tests {
         // The file of nodes with format 1.
         let old = "[all]\ntryboot_a_b=1\nboot_partition=2\n[tryboot]\nboot_partition=3\n\
                    # lasting: b\n";
-        let choice = Choice { slot: Slot::B, once: Some(Slot::A) };
+        let choice = BootChoice { slot: Slot::B, once: Some(Slot::A) };
         assert_eq!((read_autoboot(old), old.len()), (Ok(choice), AUTOBOOT_BYTES));
         for text in ["", "boot_partition=4", "[tryboot]\nboot_partition=2\n"] {
             assert_eq!(read_autoboot(text), Err(BootError::Autoboot), "{text}");
         }
-        assert_eq!(read_autoboot("boot_partition=3\r\n[tryboot]\nx"), Ok(Choice::lasting(Slot::B)));
+        assert_eq!(
+            read_autoboot("boot_partition=3\r\n[tryboot]\nx"),
+            Ok(BootChoice::permanent(Slot::B))
+        );
     }
 
     #[test]
-    fn the_kernel_says_which_slot_runs() {
+    fn running_slot_comes_from_the_kernel_cmdline() {
         for (arguments, slot) in [
             ("panic=10 bramble.slot=b quiet", Some(Slot::B)),
             ("bramble.slot=b bramble.slot=a\n", Some(Slot::A)),

@@ -39,7 +39,7 @@ const SSH: [&str; 1] = ["keys"];
 const TLS: [&str; 1] = ["ca"];
 
 /// Returns the keys in a section that [`KEYS`] names; `None`: the user chooses them.
-pub fn parts(key: &str) -> Option<&'static [&'static str]> {
+pub fn section_keys(key: &str) -> Option<&'static [&'static str]> {
     match key {
         "wifi" => Some(&WIFI),
         "network" => Some(&NETWORK),
@@ -76,7 +76,7 @@ pub enum Token {
     Given(String),
     /// The token is invalid. The node waits, because if a typo made it bootstrap its own cluster it
     /// could not join the intended one later.
-    Refused,
+    Invalid,
 }
 
 /// The role in which the node runs.
@@ -90,7 +90,7 @@ pub enum Role {
 
 impl Role {
     /// Returns the bramble subcommand for this role.
-    pub fn verb(self) -> &'static str {
+    pub fn subcommand(self) -> &'static str {
         match self {
             Role::Auto => "up",
             Role::Master => "master",
@@ -153,13 +153,13 @@ pub fn quoted(text: &str) -> String {
 
 /// A setting that was ignored, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Complaint {
+pub struct ConfigWarning {
     /// Counted from 1.
     pub line: usize,
     pub text: String,
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for ConfigWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "bramble.toml line {}: {}", self.line, self.text)
     }
@@ -167,25 +167,25 @@ impl fmt::Display for Complaint {
 
 impl NodeConfig {
     /// Reads the bytes of the file, in any text encoding of an editor. As [`NodeConfig::parse`].
-    pub fn read(bytes: &[u8]) -> (NodeConfig, Vec<Complaint>) {
+    pub fn read(bytes: &[u8]) -> (NodeConfig, Vec<ConfigWarning>) {
         let text = text::read(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes));
         NodeConfig::parse(&text)
     }
 
     /// Reads the file. Never fails: the second part lists what was ignored.
-    pub fn parse(text: &str) -> (NodeConfig, Vec<Complaint>) {
+    pub fn parse(text: &str) -> (NodeConfig, Vec<ConfigWarning>) {
         let given = text;
         let (text, complaints) = read::repair(text);
         let mut reader = Reader::new(&text, complaints);
         let mut config = NodeConfig::default();
         if given.lines().any(read::holds_token) {
             // Until a valid token is found at the right place.
-            config.token = Token::Refused;
+            config.token = Token::Invalid;
         }
         for (key, value) in reader.top() {
-            config.take(&mut reader, &key, &value);
+            config.apply_key(&mut reader, &key, &value);
         }
-        config.agree(&mut reader);
+        config.check_consistency(&mut reader);
         (config, reader.finish())
     }
 
@@ -223,7 +223,7 @@ impl NodeConfig {
         text
     }
 
-    fn take(&mut self, reader: &mut Reader<'_>, key: &str, value: &Value<'_>) {
+    fn apply_key(&mut self, reader: &mut Reader<'_>, key: &str, value: &Value<'_>) {
         match key {
             "hostname" => self.hostname = reader.text(value, check::hostname),
             "cluster" => self.cluster = reader.text(value, check::cluster),
@@ -231,7 +231,7 @@ impl NodeConfig {
                 // An empty token means that there is none: templates write it like this.
                 self.token = match value.as_text() {
                     Some("") => Token::None,
-                    _ => reader.text(value, check::token).map_or(Token::Refused, Token::Given),
+                    _ => reader.text(value, check::token).map_or(Token::Invalid, Token::Given),
                 }
             }
             "role" => self.role = reader.text(value, check::role).unwrap_or_default(),
@@ -242,10 +242,10 @@ impl NodeConfig {
                     }
                 }
             }
-            "wifi" => self.wifi = take_wifi(reader, value),
+            "wifi" => self.wifi = parse_wifi(reader, value),
             "network" => {
                 for (key, value) in reader.table(value) {
-                    self.network.take(reader, &key, &value);
+                    self.network.apply_key(reader, &key, &value);
                 }
             }
             "ssh" => {
@@ -276,9 +276,9 @@ impl NodeConfig {
     }
 
     /// Reports settings that do not fit together.
-    fn agree(&mut self, reader: &mut Reader<'_>) {
+    fn check_consistency(&mut self, reader: &mut Reader<'_>) {
         if let (None, Some(gateway)) = (self.network.address, self.network.gateway) {
-            reader.complain_at_key(
+            reader.warn_at_key(
                 "gateway",
                 format!(
                     "network.gateway is {gateway}, but network.address is not set; set \
@@ -288,10 +288,10 @@ impl NodeConfig {
             self.network.gateway = None;
         }
         if let (Some(own), Some(gateway)) = (self.network.address, self.network.gateway)
-            && !check::reaches(own, gateway)
+            && !check::is_valid_gateway(own, gateway)
         {
             let (address, prefix) = own;
-            reader.complain_at_key(
+            reader.warn_at_key(
                 "gateway",
                 format!(
                     "network.gateway is {gateway}; use another host's address in the \
@@ -301,7 +301,7 @@ impl NodeConfig {
             self.network.gateway = None;
         }
         if let (None, Some(interface)) = (self.network.address, &self.network.interface) {
-            reader.complain_at_key(
+            reader.warn_at_key(
                 "interface",
                 format!(
                     "network.interface is \"{interface}\", but network.address is not set; \
@@ -314,7 +314,7 @@ impl NodeConfig {
 }
 
 impl Network {
-    fn take(&mut self, reader: &mut Reader<'_>, key: &str, value: &Value<'_>) {
+    fn apply_key(&mut self, reader: &mut Reader<'_>, key: &str, value: &Value<'_>) {
         match key {
             "interface" => self.interface = reader.text(value, check::interface),
             "address" => self.address = reader.text(value, check::address),
@@ -327,7 +327,7 @@ impl Network {
 
 /// Parses `[wifi]`. An invalid SSID or password discards the whole section, because a network
 /// without its password would be treated as open.
-fn take_wifi(reader: &mut Reader<'_>, value: &Value<'_>) -> Option<Wifi> {
+fn parse_wifi(reader: &mut Reader<'_>, value: &Value<'_>) -> Option<Wifi> {
     let mut wifi = Wifi { ssid: String::new(), password: None, country: None };
     let mut good = true;
     for (key, value) in reader.table(value) {
@@ -349,7 +349,7 @@ fn take_wifi(reader: &mut Reader<'_>, value: &Value<'_>) -> Option<Wifi> {
     }
     if good && wifi.ssid.is_empty() {
         let text = "wifi has no ssid; set the network name, for example ssid = \"home\"";
-        reader.complain(value, text.into());
+        reader.warn(value, text.into());
     }
     (good && !wifi.ssid.is_empty()).then_some(wifi)
 }

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_on_the_socket_stay_as_they_are() {
+    fn wire_format_is_stable() {
         let slots = Slots {
             board: "x86".into(),
             running: Slot::B,

@@ -4,7 +4,7 @@
 /// survives reflashing. Without a globally unique MAC address (VMs share theirs), the digits come
 /// from the random machine ID.
 pub fn default_hostname(card: Option<[u8; 6]>, machine_id: &str) -> String {
-    let own = card.filter(|address| is_makers(*address));
+    let own = card.filter(|address| is_universal_mac(*address));
     let digits = match own {
         Some([.., high, low]) => format!("{high:02x}{low:02x}"),
         None => machine_id.chars().filter(char::is_ascii_hexdigit).take(4).collect(),
@@ -13,13 +13,13 @@ pub fn default_hostname(card: Option<[u8; 6]>, machine_id: &str) -> String {
 }
 
 /// Returns whether this is a universally administered unicast MAC address.
-fn is_makers(address: [u8; 6]) -> bool {
+fn is_universal_mac(address: [u8; 6]) -> bool {
     const LOCAL_OR_GROUP: u8 = 0b11;
     address != [0; 6] && address[0] & LOCAL_OR_GROUP == 0
 }
 
 /// Reads an address in the form of sysfs: `b8:27:eb:00:00:01`.
-pub fn card_address(text: &str) -> Option<[u8; 6]> {
+pub fn parse_mac(text: &str) -> Option<[u8; 6]> {
     let mut address = [0; 6];
     let mut parts = text.trim().split(':');
     for byte in &mut address {
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_from_cards_and_else_from_the_id() {
+    fn hostname_comes_from_the_mac_or_the_machine_id() {
         for (card, name) in [
             (Some("b8:27:eb:01:3f:a2\n"), "bramble-3fa2"),
             (Some("52:54:00:12:34:56"), "bramble-0123"),
@@ -41,7 +41,7 @@ mod tests {
             (Some("b8:27:eb"), "bramble-0123"),
             (None, "bramble-0123"),
         ] {
-            assert_eq!(default_hostname(card.and_then(card_address), "0123456789abcdef"), name);
+            assert_eq!(default_hostname(card.and_then(parse_mac), "0123456789abcdef"), name);
         }
         assert_eq!(default_hostname(None, ""), "bramble-0000");
     }

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn release_round_trips() {
         let files = [("vmlinuz".to_string(), "ab".repeat(32))].into();
         let release = Release { version: "0.1.0-2026.11.28".into(), board: "x86".into(), files };
         assert_eq!(Release::parse(&release.render()).unwrap(), release);

@@ -1,9 +1,9 @@
 //! State for updating the node that runs the update client. The client exits with the reboot, so
 //! the node must confirm the new slot and undrain itself.
 
-use super::console::say;
-use super::identity::{own_dir, write_durably};
-use super::service::Spec;
+use super::console::log;
+use super::identity::{state_dir, write_durably};
+use super::service::ServiceSpec;
 use bramble_image_format::Slot;
 use bramble_image_format::layout::BRAMBLE;
 use std::fs;
@@ -16,44 +16,44 @@ const DRAINED_FILE: &str = "alone-drained";
 
 /// Records across the reboot that this node must confirm `slot` itself, and whether the user had
 /// `drained` it.
-pub fn note(slot: Slot, drained: bool) {
-    let write = |name, text: &str| write_durably(&own_dir().join(name), text.as_bytes());
-    let noted = fs::create_dir_all(own_dir())
+pub fn record(slot: Slot, drained: bool) {
+    let write = |name, text: &str| write_durably(&state_dir().join(name), text.as_bytes());
+    let noted = fs::create_dir_all(state_dir())
         .and_then(|()| if drained { write(DRAINED_FILE, "") } else { remove(DRAINED_FILE) })
         .and_then(|()| write(FILE, &slot.to_string()));
     if let Err(error) = noted {
-        say(&format!("failed to record slot {slot} for self-confirmation: {error}"));
+        log(&format!("failed to record slot {slot} for self-confirmation: {error}"));
     }
 }
 
 fn remove(name: &str) -> io::Result<()> {
-    match fs::remove_file(own_dir().join(name)) {
+    match fs::remove_file(state_dir().join(name)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
 /// Returns the slot to be confirmed, even if another one runs now.
-pub fn noted() -> Option<Slot> {
-    fs::read_to_string(own_dir().join(FILE)).ok()?.trim().parse().ok()
+pub fn pending_slot() -> Option<Slot> {
+    fs::read_to_string(state_dir().join(FILE)).ok()?.trim().parse().ok()
 }
 
 /// Returns whether the node is to stay drained.
 pub fn stays_drained() -> bool {
-    own_dir().join(DRAINED_FILE).exists()
+    state_dir().join(DRAINED_FILE).exists()
 }
 
-pub fn forget() {
+pub fn clear() {
     for name in [FILE, DRAINED_FILE] {
         let _ = remove(name);
     }
 }
 
 /// Name of the service that undrains the node.
-pub const OPEN: &str = "undrain";
+pub const UNDRAIN_SERVICE: &str = "undrain";
 
 /// Returns the service that undrains the agent with this ID.
-pub fn open(agent: &str) -> Spec {
+pub fn undrain_service(agent: &str) -> ServiceSpec {
     let command = [BRAMBLE, "undrain", agent].map(String::from).to_vec();
-    Spec { once: true, logged: true, ..Spec::background(OPEN, command) }
+    ServiceSpec { once: true, logged: true, ..ServiceSpec::background(UNDRAIN_SERVICE, command) }
 }

@@ -1,10 +1,10 @@
 //! Starts bramble: its settings file, its arguments and preloaded container images.
 
-use super::console::say;
+use super::console::log;
 use super::fat;
-use super::service::Spec;
+use super::service::ServiceSpec;
 use super::settings::Settings;
-use super::tree::{BRAMBLE_CONFIG, put};
+use super::tree::{BRAMBLE_CONFIG, write_file};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::config::{Role, Token};
 use bramble_image_format::layout::{BRAMBLE, DATA_DIR, FOUNDING_FILE, PRELOAD_DIR};
@@ -43,25 +43,25 @@ pub fn read_ahead() {
 /// Validates the settings with bramble, drops the rejected ones and returns the error messages.
 pub fn check(config: &mut NodeConfig) -> Vec<String> {
     let mut said = Vec::new();
-    if refusal(&config.for_bramble()).is_none() {
+    if validation_error(&config.for_bramble()).is_none() {
         return said;
     }
     let bare = NodeConfig::default();
     // Validate each setting separately, so that one error does not hide another.
     let token = NodeConfig { token: config.token.clone(), ..bare.clone() };
-    if let Some(reason) = refusal(&token.for_bramble()) {
+    if let Some(reason) = validation_error(&token.for_bramble()) {
         said.push(reason);
-        config.token = Token::Refused;
+        config.token = Token::Invalid;
     }
     let attributes = NodeConfig { attributes: config.attributes.clone(), ..bare.clone() };
-    if let Some(reason) = refusal(&attributes.for_bramble()) {
+    if let Some(reason) = validation_error(&attributes.for_bramble()) {
         said.push(format!("{reason}; attributes ignored"));
         config.attributes.clear();
     }
     config.bramble.retain(|key, setting| {
         let alone = [(key.clone(), setting.clone())].into();
         let alone = NodeConfig { bramble: alone, ..bare.clone() };
-        let reason = refusal(&alone.for_bramble());
+        let reason = validation_error(&alone.for_bramble());
         if let Some(reason) = &reason {
             said.push(format!("[bramble] {key} ignored: {reason}"));
         }
@@ -71,11 +71,11 @@ pub fn check(config: &mut NodeConfig) -> Vec<String> {
 }
 
 /// Returns bramble's error message if it rejects a settings file.
-fn refusal(text: &str) -> Option<String> {
+fn validation_error(text: &str) -> Option<String> {
     if text.is_empty() {
         return None;
     }
-    put(BRAMBLE_CONFIG, text, 0o600);
+    write_file(BRAMBLE_CONFIG, text, 0o600);
     let output = Command::new(BRAMBLE).args(["up", "--print-config"]).output();
     match output {
         Ok(output) if output.status.success() => None,
@@ -92,35 +92,35 @@ fn refusal(text: &str) -> Option<String> {
 }
 
 /// Writes bramble's settings file and returns its command.
-pub fn prepare(settings: &Settings, shown: bool) -> Spec {
+pub fn prepare(settings: &Settings, shown: bool) -> ServiceSpec {
     let config = &settings.config;
-    put(BRAMBLE_CONFIG, config.for_bramble(), 0o600);
+    write_file(BRAMBLE_CONFIG, config.for_bramble(), 0o600);
     let mut command: Vec<String> =
-        [BRAMBLE, config.role.verb(), "--data-dir", DATA_DIR].map(String::from).to_vec();
+        [BRAMBLE, config.role.subcommand(), "--data-dir", DATA_DIR].map(String::from).to_vec();
     // An agent cannot bootstrap a cluster.
-    if config.role != Role::Agent && hand_over_founding(settings) {
+    if config.role != Role::Agent && provide_bootstrap_file(settings) {
         command.extend(["--founding".to_string(), FOUNDING_COPY.to_string()]);
     }
-    Spec { name: NAME.into(), command, logged: true, shown, once: false }
+    ServiceSpec { name: NAME.into(), command, logged: true, shown, once: false }
 }
 
 /// Provides the bootstrap file to bramble. A file on the card is provided until it has been used; a
 /// file on a read-only CD only while the node has no cluster.
-fn hand_over_founding(settings: &Settings) -> bool {
+fn provide_bootstrap_file(settings: &Settings) -> bool {
     let card = || fs::read(fat::path(FOUNDING_FILE)).ok();
     let belongs = Path::new(DATA_DIR).join(IDENTITY).exists();
     let cd = settings.founding.as_ref().filter(|_| !belongs);
     let Some(founding) = cd.cloned().or_else(card) else { return false };
-    put(FOUNDING_COPY, founding, 0o600);
+    write_file(FOUNDING_COPY, founding, 0o600);
     Path::new(FOUNDING_COPY).exists()
 }
 
 /// Removes the bootstrap file from the card after bramble has used it and removed its copy.
-pub fn settle_founding() {
+pub fn remove_used_bootstrap_file() {
     if fat::path(FOUNDING_FILE).exists() && !Path::new(FOUNDING_COPY).exists() {
         match fat::remove(FOUNDING_FILE) {
-            Ok(()) => say("removed the used bootstrap file from the card"),
-            Err(error) => say(&format!(
+            Ok(()) => log("removed the used bootstrap file from the card"),
+            Err(error) => log(&format!(
                 "failed to remove the used {FOUNDING_FILE}: {error}. Remove it manually"
             )),
         }
@@ -129,13 +129,18 @@ pub fn settle_founding() {
 
 /// Returns the next preloaded image archive, if any. It is loaded only into this node's agent, from
 /// which other nodes fetch the image.
-pub fn preload(agent: Option<&str>) -> Option<(PathBuf, Spec)> {
+pub fn preload(agent: Option<&str>) -> Option<(PathBuf, ServiceSpec)> {
     let entries = fs::read_dir(Path::new(DATA_DIR).join(PRELOAD_DIR)).ok()?;
     let path = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).min()?;
     let name = path.file_name()?.to_string_lossy().into_owned();
     let mut command = vec![BRAMBLE.into(), "load".into(), path.to_string_lossy().into_owned()];
     command.extend(agent.map(|agent| format!("--agent={agent}")));
-    let spec =
-        Spec { name: format!("{LOAD}{name}"), command, logged: true, shown: false, once: true };
+    let spec = ServiceSpec {
+        name: format!("{LOAD}{name}"),
+        command,
+        logged: true,
+        shown: false,
+        once: true,
+    };
     Some((path, spec))
 }

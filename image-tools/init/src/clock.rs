@@ -1,8 +1,8 @@
 //! Sets the system clock by SNTP, for TLS certificate validation and log timestamps. The cluster
 //! does not depend on it, so the boot does not wait for it.
 
-use super::console::say;
-use super::identity::{own_dir, write_durably};
+use super::console::log;
+use super::identity::{state_dir, write_durably};
 use super::net::dhcp::Lease;
 use super::sys;
 use super::tree::RESOLV_CONF;
@@ -15,12 +15,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const POOL: &str = "pool.ntp.org";
 const NTP_PORT: u16 = 123;
 const DNS_PORT: u16 = 53;
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Retry delay bounds. The first retries are quick, because DHCP usually completes within seconds
 /// and HTTPS pulls wait for the clock.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-const ASK_EVERY: Duration = Duration::from_secs(3600);
+const SYNC_INTERVAL: Duration = Duration::from_secs(3600);
 /// Smaller clock offsets are not corrected, in seconds.
 const STEP_MIN: f64 = 0.5;
 /// Seconds from the NTP epoch to the Unix epoch.
@@ -29,8 +29,8 @@ const NTP_TO_UNIX: u64 = 2_208_988_800;
 const FILE: &str = "clock";
 
 /// Advances the clock to the last saved time, because many boards have no real-time clock.
-pub fn go_on() {
-    let kept = fs::metadata(own_dir().join(FILE)).and_then(|found| found.modified());
+pub fn restore() {
+    let kept = fs::metadata(state_dir().join(FILE)).and_then(|found| found.modified());
     let Ok(kept) = kept else { return };
     if kept > SystemTime::now() {
         let _ = set(kept);
@@ -38,14 +38,14 @@ pub fn go_on() {
 }
 
 /// Synchronizes the clock periodically on a background thread.
-pub fn follow() {
+pub fn start_sync() {
     let mut kept: Option<Instant> = None;
     let mut retry = RETRY_MIN;
     let run = move || loop {
-        let pause = match ask_all() {
+        let pause = match measure_offset() {
             Some(offset) => {
                 correct(offset);
-                ASK_EVERY
+                SYNC_INTERVAL
             }
             None => {
                 retry = (retry + RETRY_MIN).min(RETRY_MAX);
@@ -54,14 +54,14 @@ pub fn follow() {
         };
         // Save the time even without a response: after a reboot, an approximate time is better than
         // none.
-        if kept.is_none_or(|last| last.elapsed() >= ASK_EVERY) || pause == ASK_EVERY {
-            let _ = write_durably(&own_dir().join(FILE), b"");
+        if kept.is_none_or(|last| last.elapsed() >= SYNC_INTERVAL) || pause == SYNC_INTERVAL {
+            let _ = write_durably(&state_dir().join(FILE), b"");
             kept = Some(Instant::now());
         }
         std::thread::sleep(pause);
     };
     if let Err(error) = std::thread::Builder::new().stack_size(64 << 10).spawn(run) {
-        say(&format!("failed to start clock synchronization: {error}"));
+        log(&format!("failed to start clock synchronization: {error}"));
     }
 }
 
@@ -76,8 +76,8 @@ fn correct(offset: f64) {
         now.checked_sub(Duration::from_secs_f64(-offset))
     };
     match right.ok_or(io::ErrorKind::InvalidData.into()).and_then(set) {
-        Ok(()) => say(&format!("the clock was off by {offset:.1} s and has been corrected")),
-        Err(error) => say(&format!("failed to set the clock: {error}")),
+        Ok(()) => log(&format!("the clock was off by {offset:.1} s and has been corrected")),
+        Err(error) => log(&format!("failed to set the clock: {error}")),
     }
 }
 
@@ -87,13 +87,13 @@ fn set(time: SystemTime) -> io::Result<()> {
 }
 
 /// Returns how many seconds the clock is behind, according to the first server that responds.
-fn ask_all() -> Option<f64> {
+fn measure_offset() -> Option<f64> {
     let leases = Lease::all();
     let given = leases.iter().flat_map(|(_, lease)| lease.ntp.clone());
     let routers = leases.iter().filter_map(|(_, lease)| lease.gateway.map(IpAddr::from));
     let near: Vec<IpAddr> = given.chain(routers).collect();
-    let asked = near.into_iter().find_map(|server| ask(server).ok());
-    asked.or_else(|| resolve(POOL)?.into_iter().find_map(|server| ask(server).ok()))
+    let asked = near.into_iter().find_map(|server| query_ntp(server).ok());
+    asked.or_else(|| resolve(POOL)?.into_iter().find_map(|server| query_ntp(server).ok()))
 }
 
 fn socket(server: SocketAddr) -> io::Result<UdpSocket> {
@@ -103,12 +103,12 @@ fn socket(server: SocketAddr) -> io::Result<UdpSocket> {
     };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
-    socket.set_read_timeout(Some(ANSWER_MAX))?;
+    socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     Ok(socket)
 }
 
 /// Queries one SNTP server (RFC 4330).
-fn ask(server: IpAddr) -> io::Result<f64> {
+fn query_ntp(server: IpAddr) -> io::Result<f64> {
     let socket = socket((server, NTP_PORT).into())?;
     let mut question = [0; 48];
     // Version 4, client mode. The transmit timestamp serves as a nonce.
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_server_that_knows_the_time_is_believed() {
+    fn only_synchronized_servers_are_trusted() {
         let nonce = [7; 8];
         let mut answer = [0; 48];
         (answer[0], answer[1]) = (0x24, 2);

@@ -10,12 +10,12 @@ use std::sync::OnceLock;
 static OTHERS: OnceLock<Vec<File>> = OnceLock::new();
 
 /// Prints one line on all consoles. Never fails, also without a console.
-pub fn say(text: &str) {
-    say_raw(&format!("bramble: {text}"));
+pub fn log(text: &str) {
+    log_raw(&format!("bramble: {text}"));
 }
 
-/// As [`say`], for text of other programs.
-pub fn say_raw(text: &str) {
+/// As [`log`], for text of other programs.
+pub fn log_raw(text: &str) {
     let line = format!("{text}\n");
     let _ = std::io::stderr().write_all(line.as_bytes());
     for mut console in OTHERS.get().into_iter().flatten() {
@@ -27,7 +27,7 @@ pub fn say_raw(text: &str) {
 pub fn open() {
     let open = |path: &str| OpenOptions::new().read(true).write(true).open(path);
     if let Ok(console) = open("/dev/console") {
-        super::sys::become_standard(console.as_fd());
+        super::sys::redirect_stdio(console.as_fd());
     }
     let names = fs::read_to_string("/sys/class/tty/console/active").unwrap_or_default();
     let mut names: Vec<&str> = names.split_ascii_whitespace().collect();
@@ -37,7 +37,7 @@ pub fn open() {
 }
 
 /// An error with its causes in one line.
-pub fn chain(error: &dyn std::error::Error) -> String {
+pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {

@@ -1,6 +1,6 @@
 //! PID 1's root-only control socket. Each connection carries one request line and one response.
 
-use super::console::say;
+use super::console::log;
 use bramble_image_format::control::{LINE_BYTES_MAX, Reply, Request};
 use bramble_image_format::layout::SOCKET;
 use std::fs;
@@ -15,12 +15,12 @@ use std::time::Duration;
 /// Maximum concurrent connections; further ones are closed without a response.
 const CONNECTIONS_MAX: usize = 8;
 /// Timeout for reading the request line from a local client.
-const READ_MAX: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of requests that wait for the main loop.
 const WAITING_MAX: usize = CONNECTIONS_MAX;
 
 /// A request and the channel for its response.
-pub struct Asked {
+pub struct PendingRequest {
     pub request: Request,
     pub reply: Sender<Reply>,
 }
@@ -29,7 +29,7 @@ pub struct Asked {
 ///
 /// # Errors
 /// The socket cannot be created.
-pub fn listen(wake: io::PipeWriter) -> io::Result<Receiver<Asked>> {
+pub fn listen(wake: io::PipeWriter) -> io::Result<Receiver<PendingRequest>> {
     let _ = fs::remove_file(SOCKET);
     let listener = UnixListener::bind(SOCKET)?;
     fs::set_permissions(SOCKET, fs::Permissions::from_mode(0o600))?;
@@ -61,11 +61,11 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     std::thread::Builder::new().stack_size(128 << 10).spawn(run).map(|_| ())
 }
 
-fn serve(stream: &UnixStream, sender: &SyncSender<Asked>, wake: &io::PipeWriter) {
+fn serve(stream: &UnixStream, sender: &SyncSender<PendingRequest>, wake: &io::PipeWriter) {
     let answer = match read(stream) {
         Ok(request) => {
             let (reply, answer) = channel();
-            let sent = sender.send(Asked { request, reply }).is_ok();
+            let sent = sender.send(PendingRequest { request, reply }).is_ok();
             let mut wake = wake;
             if !sent || wake.write_all(&[1]).is_err() {
                 return;
@@ -79,12 +79,12 @@ fn serve(stream: &UnixStream, sender: &SyncSender<Asked>, wake: &io::PipeWriter)
     line.push(b'\n');
     let mut stream = stream;
     if let Err(error) = stream.write_all(&line) {
-        say(&format!("failed to respond on {SOCKET}: {error}"));
+        log(&format!("failed to respond on {SOCKET}: {error}"));
     }
 }
 
 fn read(stream: &UnixStream) -> io::Result<Request> {
-    stream.set_read_timeout(Some(READ_MAX))?;
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut line = String::new();
     BufReader::new(stream.take(LINE_BYTES_MAX as u64)).read_line(&mut line)?;
     serde_json::from_str(&line).map_err(io::Error::other)

@@ -3,7 +3,7 @@
 //! Growing has three steps: the entry in the partition table, the kernel's copy of it, the file
 //! system. Each is done only if necessary, so after a power cut the next start continues.
 
-use super::console::say;
+use super::console::log;
 use super::disk::{Disk, Mbr};
 use super::sys;
 use bramble_image_format::layout::{DATA_DIR, DATA_PARTITION, SECTOR_BYTES};
@@ -39,11 +39,11 @@ pub enum DataError {
 pub fn attach(disk: &Disk) -> Result<(), DataError> {
     let device = disk.partition(DATA_PARTITION);
     if has_errors(&device) {
-        say("data partition has errors, running e2fsck");
+        log("data partition has errors, running e2fsck");
         check(&device);
     }
     if let Err(first) = try_mount(&device) {
-        say(&format!("failed to mount the data partition ({first}), running e2fsck"));
+        log(&format!("failed to mount the data partition ({first}), running e2fsck"));
         check(&device);
         try_mount(&device).map_err(|error| DataError::Damaged {
             device: device.display().to_string(),
@@ -51,7 +51,7 @@ pub fn attach(disk: &Disk) -> Result<(), DataError> {
         })?;
     }
     if let Err(error) = grow(disk) {
-        say(&format!("failed to grow the data partition: {error}"));
+        log(&format!("failed to grow the data partition: {error}"));
     }
     Ok(())
 }
@@ -67,7 +67,7 @@ fn check(device: &Path) {
         match Command::new(E2FSCK).arg(how).arg(device).status() {
             Ok(status) if status.code().is_some_and(|code| code < UNCORRECTED) => return,
             Ok(_) => {}
-            Err(error) => return say(&format!("{E2FSCK}: {error}")),
+            Err(error) => return log(&format!("{E2FSCK}: {error}")),
         }
     }
 }
@@ -140,7 +140,7 @@ fn grow(disk: &Disk) -> io::Result<()> {
     let blocks = entry.count * SECTOR_BYTES / found.block_bytes;
     // The last blocks may be too few for a block group; they stay unused.
     if blocks.saturating_sub(found.blocks) * found.block_bytes > 32 << 20 {
-        say(&format!("growing the data partition to {} MiB", entry.count >> 11));
+        log(&format!("growing the data partition to {} MiB", entry.count >> 11));
         sys::resize_ext4(&File::open(DATA_DIR)?, blocks)?;
     }
     Ok(())
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_superblock_tells_size_and_state() {
+    fn superblock_reports_size_and_state() {
         let mut bytes = [0; 1024];
         assert_eq!(Superblock::parse(&bytes), None);
         bytes[0x38..0x3b].copy_from_slice(&[0x53, 0xef, 3]);

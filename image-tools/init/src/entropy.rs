@@ -6,8 +6,8 @@
 //! entropy. The seed is deleted before use so that it is never reused, and mixed with hardware
 //! identifiers so that a cloned card produces different numbers.
 
-use super::console::say;
-use super::identity::{hardware, own_dir, write_durably};
+use super::console::log;
+use super::identity::{hardware_digest, state_dir, write_durably};
 use super::sys::{self, Seed};
 use nix::sys::signal::SigSet;
 use sha2::{Digest, Sha256};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const FILE: &str = "seed";
 /// The kernel needs less than a second to collect jitter entropy.
-const TELL_AFTER: Duration = Duration::from_secs(5);
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Gives the stored seed to the kernel, makes the kernel collect more, and stores a seed for the
 /// next start. Nothing waits for this.
@@ -28,39 +28,39 @@ pub fn gather() {
     let run = || {
         // Signals must go to PID 1's main loop.
         let _ = SigSet::all().thread_block();
-        if let Some(seed) = take(&own_dir().join(FILE)) {
-            let mixed = Sha256::new().chain_update(seed).chain_update(hardware()).finalize();
-            if let Err(error) = sys::credit(&mixed.into()) {
-                say(&format!("failed to use the saved random seed: {error}"));
+        if let Some(seed) = take(&state_dir().join(FILE)) {
+            let mixed = Sha256::new().chain_update(seed).chain_update(hardware_digest()).finalize();
+            if let Err(error) = sys::add_entropy(&mixed.into()) {
+                log(&format!("failed to use the saved random seed: {error}"));
             }
         }
         let (ready, waits) = channel();
         let told = thread::Builder::new().stack_size(64 << 10).spawn(move || {
-            if waits.recv_timeout(TELL_AFTER) == Err(RecvTimeoutError::Timeout) {
-                say("waiting for entropy: this CPU has no random number generator");
+            if waits.recv_timeout(WARN_AFTER) == Err(RecvTimeoutError::Timeout) {
+                log("waiting for entropy: this CPU has no random number generator");
             }
         });
-        keep(true);
+        save_seed(true);
         let _ = ready.send(());
         if let Ok(told) = told {
             let _ = told.join();
         }
     };
     if let Err(error) = thread::Builder::new().stack_size(64 << 10).spawn(run) {
-        say(&format!("failed to start entropy collection: {error}"));
+        log(&format!("failed to start entropy collection: {error}"));
     }
 }
 
 /// Stores a seed for the next start: with `wait`, as soon as there are random numbers; otherwise
 /// only if there are some now.
-pub fn keep(wait: bool) {
-    let path = own_dir().join(FILE);
+pub fn save_seed(wait: bool) {
+    let path = state_dir().join(FILE);
     let kept = sys::random(wait).and_then(|seed| {
-        fs::create_dir_all(own_dir())?;
+        fs::create_dir_all(state_dir())?;
         write_durably(&path, &seed)
     });
     if let Err(error) = kept {
-        say(&format!("{}: {error}", path.display()));
+        log(&format!("{}: {error}", path.display()));
     }
 }
 

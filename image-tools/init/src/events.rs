@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_words_are_read() {
+    fn uevents_are_parsed() {
         let text = "add@/devices/x\0ACTION=add\0SUBSYSTEM=usb\0MODALIAS=usb:v1\0SEQNUM=3\0";
         let (subsystem, modalias) = ("usb".into(), Some("usb:v1".into()));
         let event = Event { added: true, subsystem, modalias, missed: false };

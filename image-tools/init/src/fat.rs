@@ -105,12 +105,12 @@ mod tests {
     #[test]
     fn a_boot_choice_is_one_sector() {
         use bramble_image_format::Slot;
-        use bramble_image_format::boot::{Choice, write_autoboot, write_grub};
-        let a = write_grub(None, Choice::lasting(Slot::A)).unwrap();
-        let b = write_grub(None, Choice { slot: Slot::B, once: Some(Slot::A) }).unwrap();
+        use bramble_image_format::boot::{BootChoice, write_autoboot, write_grub};
+        let a = write_grub(None, BootChoice::permanent(Slot::A)).unwrap();
+        let b = write_grub(None, BootChoice { slot: Slot::B, once: Some(Slot::A) }).unwrap();
         assert_eq!(one_sector(&a, &b), Some(512));
-        let trial = Choice { slot: Slot::A, once: Some(Slot::B) };
-        let (a, b) = (write_autoboot(Choice::lasting(Slot::A)), write_autoboot(trial));
+        let trial = BootChoice { slot: Slot::A, once: Some(Slot::B) };
+        let (a, b) = (write_autoboot(BootChoice::permanent(Slot::A)), write_autoboot(trial));
         assert_eq!(one_sector(a.as_bytes(), b.as_bytes()), Some(a.len()));
         assert_eq!(one_sector(b"abc", b"ab"), None);
         assert_eq!(one_sector(&[0; 1024], &[1; 1024]), None);

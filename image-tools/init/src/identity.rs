@@ -3,9 +3,9 @@
 //! SD cards get cloned, and DHCP servers and users would mistake two hosts with the same ID for
 //! one. The ID is therefore stored with a hardware digest, and replaced when the digest changes.
 
-use super::console::say;
+use super::console::log;
 use bramble_image_format::layout::{DATA_DIR, NODE_DIR};
-use bramble_image_format::name::{card_address, default_hostname};
+use bramble_image_format::name::{default_hostname, parse_mac};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io::{self, Read};
@@ -21,7 +21,7 @@ const SERIALS: [&str; 3] = [
 ];
 
 /// PID 1's own directory on the data partition.
-pub fn own_dir() -> PathBuf {
+pub fn state_dir() -> PathBuf {
     Path::new(DATA_DIR).join(NODE_DIR)
 }
 
@@ -34,9 +34,9 @@ pub struct MachineId {
 
 impl MachineId {
     /// Reads the id, or creates one. Without a data partition it lasts only until the next boot.
-    pub fn settle() -> MachineId {
-        let path = own_dir().join(FILE);
-        let hardware = hardware();
+    pub fn load_or_create() -> MachineId {
+        let path = state_dir().join(FILE);
+        let hardware = hardware_digest();
         let kept = fs::read_to_string(&path).ok();
         let kept = kept.as_deref().and_then(parse);
         if let Some((id, here)) = kept
@@ -46,11 +46,11 @@ impl MachineId {
         }
         let id = random_id();
         let keep = || -> io::Result<()> {
-            fs::create_dir_all(own_dir())?;
+            fs::create_dir_all(state_dir())?;
             write_durably(&path, format!("{id} {hardware}\n").as_bytes())
         };
         if let Err(error) = keep() {
-            say(&format!("failed to save the machine ID: {error}"));
+            log(&format!("failed to save the machine ID: {error}"));
         }
         MachineId { id, moved: kept.is_some() }
     }
@@ -65,16 +65,16 @@ fn parse(text: &str) -> Option<(&str, &str)> {
 
 /// Returns a digest of the host's serial numbers or, if it has none, of its MAC addresses. MAC
 /// addresses are only a fallback because a slow driver would change the digest between boots.
-pub fn hardware() -> String {
+pub fn hardware_digest() -> String {
     let mut hash = Sha256::new();
     let serials = SERIALS.map(|path| fs::read(path).unwrap_or_default());
-    let serials: Vec<_> = serials.into_iter().filter(|serial| is_given(serial)).collect();
+    let serials: Vec<_> = serials.into_iter().filter(|serial| is_real_serial(serial)).collect();
     for serial in &serials {
         hash.update(serial);
         hash.update([0]);
     }
     // USB adapters may be unplugged.
-    let built_in = cards().into_iter().filter(|(path, _)| !path.contains("/usb"));
+    let built_in = network_interfaces().into_iter().filter(|(path, _)| !path.contains("/usb"));
     for (_, address) in built_in.filter(|_| serials.is_empty()) {
         hash.update(address);
     }
@@ -82,18 +82,18 @@ pub fn hardware() -> String {
 }
 
 /// Returns whether a serial number is real. Vendors that set none write zeros or placeholder text.
-fn is_given(serial: &[u8]) -> bool {
+fn is_real_serial(serial: &[u8]) -> bool {
     let digits = serial.iter().filter(|byte| byte.is_ascii_digit());
     digits.clone().any(|digit| *digit != b'0') && digits.count() >= 4
 }
 
 /// Network cards, built in or plugged in: the path of each device, and its address.
-fn cards() -> Vec<(String, [u8; 6])> {
+fn network_interfaces() -> Vec<(String, [u8; 6])> {
     let Ok(entries) = fs::read_dir("/sys/class/net") else { return Vec::new() };
     let card = |path: PathBuf| {
         let device = fs::canonicalize(path.join("device")).ok()?;
         let address = fs::read_to_string(path.join("address")).ok()?;
-        Some((device.to_string_lossy().into_owned(), card_address(&address)?))
+        Some((device.to_string_lossy().into_owned(), parse_mac(&address)?))
     };
     let mut found: Vec<_> = entries.flatten().filter_map(|entry| card(entry.path())).collect();
     found.sort();
@@ -102,7 +102,7 @@ fn cards() -> Vec<(String, [u8; 6])> {
 
 /// Returns the default name of a node: stored, because network interfaces may change.
 pub fn hostname(machine: &MachineId) -> String {
-    let path = own_dir().join(NAME_FILE);
+    let path = state_dir().join(NAME_FILE);
     let kept = fs::read_to_string(&path).ok().filter(|name| !machine.moved && !name.is_empty());
     kept.unwrap_or_else(|| {
         let name = name(&machine.id);
@@ -113,7 +113,7 @@ pub fn hostname(machine: &MachineId) -> String {
 }
 
 fn name(id: &str) -> String {
-    let makers = cards().into_iter().map(|(_, address)| address);
+    let makers = network_interfaces().into_iter().map(|(_, address)| address);
     let makers = makers.filter(|address| address[0] & 0b11 == 0 && *address != [0; 6]).min();
     default_hostname(makers, id)
 }
@@ -124,7 +124,7 @@ fn random_id() -> String {
     // secret.
     let random = fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
     if let Err(error) = random {
-        say(&format!("/dev/urandom: {error}"));
+        log(&format!("/dev/urandom: {error}"));
     }
     hex(&bytes)
 }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kept_id_is_read_and_a_torn_one_is_not() {
+    fn saved_id_is_read_and_a_torn_one_is_rejected() {
         let (id, on) = ("0".repeat(32), "f".repeat(32));
         assert_eq!(parse(&format!("{id} {on}\n")), Some((&id[..], &on[..])));
         for bad in ["", "\n", "00 ff", &id, &format!("{id} "), &format!("{id}\n{on}")] {
@@ -158,7 +158,7 @@ mod tests {
         }
         assert_ne!(random_id(), random_id());
         assert_eq!(random_id().len(), 32);
-        assert_eq!(hardware(), hardware());
+        assert_eq!(hardware_digest(), hardware_digest());
         for (serial, given) in [
             (&b"10000000abcdef01\0"[..], true),
             (b"4c4c4544-0042-3510-8056-b4c04f4d3732\n", true),
@@ -166,7 +166,7 @@ mod tests {
             (b"Not Specified\n", false),
             (b"", false),
         ] {
-            assert_eq!(is_given(serial), given, "{}", String::from_utf8_lossy(serial));
+            assert_eq!(is_real_serial(serial), given, "{}", String::from_utf8_lossy(serial));
         }
     }
 }

@@ -31,7 +31,7 @@ mod tree;
 mod update;
 mod watchdog;
 
-use console::say;
+use console::log;
 use std::time::Duration;
 
 /// The directories with programs.
@@ -47,14 +47,14 @@ pub fn main() -> i32 {
     match words[..] {
         [net::dhcp::EVENT, event, ..] => net::dhcp::event(event),
         _ if std::process::id() != 1 => {
-            say("bramble-init must run as PID 1");
+            log("bramble-init must run as PID 1");
             1
         }
         [_, "node", disk, slot] => node::run(disk, slot),
         _ => {
             let error = stage1::run();
-            say(&error);
-            say("rebooting");
+            log(&error);
+            log("rebooting");
             std::thread::sleep(READ_TIME);
             1
         }

@@ -1,7 +1,7 @@
 //! Loads kernel modules: by path from the list in the initramfs, and in the root by name or by a
 //! device's alias, from `modules.dep`, `modules.alias` and `modules.softdep`.
 
-use super::console::say;
+use super::console::log;
 use super::sys;
 use bramble_image_format::layout::MODULES_UNTIL_DISK;
 use std::collections::{HashMap, HashSet};
@@ -28,7 +28,7 @@ pub fn load_list(list: &Path, there: impl Fn() -> bool) {
             return;
         }
         if let Err(error) = load_file(Path::new(path)) {
-            tell(path, &error);
+            log_load_error(path, &error);
         }
     }
 }
@@ -38,9 +38,9 @@ fn load_file(path: &Path) -> io::Result<()> {
 }
 
 /// Logs an error other than `ENODEV`, which a driver returns when its hardware is absent.
-fn tell(path: &str, error: &io::Error) {
+fn log_load_error(path: &str, error: &io::Error) {
     if error.raw_os_error() != Some(libc::ENODEV) {
-        say(&format!("failed to load module {path}: {error}"));
+        log(&format!("failed to load module {path}: {error}"));
     }
 }
 
@@ -56,7 +56,7 @@ pub struct Modules {
     before: HashMap<String, Vec<String>>,
     loaded: HashSet<String>,
     /// Names and aliases that were looked up already.
-    asked: HashSet<String>,
+    requested: HashSet<String>,
 }
 
 impl Modules {
@@ -78,14 +78,16 @@ impl Modules {
         }
         for line in aliases.lines() {
             if let ["alias", pattern, name] = words(line)[..] {
-                modules.aliases.push((pattern.into(), plain(name)));
+                modules.aliases.push((pattern.into(), normalize_name(name)));
             }
         }
         for line in soft.lines() {
             if let ["softdep", name, rest @ ..] = &words(line)[..] {
                 let before = rest.iter().skip_while(|word| **word != "pre:").skip(1);
                 let before = before.take_while(|word| !word.ends_with(':'));
-                modules.before.insert(plain(name), before.map(|name| name.to_string()).collect());
+                modules
+                    .before
+                    .insert(normalize_name(name), before.map(|name| name.to_string()).collect());
             }
         }
         modules
@@ -94,7 +96,7 @@ impl Modules {
     /// Loads a module and its dependencies, by name or alias. Unknown ones are built into the
     /// kernel or missing.
     pub fn load(&mut self, wanted: &str) {
-        if !self.asked.insert(wanted.into()) {
+        if !self.requested.insert(wanted.into()) {
             return;
         }
         let mut files = Vec::new();
@@ -103,7 +105,7 @@ impl Modules {
         }
         for file in files {
             if let Err(error) = load_file(&self.dir.join(&file)) {
-                tell(&file, &error);
+                log_load_error(&file, &error);
             }
         }
     }
@@ -118,7 +120,7 @@ impl Modules {
     }
 
     fn resolve(&self, wanted: &str) -> Vec<String> {
-        let name = plain(wanted);
+        let name = normalize_name(wanted);
         if self.files.contains_key(&name) {
             return vec![name];
         }
@@ -147,8 +149,8 @@ impl Modules {
     /// a disk controller finds a CD drive, which has its own driver.
     pub fn coldplug(&mut self) {
         for _ in 0..DEPTH_MAX {
-            let mut names = wanted();
-            names.retain(|name| !name.is_empty() && !self.asked.contains(name));
+            let mut names = device_aliases();
+            names.retain(|name| !name.is_empty() && !self.requested.contains(name));
             if names.is_empty() {
                 return;
             }
@@ -161,7 +163,7 @@ impl Modules {
 
 /// Returns the aliases of all devices' drivers. Most devices are on a bus, and only these few
 /// classes have aliases besides. Searching all of `/sys/devices` takes ten times as long.
-fn wanted() -> HashSet<String> {
+fn device_aliases() -> HashSet<String> {
     let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
     let buses = entries(Path::new("/sys/bus")).map(|bus| bus.path().join("devices"));
     let classes = ["/sys/class/input", "/sys/class/dmi"].map(PathBuf::from);
@@ -178,10 +180,10 @@ fn words(line: &str) -> Vec<&str> {
 /// Returns the normalized module name of a file: `ext4` for `kernel/fs/ext4/ext4.ko`.
 fn name_of(file: &str) -> String {
     let name = file.rsplit('/').next().unwrap_or(file);
-    plain(name.split(".ko").next().unwrap_or(name))
+    normalize_name(name.split(".ko").next().unwrap_or(name))
 }
 
-fn plain(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     name.replace('-', "_")
 }
 
@@ -194,7 +196,7 @@ fn matches(pattern: &str, text: &str) -> bool {
         if pattern.get(p) == Some(&b'*') {
             star = Some((p + 1, t));
             p += 1;
-        } else if let Some(next) = one(pattern, p, text[t]) {
+        } else if let Some(next) = match_byte(pattern, p, text[t]) {
             (p, t) = (next, t + 1);
         } else if let Some((after, from)) = star {
             (p, t) = (after, from + 1);
@@ -207,7 +209,7 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 /// Returns the position in the pattern after one matching byte.
-fn one(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
+fn match_byte(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     match pattern.get(at)? {
         b'?' => Some(at + 1),
         b'[' => {
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_needed_comes_first_and_once() {
+    fn dependencies_load_first_and_once() {
         let mut modules = Modules::parse(
             Path::new("/m"),
             "k/ext4.ko: k/mbcache.ko k/jbd2.ko\nk/jbd2.ko:\nk/mbcache.ko:\nk/crc32c-generic.ko:\n\

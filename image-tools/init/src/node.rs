@@ -3,21 +3,21 @@
 mod requests;
 mod start;
 
-use super::console::{chain, say};
-use super::control::Asked;
+use super::console::{error_chain, log};
+use super::control::PendingRequest;
 use super::disk::Disk;
 use super::events::Events;
 use super::modules::Modules;
 use super::net::{self, Network};
 use super::service::Services;
 use super::slots::Slots;
-use super::status::{self, Cluster, Status, Teller};
-use super::sys::Down;
+use super::status::{self, ClusterStatus, Status, StatusReporter};
+use super::sys::ShutdownMode;
 use super::watchdog::Watchdog;
 use super::{alone, bramble, identity, power};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::Slot;
-use bramble_image_format::config::{Complaint, Role, Token};
+use bramble_image_format::config::{ConfigWarning, Role, Token};
 use bramble_image_format::layout::ROOT_MODULES_FILE;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
@@ -33,68 +33,68 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 /// Maximum time between loop iterations. Each one feeds the watchdog and checks the trial deadline.
-const ROUND: Duration = Duration::from_secs(5);
+const LOOP_INTERVAL: Duration = Duration::from_secs(5);
 /// Intervals for polling bramble: until it responds, until this node has joined, and afterwards.
-const ASK_SOON: Duration = Duration::from_millis(500);
-const ASK_UNSEEN: Duration = Duration::from_secs(2);
-const ASK_LATER: Duration = Duration::from_secs(30);
+const POLL_INTERVAL_STARTING: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_JOINING: Duration = Duration::from_secs(2);
+const POLL_INTERVAL_JOINED: Duration = Duration::from_secs(30);
 /// Consecutive exits after which bramble is reported as crash-looping.
-const TROUBLE: u32 = 2;
+const CRASH_LOOP_EXITS: u32 = 2;
 /// Attempts to load an image. Uploads may fail while a cluster is forming.
 const LOADS_MAX: u32 = 4;
-const LOAD_AGAIN: Duration = Duration::from_secs(10);
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
 const NO_LEADER: &str = "running, but cannot reach a cluster leader";
 
 /// Runs the node. Returns only if the main loop cannot continue.
 pub fn run(disk: &str, slot: &str) -> i32 {
     let slot = slot.parse().unwrap_or(Slot::A);
     let error = match Node::start(Disk::named(disk), slot) {
-        Ok(mut node) => node.keep(),
+        Ok(mut node) => node.main_loop(),
         Err(error) => error,
     };
-    say(&format!("PID 1 cannot continue: {error}"));
+    log(&format!("PID 1 cannot continue: {error}"));
     1
 }
 
 /// Returns the action for a signal, as busybox's `reboot`, `poweroff` and `halt` send it.
-fn ordered(signal: Signal) -> Option<Down> {
+fn shutdown_for_signal(signal: Signal) -> Option<ShutdownMode> {
     match signal {
         // SIGINT comes from Ctrl-Alt-Del.
-        Signal::SIGTERM | Signal::SIGINT => Some(Down::Reboot),
-        Signal::SIGUSR1 | Signal::SIGUSR2 => Some(Down::Poweroff),
+        Signal::SIGTERM | Signal::SIGINT => Some(ShutdownMode::Reboot),
+        Signal::SIGUSR1 | Signal::SIGUSR2 => Some(ShutdownMode::Poweroff),
         // A child exited or an address changed; the main loop checks both.
         _ => None,
     }
 }
 
 /// The result of the last status poll.
-struct Seen {
-    cluster: Option<Cluster>,
-    next_ask: Instant,
+struct ClusterPoll {
+    cluster: Option<ClusterStatus>,
+    next_poll: Instant,
 }
 
-impl Default for Seen {
+impl Default for ClusterPoll {
     fn default() -> Self {
-        Self { cluster: None, next_ask: Instant::now() }
+        Self { cluster: None, next_poll: Instant::now() }
     }
 }
 
 struct Node {
     config: NodeConfig,
-    left_out: Vec<Complaint>,
-    complaints: Vec<String>,
+    ignored_settings: Vec<ConfigWarning>,
+    warnings: Vec<String>,
     hostname: String,
     slots: Slots,
     services: Services,
     network: Network,
     modules: Modules,
     watchdog: Watchdog,
-    teller: Teller,
-    seen: Seen,
+    reporter: StatusReporter,
+    cluster_poll: ClusterPoll,
     /// Whether bramble may run: there is a data partition, and the token is not invalid.
     runs: bool,
     /// The slot that this node has to confirm itself.
-    alone: Option<Slot>,
+    self_confirm_slot: Option<Slot>,
     /// The archive that is being loaded.
     loading: Option<PathBuf>,
     /// How often loading the next archive has failed.
@@ -102,30 +102,30 @@ struct Node {
     staging: Arc<AtomicBool>,
     signals: SignalFd,
     events: Option<Events>,
-    asked: Receiver<Asked>,
+    requests: Receiver<PendingRequest>,
     wake: io::PipeReader,
-    down: Option<Down>,
+    down: Option<ShutdownMode>,
 }
 
 impl Node {
     /// Runs the main loop. Returns only on a fatal error.
-    fn keep(&mut self) -> io::Error {
+    fn main_loop(&mut self) -> io::Error {
         loop {
-            let next_start = self.services.look();
+            let next_start = self.services.start_due();
             self.watchdog.feed();
-            self.ask_bramble();
+            self.poll_bramble();
             self.network.renew(&self.services);
-            self.teller.tell(&self.status());
-            if self.slots.given_up() && self.down.is_none() {
-                say("trial slot was not confirmed in time, rolling back");
-                self.down = Some(Down::Reboot);
+            self.reporter.report(&self.status());
+            if self.slots.trial_expired() && self.down.is_none() {
+                log("trial slot was not confirmed in time, rolling back");
+                self.down = Some(ShutdownMode::Reboot);
             }
             if let Some(how) = self.down {
-                power::down(how, self.services.pid(bramble::NAME), &mut self.watchdog);
+                power::shut_down(how, self.services.pid(bramble::NAME), &mut self.watchdog);
             }
             let now = Instant::now();
-            let ask = self.runs.then_some(self.seen.next_ask);
-            let next = next_start.into_iter().chain(ask).chain([now + ROUND]).min();
+            let ask = self.runs.then_some(self.cluster_poll.next_poll);
+            let next = next_start.into_iter().chain(ask).chain([now + LOOP_INTERVAL]).min();
             let pause = next.unwrap_or(now).saturating_duration_since(now);
             if let Err(error) = self.wait(pause) {
                 return error;
@@ -155,8 +155,8 @@ impl Node {
         if ready[1] {
             let mut byte = [0; 1];
             self.wake.read_exact(&mut byte)?;
-            if let Ok(asked) = self.asked.try_recv() {
-                self.answer(asked);
+            if let Ok(asked) = self.requests.try_recv() {
+                self.handle_request(asked);
             }
         }
         if ready.get(2) == Some(&true) {
@@ -168,7 +168,7 @@ impl Node {
     fn take_signals(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
             if let Ok(signal) = Signal::try_from(signal.ssi_signo as i32) {
-                self.down = ordered(signal).or(self.down);
+                self.down = shutdown_for_signal(signal).or(self.down);
             }
         }
         loop {
@@ -178,11 +178,11 @@ impl Node {
                 Ok(WaitStatus::StillAlive) | Err(_) => return,
                 Ok(_) => continue,
             };
-            if let Some(name) = self.services.ended(pid, &how) {
-                self.done(&name, good);
+            if let Some(name) = self.services.on_exit(pid, &how) {
+                self.on_one_shot_exit(&name, good);
             } else if self.services.pid(bramble::NAME).is_none() && self.runs {
-                self.seen.cluster = None;
-                self.seen.next_ask = Instant::now() + ASK_SOON;
+                self.cluster_poll.cluster = None;
+                self.cluster_poll.next_poll = Instant::now() + POLL_INTERVAL_STARTING;
             }
         }
     }
@@ -199,50 +199,51 @@ impl Node {
             cards |= event.missed || event.subsystem == "net";
         }
         if cards {
-            self.network.look(&self.config, &self.hostname, &mut self.services);
+            self.network.reconcile(&self.config, &self.hostname, &mut self.services);
         }
     }
 
-    fn ask_bramble(&mut self) {
-        if !self.runs || Instant::now() < self.seen.next_ask {
+    fn poll_bramble(&mut self) {
+        if !self.runs || Instant::now() < self.cluster_poll.next_poll {
             return;
         }
-        self.seen.cluster = status::ask(self.config.has_open_api()).ok();
-        let Some(cluster) = &self.seen.cluster else {
-            self.seen.next_ask = Instant::now() + ASK_SOON;
+        self.cluster_poll.cluster = status::query(self.config.has_open_api()).ok();
+        let Some(cluster) = &self.cluster_poll.cluster else {
+            self.cluster_poll.next_poll = Instant::now() + POLL_INTERVAL_STARTING;
             return;
         };
-        let agent = cluster.sees_own().map(String::from);
+        let agent = cluster.connected_agent_id().map(String::from);
         // A master without apps has no agent; it loads its images for all nodes.
         let settled = match self.config.role {
             Role::Master => cluster.leader.is_some(),
             _ => agent.is_some(),
         };
-        self.seen.next_ask = Instant::now() + if settled { ASK_LATER } else { ASK_UNSEEN };
-        bramble::settle_founding();
+        self.cluster_poll.next_poll =
+            Instant::now() + if settled { POLL_INTERVAL_JOINED } else { POLL_INTERVAL_JOINING };
+        bramble::remove_used_bootstrap_file();
         // Modules that no device needs; loading them earlier would have delayed bramble.
         self.modules.load_names(ROOT_MODULES_FILE);
         if settled {
-            self.go_alone(agent.as_deref());
+            self.complete_self_update(agent.as_deref());
             self.load_next(agent.as_deref());
         }
     }
 
     /// Completes an unattended update once the node has rejoined its cluster: confirms the slot and
     /// undrains the node. The node is also undrained after a rollback.
-    fn go_alone(&mut self, agent: Option<&str>) {
-        let Some(slot) = self.alone else { return };
+    fn complete_self_update(&mut self, agent: Option<&str>) {
+        let Some(slot) = self.self_confirm_slot else { return };
         if slot == self.slots.running()
             && let Err(error) = self.slots.confirm()
         {
-            return say(&chain(&error));
+            return log(&error_chain(&error));
         }
         let Some(agent) = agent.filter(|_| !alone::stays_drained()) else {
-            return self.went_alone();
+            return self.clear_self_update();
         };
         // Each iteration restarts the service until it succeeds.
-        if self.services.pid(alone::OPEN).is_none() {
-            self.services.add(alone::open(agent));
+        if self.services.pid(alone::UNDRAIN_SERVICE).is_none() {
+            self.services.add(alone::undrain_service(agent));
         }
     }
 
@@ -251,21 +252,21 @@ impl Node {
         if self.loading.is_none()
             && let Some((path, spec)) = bramble::preload(agent)
         {
-            say(&spec.name);
+            log(&spec.name);
             self.services.add(spec);
             self.loading = Some(path);
         }
     }
 
-    fn went_alone(&mut self) {
-        self.alone = None;
-        alone::forget();
+    fn clear_self_update(&mut self) {
+        self.self_confirm_slot = None;
+        alone::clear();
     }
 
     /// Handles the exit of a one-shot service.
-    fn done(&mut self, name: &str, good: bool) {
-        if name == alone::OPEN && good {
-            self.went_alone();
+    fn on_one_shot_exit(&mut self, name: &str, good: bool) {
+        if name == alone::UNDRAIN_SERVICE && good {
+            self.clear_self_update();
         }
         if name.starts_with(bramble::LOAD) {
             self.loaded(name, good);
@@ -275,34 +276,38 @@ impl Node {
     fn loaded(&mut self, name: &str, good: bool) {
         let Some(path) = self.loading.take() else { return };
         // Load the next archive, or try this one again after a pause.
-        self.seen.next_ask = Instant::now() + if good { Duration::ZERO } else { LOAD_AGAIN };
+        self.cluster_poll.next_poll =
+            Instant::now() + if good { Duration::ZERO } else { LOAD_RETRY_DELAY };
         self.failed_loads = if good { 0 } else { self.failed_loads + 1 };
         if good {
-            say(&format!("{name}: done"));
+            log(&format!("{name}: done"));
         } else if self.failed_loads < LOADS_MAX {
-            return say(&format!("{name} failed, retrying"));
+            return log(&format!("{name} failed, retrying"));
         } else {
             self.failed_loads = 0;
             // The archive is moved aside below, so that it is not retried forever.
-            self.complaints.push(format!("{name} failed; see /run/log/{name}.log"));
+            self.warnings.push(format!("{name} failed; see /run/log/{name}.log"));
         }
         let put_away = if good {
             fs::remove_file(&path)
         } else {
-            fs::rename(&path, identity::own_dir().join(path.file_name().unwrap_or_default()))
+            fs::rename(&path, identity::state_dir().join(path.file_name().unwrap_or_default()))
         };
         if let Err(error) = put_away {
-            say(&format!("{}: {error}", path.display()));
+            log(&format!("{}: {error}", path.display()));
         }
     }
 
     fn status(&self) -> Status {
-        let mut complaints = self.complaints.clone();
-        complaints.extend(self.network.complaints.iter().cloned());
+        let mut complaints = self.warnings.clone();
+        complaints.extend(self.network.warnings.iter().cloned());
         complaints.extend(self.network.unconnected(&self.config));
-        let trouble = self.services.trouble(bramble::NAME).filter(|(ends, _)| *ends >= TROUBLE);
-        let starts = self.runs && self.seen.cluster.is_none() && trouble.is_none();
-        let state = match (&self.seen.cluster, trouble) {
+        let trouble = self
+            .services
+            .recent_failures(bramble::NAME)
+            .filter(|(ends, _)| *ends >= CRASH_LOOP_EXITS);
+        let starts = self.runs && self.cluster_poll.cluster.is_none() && trouble.is_none();
+        let state = match (&self.cluster_poll.cluster, trouble) {
             _ if !self.runs => "bramble is not running".to_string(),
             (Some(cluster), _) if cluster.leader.is_none() => NO_LEADER.into(),
             (Some(_), _) => "running".into(),
@@ -327,10 +332,10 @@ impl Node {
             addresses: net::addresses(),
             api_port: self.config.api_port(),
             state,
-            starts,
-            cluster: self.seen.cluster.clone(),
-            complaints,
-            left_out: self.left_out.clone(),
+            starting: starts,
+            cluster: self.cluster_poll.cluster.clone(),
+            warnings: complaints,
+            ignored_settings: self.ignored_settings.clone(),
         }
     }
 }
@@ -340,16 +345,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn busyboxes_words_do_what_they_say() {
+    fn busybox_signals_map_to_shutdown_modes() {
         for (signal, down) in [
-            (Signal::SIGTERM, Some(Down::Reboot)),
-            (Signal::SIGUSR2, Some(Down::Poweroff)),
-            (Signal::SIGUSR1, Some(Down::Poweroff)),
-            (Signal::SIGINT, Some(Down::Reboot)),
+            (Signal::SIGTERM, Some(ShutdownMode::Reboot)),
+            (Signal::SIGUSR2, Some(ShutdownMode::Poweroff)),
+            (Signal::SIGUSR1, Some(ShutdownMode::Poweroff)),
+            (Signal::SIGINT, Some(ShutdownMode::Reboot)),
             (Signal::SIGHUP, None),
             (Signal::SIGCHLD, None),
         ] {
-            assert_eq!(ordered(signal), down, "{signal}");
+            assert_eq!(shutdown_for_signal(signal), down, "{signal}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Orderly shutdown: bramble, containers, all other processes, file systems, then the host.
 
-use super::console::say;
+use super::console::log;
 use super::entropy;
-use super::sys::{self, Down};
+use super::sys::{self, ShutdownMode};
 use super::watchdog::Watchdog;
 use bramble_image_format::layout::{BOOT_DIR, DATA_DIR};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -14,23 +14,23 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Time for bramble to write its data, and to hand over leadership.
-const BRAMBLE_MAX: Duration = Duration::from_secs(20);
+const BRAMBLE_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Executors give their containers ten seconds to exit.
-const CONTAINERS_MAX: Duration = Duration::from_secs(15);
-const REST_MAX: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CONTAINER_STOP_TIMEOUT: Duration = Duration::from_secs(15);
+const PROCESS_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Unmount attempts while the kernel is still cleaning up killed processes.
 const UNMOUNTS_MAX: usize = 40;
 
 /// Stops all processes, then reboots or powers off. `bramble` is bramble's PID, if it is running.
-pub fn down(how: Down, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
-    say(match how {
-        Down::Poweroff => "powering off",
-        Down::Reboot | Down::TryBoot => "rebooting",
+pub fn shut_down(how: ShutdownMode, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
+    log(match how {
+        ShutdownMode::Poweroff => "powering off",
+        ShutdownMode::Reboot | ShutdownMode::TryBoot => "rebooting",
     });
     if let Some(bramble) = bramble {
         let _ = kill(bramble, Signal::SIGTERM);
-        wait(BRAMBLE_MAX, watchdog, || alive(bramble));
+        wait(BRAMBLE_STOP_TIMEOUT, watchdog, || alive(bramble));
     }
     // Executors stop their containers when PID 1 sends this signal, and ignore it from other
     // processes.
@@ -38,39 +38,39 @@ pub fn down(how: Down, bramble: Option<Pid>, watchdog: &mut Watchdog) -> ! {
     for executor in &executors {
         let _ = kill(*executor, Signal::SIGTERM);
     }
-    wait(CONTAINERS_MAX, watchdog, || executors.iter().any(|pid| alive(*pid)));
+    wait(CONTAINER_STOP_TIMEOUT, watchdog, || executors.iter().any(|pid| alive(*pid)));
     let everybody = Pid::from_raw(-1);
     let _ = kill(everybody, Signal::SIGTERM);
-    wait(REST_MAX, watchdog, || !processes(has_program).is_empty());
+    wait(PROCESS_STOP_TIMEOUT, watchdog, || !processes(is_user_process).is_empty());
     let _ = kill(everybody, Signal::SIGKILL);
-    wait(REST_MAX, watchdog, || !processes(has_program).is_empty());
-    entropy::keep(false);
+    wait(PROCESS_STOP_TIMEOUT, watchdog, || !processes(is_user_process).is_empty());
+    entropy::save_seed(false);
     nix::unistd::sync();
-    leave_file_systems(watchdog);
-    if how == Down::Poweroff {
+    unmount_file_systems(watchdog);
+    if how == ShutdownMode::Poweroff {
         watchdog.stop();
     }
-    let error = sys::go_down(how);
-    say(&format!("reboot system call failed: {error}"));
+    let error = sys::reboot(how);
+    log(&format!("reboot system call failed: {error}"));
     // If power-off fails, reboot. If that fails too, the panic after PID 1 exits reboots.
-    let _ = sys::go_down(Down::Reboot);
+    let _ = sys::reboot(ShutdownMode::Reboot);
     std::process::exit(1)
 }
 
-fn leave_file_systems(watchdog: &Watchdog) {
+fn unmount_file_systems(watchdog: &Watchdog) {
     for at in [DATA_DIR, BOOT_DIR] {
         let unmounted = (0..UNMOUNTS_MAX).any(|_| {
             watchdog.feed();
             let done = umount2(at, MntFlags::empty());
             if done == Err(nix::Error::EBUSY) {
-                sleep(LOOK_EVERY);
+                sleep(POLL_INTERVAL);
             }
             done.is_ok() || done == Err(nix::Error::EINVAL)
         });
         if !unmounted {
             let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
             if let Err(error) = mount(None::<&str>, at, None::<&str>, flags, None::<&str>) {
-                say(&format!("failed to unmount {at} or remount it read-only: {error}"));
+                log(&format!("failed to unmount {at} or remount it read-only: {error}"));
             }
         }
     }
@@ -89,7 +89,7 @@ fn wait(most: Duration, watchdog: &Watchdog, mut so: impl FnMut() -> bool) {
             return;
         }
         watchdog.feed();
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
 }
 
@@ -107,7 +107,7 @@ fn processes(fits: fn(&[u8]) -> bool) -> Vec<Pid> {
 }
 
 /// Returns `false` for kernel threads, which have no command line.
-fn has_program(command: &[u8]) -> bool {
+fn is_user_process(command: &[u8]) -> bool {
     !command.is_empty()
 }
 
@@ -134,6 +134,6 @@ mod tests {
             assert_eq!(is_executor(command), executor);
         }
         let own = Pid::this();
-        assert!(alive(own) && processes(has_program).contains(&own));
+        assert!(alive(own) && processes(is_user_process).contains(&own));
     }
 }

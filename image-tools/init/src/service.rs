@@ -1,6 +1,6 @@
 //! Supervises PID 1's services and restarts them when they exit.
 
-use super::console::{say, say_raw};
+use super::console::{log, log_raw};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::Pid;
 use std::collections::VecDeque;
@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Initial and maximum restart delay.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const RESTART_DELAY_MIN: Duration = Duration::from_millis(500);
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Uptime after which a service counts as healthy and its restart delay is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 /// Log size at which the file is rotated, in bytes.
@@ -27,7 +27,7 @@ pub const LOG_DIR: &str = "/run/log";
 
 /// A service definition.
 #[derive(Clone)]
-pub struct Spec {
+pub struct ServiceSpec {
     pub name: String,
     pub command: Vec<String>,
     /// Keep the output in a log, and show warnings on the console.
@@ -38,32 +38,32 @@ pub struct Spec {
     pub once: bool,
 }
 
-impl Spec {
+impl ServiceSpec {
     /// A program whose output is not needed.
-    pub fn background(name: &str, command: Vec<String>) -> Spec {
-        Spec { name: name.into(), command, logged: false, shown: false, once: false }
+    pub fn background(name: &str, command: Vec<String>) -> ServiceSpec {
+        ServiceSpec { name: name.into(), command, logged: false, shown: false, once: false }
     }
 }
 
 /// The last output of a program.
 #[derive(Default)]
-struct Words {
+struct RecentOutput {
     lines: VecDeque<String>,
     /// The last warning, without its time and module.
     warning: Option<String>,
 }
 
-type Said = Arc<Mutex<Words>>;
+type SharedOutput = Arc<Mutex<RecentOutput>>;
 
 struct Service {
-    spec: Spec,
+    spec: ServiceSpec,
     pid: Option<Pid>,
     started: Instant,
     pause: Duration,
     next: Instant,
     /// Exits since the service was last healthy.
-    ends: u32,
-    said: Said,
+    exits: u32,
+    output: SharedOutput,
 }
 
 /// The programs, by name.
@@ -71,10 +71,11 @@ struct Service {
 pub struct Services(Vec<Service>);
 
 impl Services {
-    pub fn add(&mut self, spec: Spec) {
+    pub fn add(&mut self, spec: ServiceSpec) {
         let now = Instant::now();
-        let (pause, said) = (PAUSE_MIN, Said::default());
-        let service = Service { spec, pid: None, started: now, pause, next: now, ends: 0, said };
+        let (pause, said) = (RESTART_DELAY_MIN, SharedOutput::default());
+        let service =
+            Service { spec, pid: None, started: now, pause, next: now, exits: 0, output: said };
         self.0.push(service);
     }
 
@@ -92,15 +93,15 @@ impl Services {
     }
 
     /// Returns a service's recent exit count and its last lines of output.
-    pub fn trouble(&self, name: &str) -> Option<(u32, Vec<String>)> {
-        let service = self.find(name).filter(|service| service.ends > 0)?;
-        let said = service.said.lock().unwrap_or_else(PoisonError::into_inner);
-        Some((service.ends, said.lines.iter().cloned().collect()))
+    pub fn recent_failures(&self, name: &str) -> Option<(u32, Vec<String>)> {
+        let service = self.find(name).filter(|service| service.exits > 0)?;
+        let said = service.output.lock().unwrap_or_else(PoisonError::into_inner);
+        Some((service.exits, said.lines.iter().cloned().collect()))
     }
 
     /// Returns the last warning of a program.
     pub fn warning(&self, name: &str) -> Option<String> {
-        let said = &self.find(name)?.said;
+        let said = &self.find(name)?.output;
         said.lock().unwrap_or_else(PoisonError::into_inner).warning.clone()
     }
 
@@ -109,7 +110,7 @@ impl Services {
     }
 
     /// Starts the services that are due, and returns when the next one is due.
-    pub fn look(&mut self) -> Option<Instant> {
+    pub fn start_due(&mut self) -> Option<Instant> {
         let now = Instant::now();
         for service in self.0.iter_mut().filter(|service| service.pid.is_none()) {
             if service.next <= now {
@@ -121,7 +122,7 @@ impl Services {
 
     /// Records a process exit and returns the service name if it is a one-shot. Most reaped
     /// processes are orphans that belong to no service.
-    pub fn ended(&mut self, pid: Pid, how: &str) -> Option<String> {
+    pub fn on_exit(&mut self, pid: Pid, how: &str) -> Option<String> {
         let at = self.0.iter().position(|service| service.pid == Some(pid))?;
         if self.0[at].spec.once {
             return Some(self.0.remove(at).spec.name);
@@ -130,16 +131,16 @@ impl Services {
         service.pid = None;
         let now = Instant::now();
         if now - service.started > HEALTHY {
-            (service.pause, service.ends) = (PAUSE_MIN, 0);
+            (service.pause, service.exits) = (RESTART_DELAY_MIN, 0);
         }
-        service.ends += 1;
+        service.exits += 1;
         service.next = now + service.pause;
-        say(&format!(
+        log(&format!(
             "{} exited ({how}), restarting in {:.1} s",
             service.spec.name,
             service.pause.as_secs_f32()
         ));
-        service.pause = (service.pause * 2).min(PAUSE_MAX);
+        service.pause = (service.pause * 2).min(RESTART_DELAY_MAX);
         None
     }
 }
@@ -148,19 +149,19 @@ impl Service {
     fn start(&mut self, now: Instant) {
         self.started = now;
         // The old warning was from the previous process.
-        self.said.lock().unwrap_or_else(PoisonError::into_inner).warning = None;
-        match spawn(&self.spec, &self.said) {
+        self.output.lock().unwrap_or_else(PoisonError::into_inner).warning = None;
+        match spawn(&self.spec, &self.output) {
             Ok(pid) => self.pid = Some(pid),
             Err(error) => {
-                say(&format!("failed to start {}: {error}", self.spec.name));
-                self.ends += 1;
-                self.next = now + PAUSE_MAX;
+                log(&format!("failed to start {}: {error}", self.spec.name));
+                self.exits += 1;
+                self.next = now + RESTART_DELAY_MAX;
             }
         }
     }
 }
 
-fn spawn(spec: &Spec, said: &Said) -> io::Result<Pid> {
+fn spawn(spec: &ServiceSpec, said: &SharedOutput) -> io::Result<Pid> {
     let mut command = Command::new(&spec.command[0]);
     command.args(&spec.command[1..]).stdin(Stdio::null()).env("PATH", super::PATH);
     // In a process group of its own, so that keys on the console do not send it signals.
@@ -190,17 +191,17 @@ fn spawn(spec: &Spec, said: &Said) -> io::Result<Pid> {
 }
 
 /// Reads a service's output until EOF.
-fn follow(reader: io::PipeReader, mut log: Log, said: &Said, shown: bool) {
+fn follow(reader: io::PipeReader, mut log: Log, said: &SharedOutput, shown: bool) {
     let mut reader = BufReader::with_capacity(4096, reader);
     let mut line = Vec::new();
     while let Ok(count) = read_line(&mut reader, &mut line)
         && count > 0
     {
-        let text = plain(&String::from_utf8_lossy(&line));
+        let text = strip_ansi(&String::from_utf8_lossy(&line));
         log.append(&text);
         let warning = warning(&text);
         if shown || warning.is_some() || text.contains(" ERROR ") {
-            say_raw(&text);
+            log_raw(&text);
         }
         let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
         said.warning = warning.or(said.warning.take());
@@ -224,7 +225,7 @@ fn read_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<usize>
 }
 
 /// A line without its line end and without terminal colours.
-fn plain(line: &str) -> String {
+fn strip_ansi(line: &str) -> String {
     let mut text = String::with_capacity(line.len());
     let mut chars = line.trim_end().chars();
     while let Some(c) = chars.next() {
@@ -277,44 +278,44 @@ mod tests {
     use nix::sys::wait::WaitStatus;
 
     #[test]
-    fn what_ends_is_started_again_with_longer_pauses() {
+    fn exited_services_restart_with_backoff() {
         let mut services = Services::default();
-        services.add(Spec::background("one", vec!["/bin/true".into()]));
+        services.add(ServiceSpec::background("one", vec!["/bin/true".into()]));
         let mut pauses = Vec::new();
         for _ in 0..3 {
             services.0[0].next = Instant::now();
-            assert_eq!(services.look(), None);
+            assert_eq!(services.start_due(), None);
             let pid = services.pid("one").expect("it runs");
             nix::sys::wait::waitpid(pid, None).unwrap();
-            services.ended(pid, "exit 0");
+            services.on_exit(pid, "exit 0");
             pauses.push(services.0[0].next - Instant::now());
-            assert!(services.look().is_some(), "later");
+            assert!(services.start_due().is_some(), "later");
         }
         assert!(pauses[0] < pauses[1] && pauses[1] < pauses[2], "{pauses:?}");
-        assert_eq!(services.trouble("one").unwrap().0, 3);
-        assert_eq!(services.ended(Pid::from_raw(1), "not ours"), None);
+        assert_eq!(services.recent_failures("one").unwrap().0, 3);
+        assert_eq!(services.on_exit(Pid::from_raw(1), "not ours"), None);
         services.0[0].started = Instant::now() - HEALTHY * 2;
         services.0[0].pid = Some(Pid::from_raw(i32::MAX));
-        services.ended(Pid::from_raw(i32::MAX), "exit 1");
-        assert_eq!((services.0[0].ends, services.0[0].pause), (1, PAUSE_MIN * 2));
+        services.on_exit(Pid::from_raw(i32::MAX), "exit 1");
+        assert_eq!((services.0[0].exits, services.0[0].pause), (1, RESTART_DELAY_MIN * 2));
         services.remove("one");
-        assert!(services.trouble("one").is_none());
-        let once = Spec::background("once", vec!["/bin/true".into()]);
-        services.add(Spec { once: true, ..once });
-        services.look();
+        assert!(services.recent_failures("one").is_none());
+        let once = ServiceSpec::background("once", vec!["/bin/true".into()]);
+        services.add(ServiceSpec { once: true, ..once });
+        services.start_due();
         let pid = services.pid("once").expect("it runs");
         nix::sys::wait::waitpid(pid, None).unwrap();
-        assert_eq!(services.ended(pid, "exit 0").as_deref(), Some("once"));
+        assert_eq!(services.on_exit(pid, "exit 0").as_deref(), Some("once"));
         assert!(services.find("once").is_none());
     }
 
     #[test]
-    fn no_signal_is_blocked_for_what_is_started() {
+    fn services_start_with_no_blocked_signals() {
         let before = SigSet::thread_get_mask().unwrap();
         SigSet::all().thread_block().unwrap();
         let mut services = Services::default();
-        services.add(Spec::background("three", vec!["/bin/sleep".into(), "100".into()]));
-        services.look();
+        services.add(ServiceSpec::background("three", vec!["/bin/sleep".into(), "100".into()]));
+        services.start_due();
         // Later tests may run on the same thread.
         before.thread_set_mask().unwrap();
         let pid = services.pid("three").expect("it runs");
@@ -324,17 +325,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_trouble() {
+    fn missing_binary_counts_as_a_failure() {
         let mut services = Services::default();
-        services.add(Spec::background("two", vec!["/nowhere".into()]));
-        services.look();
-        assert!(services.pid("two").is_none() && services.trouble("two").is_some());
+        services.add(ServiceSpec::background("two", vec!["/nowhere".into()]));
+        services.start_due();
+        assert!(services.pid("two").is_none() && services.recent_failures("two").is_some());
     }
 
     #[test]
     fn output_is_kept_plain_and_bounded() {
         assert_eq!(
-            plain("\u{1b}[2m12:00\u{1b}[0m \u{1b}[33m WARN\u{1b}[0m x\r\n"),
+            strip_ansi("\u{1b}[2m12:00\u{1b}[0m \u{1b}[33m WARN\u{1b}[0m x\r\n"),
             "12:00  WARN x"
         );
         let dir = tempfile::tempdir().unwrap();
@@ -350,7 +351,7 @@ mod tests {
         writer.write_all(b"\n12:00  WARN bramble::node: still waiting: why").unwrap();
         writer.write_all(b"\n1\n2\n3\n4\nlast").unwrap();
         drop(writer);
-        let said = Said::default();
+        let said = SharedOutput::default();
         follow(reader, log, &said, false);
         let said = said.lock().unwrap();
         assert_eq!(said.lines, ["1", "2", "3", "4", "last"]);

@@ -4,10 +4,10 @@
 //! `bramble.toml` and, for the bootstrap node, `founding.bramble`. These override the files on the
 //! card.
 
-use super::console::say;
+use super::console::log;
 use super::fat;
 use bramble_image_format::NodeConfig;
-use bramble_image_format::config::Complaint;
+use bramble_image_format::config::ConfigWarning;
 use bramble_image_format::layout::{CONFIG_FILE, FOUNDING_FILE};
 use std::fs::{self, File};
 use std::io::Read;
@@ -20,13 +20,13 @@ const CD: &str = "/dev/sr0";
 const CD_BYTES_MAX: u64 = 1 << 20;
 /// How long a machine without any settings waits for its CD drive.
 const CD_WAIT: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const BLOCK: usize = 512;
 
 /// The settings of a node.
 pub struct Settings {
     pub config: NodeConfig,
-    pub left_out: Vec<Complaint>,
+    pub ignored_settings: Vec<ConfigWarning>,
     /// The bootstrap file from a CD; one on the card stays there.
     pub founding: Option<Vec<u8>>,
 }
@@ -39,13 +39,13 @@ impl Settings {
         let (config, left_out) = NodeConfig::read(&card);
         let wait = config == NodeConfig::default() && left_out.is_empty() && is_virtual();
         let Some(cd) = read_cd(wait) else {
-            return Settings { config, left_out, founding: None };
+            return Settings { config, ignored_settings: left_out, founding: None };
         };
-        say("using settings from the CD");
+        log("using settings from the CD");
         let text = file_in(&cd, CONFIG_FILE).unwrap_or_default();
         let (config, left_out) = NodeConfig::read(text);
         let founding = file_in(&cd, FOUNDING_FILE).map(<[u8]>::to_vec);
-        Settings { config, left_out, founding }
+        Settings { config, ignored_settings: left_out, founding }
     }
 }
 
@@ -58,7 +58,7 @@ fn is_virtual() -> bool {
 fn read_cd(wait: bool) -> Option<Vec<u8>> {
     let start = Instant::now();
     while wait && !Path::new(CD).exists() && start.elapsed() < CD_WAIT {
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
     let mut bytes = Vec::new();
     File::open(CD).ok()?.take(CD_BYTES_MAX).read_to_end(&mut bytes).ok()?;

@@ -1,12 +1,12 @@
 //! A node's A/B slots: the running slot, the next boot slot and their releases.
 
-use super::console::{chain, say};
+use super::console::{error_chain, log};
 use super::disk::Disk;
 use super::fat;
-use super::sys::Down;
+use super::sys::ShutdownMode;
 use bramble_image_format::boot::{
-    BootError, Choice, GRUB_ENVIRONMENT_BYTES, argument, read_autoboot, read_grub, write_autoboot,
-    write_grub, write_tryboot,
+    BootChoice, BootError, GRUB_ENVIRONMENT_BYTES, argument, read_autoboot, read_grub,
+    write_autoboot, write_grub, write_tryboot,
 };
 use bramble_image_format::control;
 use bramble_image_format::layout::{
@@ -22,7 +22,7 @@ use thiserror::Error;
 
 /// How long a trial slot may run unconfirmed. An update is confirmed when the node rejoins its
 /// cluster, which takes a minute or two on a slow card with a large log.
-pub const TRIAL: Duration = Duration::from_secs(600);
+pub const TRIAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Exists only with vendor Pi kernels, which support the firmware's `tryboot`. With other kernels,
 /// the node does not roll back if the new system hangs before PID 1 runs.
 const TRYBOOT_KERNEL: &str = "/dev/vcio";
@@ -65,11 +65,11 @@ impl Slots {
         let loader = if fat::path(AUTOBOOT_FILE).exists() { Loader::Pi } else { Loader::Grub };
         let release = read_release(Path::new(SLOT_DIR));
         let mut slots = Slots { disk, running, loader, release, deadline: None };
-        slots.take_back();
-        if slots.lasting() != running {
+        slots.clear_boot_once();
+        if slots.default_slot() != running {
             match is_fallback() {
                 true => slots.replace_unreadable(),
-                false => slots.deadline = Some(Instant::now() + TRIAL),
+                false => slots.deadline = Some(Instant::now() + TRIAL_TIMEOUT),
             }
         }
         slots
@@ -78,9 +78,12 @@ impl Slots {
     /// Makes the running slot the default. The old default is unbootable, so a rollback would only
     /// return to this slot.
     fn replace_unreadable(&mut self) {
-        say(&format!("slot {} is unreadable, making the running slot the default", self.lasting()));
+        log(&format!(
+            "slot {} is unreadable, making the running slot the default",
+            self.default_slot()
+        ));
         if let Err(error) = self.confirm() {
-            say(&chain(&error));
+            log(&error_chain(&error));
         }
     }
 
@@ -107,27 +110,27 @@ impl Slots {
     }
 
     /// Returns whether the trial of the running slot has lasted too long.
-    pub fn given_up(&self) -> bool {
+    pub fn trial_expired(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
     /// Returns the slot that is started by default. If the boot loader's file is missing, that is
     /// A.
-    pub fn lasting(&self) -> Slot {
+    pub fn default_slot(&self) -> Slot {
         self.choice().map_or(Slot::A, |choice| choice.slot)
     }
 
     /// Clears a one-time boot choice. GRUB does this itself before booting the slot, but the Pi's
     /// firmware does not. Nothing is written if the file is already correct.
-    fn take_back(&self) {
+    fn clear_boot_once(&self) {
         if let (Loader::Pi, Ok(choice)) = (self.loader, self.choice())
-            && let Err(error) = self.choose(Choice::lasting(choice.slot))
+            && let Err(error) = self.choose(BootChoice::permanent(choice.slot))
         {
-            say(&chain(&error));
+            log(&error_chain(&error));
         }
     }
 
-    fn choice(&self) -> Result<Choice, BootError> {
+    fn choice(&self) -> Result<BootChoice, BootError> {
         match self.loader {
             Loader::Grub => {
                 read_grub(&fs::read(fat::path(GRUB_ENVIRONMENT_FILE)).unwrap_or_default())
@@ -139,7 +142,7 @@ impl Slots {
         }
     }
 
-    fn choose(&self, choice: Choice) -> Result<(), SlotError> {
+    fn choose(&self, choice: BootChoice) -> Result<(), SlotError> {
         let write = |name, bytes: &[u8]| fat::write(name, bytes).map_err(SlotError::Write);
         match self.loader {
             Loader::Grub => {
@@ -156,9 +159,9 @@ impl Slots {
     /// # Errors
     /// The boot choice cannot be written; the trial continues.
     pub fn confirm(&mut self) -> Result<(), SlotError> {
-        self.choose(Choice::lasting(self.running))?;
+        self.choose(BootChoice::permanent(self.running))?;
         if self.deadline.take().is_some() {
-            say(&format!("slot {} confirmed", self.running));
+            log(&format!("slot {} confirmed", self.running));
         }
         Ok(())
     }
@@ -168,29 +171,29 @@ impl Slots {
     /// # Errors
     /// The spare slot is needed for rollback, or the boot choice cannot be written.
     pub fn free_spare(&self) -> Result<(), SlotError> {
-        if self.lasting() != self.running {
+        if self.default_slot() != self.running {
             return Err(SlotError::OnTrial);
         }
-        self.choose(Choice::lasting(self.running))
+        self.choose(BootChoice::permanent(self.running))
     }
 
     /// Selects the spare slot for the next boot and returns the reboot mode to use.
     ///
     /// # Errors
     /// The running slot is on trial, the spare slot is empty, or the boot choice cannot be written.
-    pub fn try_spare(&self) -> Result<Down, SlotError> {
-        if self.lasting() != self.running {
+    pub fn try_spare(&self) -> Result<ShutdownMode, SlotError> {
+        if self.default_slot() != self.running {
             return Err(SlotError::OnTrial);
         }
         let spare = self.spare_release().ok_or(SlotError::SpareEmpty)?;
-        say(&format!("next boot uses slot {}, version {}", self.running.other(), spare.version));
+        log(&format!("next boot uses slot {}, version {}", self.running.other(), spare.version));
         if self.loader == Loader::Pi && Path::new(TRYBOOT_KERNEL).exists() {
             let text = write_tryboot(self.running);
             fat::write(AUTOBOOT_FILE, text.as_bytes()).map_err(SlotError::Write)?;
-            return Ok(Down::TryBoot);
+            return Ok(ShutdownMode::TryBoot);
         }
-        self.choose(Choice { slot: self.running, once: Some(self.running.other()) })?;
-        Ok(Down::Reboot)
+        self.choose(BootChoice { slot: self.running, once: Some(self.running.other()) })?;
+        Ok(ShutdownMode::Reboot)
     }
 
     /// Returns the device of the spare slot.
@@ -205,19 +208,19 @@ impl Slots {
         mount(Some(&self.spare_device()), SPARE_DIR, Some("vfat"), flags, None::<&str>).ok()?;
         let release = read_release(Path::new(SPARE_DIR));
         if let Err(error) = umount2(SPARE_DIR, MntFlags::MNT_DETACH) {
-            say(&format!("failed to unmount {SPARE_DIR}: {error}"));
+            log(&format!("failed to unmount {SPARE_DIR}: {error}"));
         }
         release
     }
 
     /// Returns the state of the slots. `busy`: the spare slot is being written, and must not be
     /// mounted, which would discard data that is not on the disk yet.
-    pub fn tell(&self, busy: bool) -> control::Slots {
+    pub fn status(&self, busy: bool) -> control::Slots {
         let spare = if busy { None } else { self.spare_release() };
         control::Slots {
             board: self.board().into(),
             running: self.running,
-            lasting: self.lasting(),
+            lasting: self.default_slot(),
             version: self.version().into(),
             spare_version: spare.map(|release| release.version),
             trial_seconds_left: self.trial_seconds_left(),
@@ -237,7 +240,7 @@ fn read_release(dir: &Path) -> Option<Release> {
     match Release::parse(&text) {
         Ok(release) => release.files.keys().all(|name| dir.join(name).exists()).then_some(release),
         Err(error) => {
-            say(&format!("{}: {}", dir.display(), chain(&error)));
+            log(&format!("{}: {}", dir.display(), error_chain(&error)));
             None
         }
     }

@@ -1,8 +1,8 @@
 //! SSH access: runs dropbear if the node's settings contain keys.
 
-use super::identity::own_dir;
-use super::service::Spec;
-use super::tree::put;
+use super::identity::state_dir;
+use super::service::ServiceSpec;
+use super::tree::write_file;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -13,18 +13,18 @@ const HOST_KEYS: &str = "/etc/dropbear";
 /// Returns the SSH service, or the reason it cannot run. Only key authentication is allowed. Host
 /// keys are created at the first login and stored on the data partition. Users may forward ports to
 /// this node to reach an API that is closed to remote clients.
-pub fn server(keys: &[String]) -> Result<Option<Spec>, String> {
+pub fn server(keys: &[String]) -> Result<Option<ServiceSpec>, String> {
     if keys.is_empty() {
         return Ok(None);
     }
     if !Path::new(PROGRAM).exists() {
         return Err("SSH keys are configured, but this image was built without dropbear".into());
     }
-    let kept = own_dir().join("dropbear");
+    let kept = state_dir().join("dropbear");
     let _ = fs::create_dir_all(&kept);
     let _ = fs::remove_dir_all(HOST_KEYS);
     let _ = symlink(kept, HOST_KEYS);
-    put("/root/.ssh/authorized_keys", &(keys.join("\n") + "\n"), 0o600);
+    write_file("/root/.ssh/authorized_keys", &(keys.join("\n") + "\n"), 0o600);
     let command = [PROGRAM, "-F", "-E", "-R", "-s", "-k"].map(String::from).to_vec();
-    Ok(Some(Spec::background("ssh", command)))
+    Ok(Some(ServiceSpec::background("ssh", command)))
 }

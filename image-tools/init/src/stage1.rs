@@ -1,6 +1,6 @@
 //! Runs in the initramfs, until the root of the running slot is mounted.
 
-use super::console::{self, say};
+use super::console::{self, log};
 use super::disk::{self, Disk};
 use super::{modules, sys};
 use bramble_image_format::Slot;
@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 /// The directory in which the new root is prepared.
 const NEW_ROOT: &str = "/new";
 /// A USB disk needs seconds to appear, and some card readers need more for their firmware.
-const DISK_WAIT_MAX: Duration = Duration::from_secs(60);
-const DISK_LOOK_EVERY: Duration = Duration::from_millis(20);
-const DISK_TELL_EVERY: Duration = Duration::from_secs(5);
+const DISK_TIMEOUT: Duration = Duration::from_secs(60);
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const DISK_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Finds and mounts the slot, then executes [`super::node`] in it. Returns only on error: PID 1
 /// then exits, the kernel panics and reboots, and the boot loader selects the other slot if this
@@ -47,13 +47,13 @@ fn boot() -> Result<Infallible, String> {
     let disk = wait_for_disk()?;
     mount_config(&disk);
     let slot = slot();
-    say(&format!("booting slot {slot} from {}", disk.name()));
+    log(&format!("booting slot {slot} from {}", disk.name()));
     let _ = fs::create_dir_all("/run");
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     mount(Some("tmpfs"), "/run", Some("tmpfs"), flags, Some("mode=755,size=25%"))
         .map_err(|error| failed("/run", &error))?;
     mount_root(&disk, slot)?;
-    leave(&disk, slot).map_err(|error| failed("failed to switch root", &error))
+    switch_root(&disk, slot).map_err(|error| failed("failed to switch root", &error))
 }
 
 fn wait_for_disk() -> Result<Disk, String> {
@@ -63,17 +63,17 @@ fn wait_for_disk() -> Result<Disk, String> {
         if let Some(disk) = disk::find() {
             return Ok(disk);
         }
-        if start.elapsed() > DISK_WAIT_MAX {
+        if start.elapsed() > DISK_TIMEOUT {
             return Err(format!(
                 "no disk with bramble partitions found; disks: {}",
                 disk::disks().join(" ")
             ));
         }
-        if told.elapsed() > DISK_TELL_EVERY {
+        if told.elapsed() > DISK_LOG_INTERVAL {
             told = Instant::now();
-            say(&format!("waiting for the boot disk; disks found: {}", disk::disks().join(" ")));
+            log(&format!("waiting for the boot disk; disks found: {}", disk::disks().join(" ")));
         }
-        sleep(DISK_LOOK_EVERY);
+        sleep(DISK_POLL_INTERVAL);
     }
 }
 
@@ -101,7 +101,7 @@ fn mount_config(disk: &Disk) {
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOATIME | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     let options = Some("umask=077,shortname=mixed");
     if let Err(error) = mount(Some(&device), BOOT_DIR, Some("vfat"), flags, options) {
-        say(&format!("failed to mount the configuration partition {}: {error}", device.display()));
+        log(&format!("failed to mount the configuration partition {}: {error}", device.display()));
     }
 }
 
@@ -132,7 +132,7 @@ fn is_mounted(at: &str) -> bool {
 }
 
 /// Switches to the new root and deletes the initramfs to free its memory.
-fn leave(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error::Error>> {
+fn switch_root(disk: &Disk, slot: Slot) -> Result<Infallible, Box<dyn std::error::Error>> {
     for at in [BOOT_DIR, "/dev", "/proc", "/sys", "/run"] {
         let to = format!("{NEW_ROOT}{at}");
         // The configuration partition is optional; the kernel's file systems are not.

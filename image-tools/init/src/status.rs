@@ -1,9 +1,9 @@
 //! Reports a node's state on the console, and in `status.txt` on the card, which users can read on
 //! a PC if the node cannot be reached.
 
-use super::console::say;
+use super::console::log;
 use super::fat;
-use bramble_image_format::config::Complaint;
+use bramble_image_format::config::ConfigWarning;
 use bramble_image_format::layout::STATUS_FILE;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -14,23 +14,23 @@ use std::time::{Duration, Instant};
 
 /// bramble's own socket, for requests about its state.
 const API_SOCKET: &str = "/run/bramble/bramble.sock";
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Largest answer that is read, in bytes.
-const ANSWER_BYTES_MAX: u64 = 4 << 20;
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 /// How long a change must last before it is written to the card.
-const SETTLE: Duration = Duration::from_secs(3);
+const DEBOUNCE: Duration = Duration::from_secs(3);
 /// Shortest time between two writes: a card allows tens of thousands of writes, not millions.
-const WRITE_EVERY: Duration = Duration::from_secs(60);
+const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// While a node is starting, nothing is written before this time, because the state will soon
 /// change.
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// The cluster state that bramble reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cluster {
+pub struct ClusterStatus {
     pub version: String,
     /// This node's id, which is also that of its agent: two cards may have the same hostname.
-    pub own: String,
+    pub node_id: String,
     /// The node's name in the cluster, which differs from its hostname if that was taken.
     pub name: String,
     pub agents: usize,
@@ -42,12 +42,12 @@ pub struct Cluster {
     pub code: Option<String>,
 }
 
-impl Cluster {
+impl ClusterStatus {
     /// Returns the id of this node's agent, if the cluster has a leader and the agent is connected
     /// to it.
-    pub fn sees_own(&self) -> Option<&str> {
+    pub fn connected_agent_id(&self) -> Option<&str> {
         let mut connected = self.connected.iter().filter(|_| self.leader.is_some());
-        connected.find(|id| **id == self.own).map(String::as_str)
+        connected.find(|id| **id == self.node_id).map(String::as_str)
     }
 }
 
@@ -55,9 +55,9 @@ impl Cluster {
 ///
 /// # Errors
 /// bramble does not respond, for example because it is still starting.
-pub fn ask(open_api: bool) -> io::Result<Cluster> {
+pub fn query(open_api: bool) -> io::Result<ClusterStatus> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct StatusResponse {
         #[serde(default)]
         version: String,
         #[serde(default)]
@@ -72,7 +72,7 @@ pub fn ask(open_api: bool) -> io::Result<Cluster> {
         connected: bool,
     }
     #[derive(Deserialize)]
-    struct Own {
+    struct NodeResponse {
         id: String,
         #[serde(default)]
         name: String,
@@ -83,21 +83,21 @@ pub fn ask(open_api: bool) -> io::Result<Cluster> {
     }
     // The leader serves the first request and this node the second.
     let (Some(answer), Some(own)) =
-        (get::<Answer>("/v1/bramble/status")?, get::<Own>("/v1/bramble/node")?)
+        (get::<StatusResponse>("/v1/bramble/status")?, get::<NodeResponse>("/v1/bramble/node")?)
     else {
         // bramble runs, but has no information about a cluster.
-        return Ok(Cluster::default());
+        return Ok(ClusterStatus::default());
     };
     let agents = answer.agents.len();
     let connected = answer.agents.into_iter().filter(|agent| agent.connected);
     let connected = connected.map(|agent| agent.id).collect();
-    let Answer { version, leader, .. } = answer;
+    let StatusResponse { version, leader, .. } = answer;
     // bramble rejects this request once a user exists.
     let code = match open_api || leader.is_none() {
         true => None,
         false => send::<FirstUser>("POST", "/v1/bramble/first-user")?.map(|first| first.code),
     };
-    Ok(Cluster { version, own: own.id, name: own.name, agents, leader, connected, code })
+    Ok(ClusterStatus { version, node_id: own.id, name: own.name, agents, leader, connected, code })
 }
 
 fn get<T: DeserializeOwned>(path: &str) -> io::Result<Option<T>> {
@@ -107,14 +107,14 @@ fn get<T: DeserializeOwned>(path: &str) -> io::Result<Option<T>> {
 /// Sends one request to bramble. Returns `None` for a status other than 200.
 fn send<T: DeserializeOwned>(method: &str, path: &str) -> io::Result<Option<T>> {
     let mut stream = UnixStream::connect(API_SOCKET)?;
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
-    stream.set_write_timeout(Some(ANSWER_MAX))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
     let request = format!(
         "{method} {path} HTTP/1.0\r\nHost: node\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes())?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
     let (head, body) = split(&answer).ok_or(io::ErrorKind::InvalidData)?;
     if head.split_ascii_whitespace().nth(1).is_none_or(|code| code != "200") {
         return Ok(None);
@@ -141,10 +141,10 @@ pub struct Status {
     /// bramble's state.
     pub state: String,
     /// Whether bramble is still starting, so the state is likely to change soon.
-    pub starts: bool,
-    pub cluster: Option<Cluster>,
-    pub complaints: Vec<String>,
-    pub left_out: Vec<Complaint>,
+    pub starting: bool,
+    pub cluster: Option<ClusterStatus>,
+    pub warnings: Vec<String>,
+    pub ignored_settings: Vec<ConfigWarning>,
 }
 
 impl Status {
@@ -185,34 +185,35 @@ impl Status {
                 "setup code {left}-{right} (enter it in the web UI to create the first user)"
             ));
         }
-        if !self.complaints.is_empty() {
+        if !self.warnings.is_empty() {
             lines.push(String::new());
-            lines.extend(self.complaints.iter().cloned());
+            lines.extend(self.warnings.iter().cloned());
         }
-        if !self.left_out.is_empty() {
+        if !self.ignored_settings.is_empty() {
             lines.extend([String::new(), "Ignored settings in bramble.toml:".into()]);
-            let line =
-                |complaint: &Complaint| format!("  line {}: {}", complaint.line, complaint.text);
-            lines.extend(self.left_out.iter().map(line));
+            let line = |complaint: &ConfigWarning| {
+                format!("  line {}: {}", complaint.line, complaint.text)
+            };
+            lines.extend(self.ignored_settings.iter().map(line));
         }
         lines.into_iter().map(|line| line + "\r\n").collect()
     }
 }
 
 /// Prints status changes to the console immediately, and writes them to the card once stable.
-pub struct Teller {
-    told: String,
+pub struct StatusReporter {
+    printed: String,
     written: String,
     changed: Instant,
     last_write: Option<Instant>,
     start: Instant,
 }
 
-impl Teller {
+impl StatusReporter {
     pub fn new() -> Self {
         let written = std::fs::read_to_string(fat::path(STATUS_FILE)).unwrap_or_default();
         Self {
-            told: String::new(),
+            printed: String::new(),
             written,
             changed: Instant::now(),
             last_write: None,
@@ -221,33 +222,33 @@ impl Teller {
     }
 
     /// Reports changes.
-    pub fn tell(&mut self, status: &Status) {
+    pub fn report(&mut self, status: &Status) {
         let text = status.text();
         let now = Instant::now();
-        if text != self.told {
+        if text != self.printed {
             for line in text.lines().filter(|line| !line.is_empty()) {
-                if !self.told.lines().any(|told| told == line) {
-                    say(line);
+                if !self.printed.lines().any(|told| told == line) {
+                    log(line);
                 }
             }
-            (self.told, self.changed) = (text, now);
+            (self.printed, self.changed) = (text, now);
         }
-        if self.told != self.written && self.is_due(status.starts, now) {
+        if self.printed != self.written && self.is_due(status.starting, now) {
             self.write(now);
         }
     }
 
     fn is_due(&self, starts: bool, now: Instant) -> bool {
-        let rested = self.last_write.is_none_or(|last| now - last >= WRITE_EVERY);
+        let rested = self.last_write.is_none_or(|last| now - last >= WRITE_INTERVAL_MIN);
         let starts = starts && now - self.start < START_MAX;
-        now - self.changed >= SETTLE && rested && !starts
+        now - self.changed >= DEBOUNCE && rested && !starts
     }
 
     fn write(&mut self, now: Instant) {
         self.last_write = Some(now);
-        match fat::write(STATUS_FILE, self.told.as_bytes()) {
-            Ok(()) => self.written.clone_from(&self.told),
-            Err(error) => say(&format!("failed to write {STATUS_FILE}: {error}")),
+        match fat::write(STATUS_FILE, self.printed.as_bytes()) {
+            Ok(()) => self.written.clone_from(&self.printed),
+            Err(error) => log(&format!("failed to write {STATUS_FILE}: {error}")),
         }
     }
 }
@@ -257,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_what_matters_first() {
+    fn status_text_starts_with_the_state() {
         let mut status = Status {
             hostname: "bramble-3fa2".into(),
             image: "0.1.0".into(),
@@ -275,9 +276,9 @@ mod tests {
         status.addresses = vec![("eth0".into(), Ipv4Addr::new(10, 0, 2, 15))];
         let code = Some("K7QF2MXH".into());
         status.cluster =
-            Some(Cluster { version: "0.1.0".into(), agents: 1, code, ..<_>::default() });
-        status.complaints.push("no ssh".into());
-        status.left_out.push(Complaint { line: 3, text: "unknown key x".into() });
+            Some(ClusterStatus { version: "0.1.0".into(), agents: 1, code, ..<_>::default() });
+        status.warnings.push("no ssh".into());
+        status.ignored_settings.push(ConfigWarning { line: 3, text: "unknown key x".into() });
         let text = status.text();
         for part in [
             "slot a, on trial\r\n",
@@ -293,19 +294,20 @@ mod tests {
     }
 
     #[test]
-    fn what_will_not_get_better_is_written_down_soon() {
+    fn status_writes_are_debounced_and_rate_limited() {
         let now = Instant::now();
         let (told, written) = <_>::default();
-        let mut teller = Teller { told, written, changed: now, last_write: None, start: now };
-        assert!(!teller.is_due(false, now) && teller.is_due(false, now + SETTLE));
-        assert!(!teller.is_due(true, now + SETTLE) && teller.is_due(true, now + START_MAX));
-        teller.last_write = Some(now + SETTLE);
-        assert!(!teller.is_due(false, now + WRITE_EVERY));
-        assert!(teller.is_due(false, now + SETTLE + WRITE_EVERY));
+        let mut teller =
+            StatusReporter { printed: told, written, changed: now, last_write: None, start: now };
+        assert!(!teller.is_due(false, now) && teller.is_due(false, now + DEBOUNCE));
+        assert!(!teller.is_due(true, now + DEBOUNCE) && teller.is_due(true, now + START_MAX));
+        teller.last_write = Some(now + DEBOUNCE);
+        assert!(!teller.is_due(false, now + WRITE_INTERVAL_MIN));
+        assert!(teller.is_due(false, now + DEBOUNCE + WRITE_INTERVAL_MIN));
     }
 
     #[test]
-    fn an_answer_is_split() {
+    fn response_is_split_into_head_and_body() {
         let (head, body) = split(b"HTTP/1.0 200 OK\r\nA: b\r\n\r\n{}").unwrap();
         assert_eq!((head.lines().count(), body), (2, &b"{}"[..]));
         assert!(split(b"HTTP/1.0 200 OK\r\n").is_none());

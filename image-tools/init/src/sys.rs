@@ -123,7 +123,7 @@ pub fn resize_ext4(mount: &File, blocks: u64) -> io::Result<()> {
 }
 
 /// Drops a block device's cached data, so that the next read comes from the medium.
-pub fn forget_cached(device: &File) -> io::Result<()> {
+pub fn drop_cache(device: &File) -> io::Result<()> {
     // SAFETY: takes no argument.
     checked(unsafe { libc::ioctl(device.as_raw_fd(), BLKFLSBUF, 0) }).map(|_| ())
 }
@@ -144,7 +144,7 @@ pub fn feed_watchdog(device: &File) -> io::Result<()> {
 }
 
 /// Lowers the CPU and I/O priority of the calling thread.
-pub fn give_way() -> io::Result<()> {
+pub fn lower_priority() -> io::Result<()> {
     const NICE: libc::c_int = 10;
     // linux/ioprio.h: this thread, in the class that is served only when the disk is idle.
     const THREAD: libc::c_int = 1;
@@ -183,7 +183,7 @@ pub fn random(wait: bool) -> io::Result<Seed> {
 }
 
 /// Adds a seed to the kernel's pool and credits its entropy.
-pub fn credit(seed: &Seed) -> io::Result<()> {
+pub fn add_entropy(seed: &Seed) -> io::Result<()> {
     #[repr(C)]
     struct Pool {
         bits: i32,
@@ -199,7 +199,7 @@ pub fn credit(seed: &Seed) -> io::Result<()> {
 
 /// How the machine is shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Down {
+pub enum ShutdownMode {
     Reboot,
     /// A Pi's firmware starts the other slot once.
     TryBoot,
@@ -207,14 +207,14 @@ pub enum Down {
 }
 
 /// Stops this machine at once. Returns only if the kernel refuses.
-pub fn go_down(how: Down) -> io::Error {
+pub fn reboot(how: ShutdownMode) -> io::Error {
     const MAGIC: [libc::c_int; 2] =
         [libc::LINUX_REBOOT_MAGIC1 as libc::c_int, libc::LINUX_REBOOT_MAGIC2];
     let argument = c"0 tryboot";
     let command = match how {
-        Down::Reboot => libc::LINUX_REBOOT_CMD_RESTART,
-        Down::TryBoot => libc::LINUX_REBOOT_CMD_RESTART2,
-        Down::Poweroff => libc::LINUX_REBOOT_CMD_POWER_OFF,
+        ShutdownMode::Reboot => libc::LINUX_REBOOT_CMD_RESTART,
+        ShutdownMode::TryBoot => libc::LINUX_REBOOT_CMD_RESTART2,
+        ShutdownMode::Poweroff => libc::LINUX_REBOOT_CMD_POWER_OFF,
     };
     // SAFETY: the argument is a text that ends with a zero and is never freed.
     unsafe {
@@ -242,7 +242,7 @@ pub fn set_clock(seconds: i64, micros: i64) -> io::Result<()> {
 }
 
 /// Makes this descriptor the process's standard input, output and error.
-pub fn become_standard(fd: BorrowedFd<'_>) {
+pub fn redirect_stdio(fd: BorrowedFd<'_>) {
     for standard in 0..3 {
         // SAFETY: both are numbers of descriptors.
         unsafe {

@@ -1,6 +1,6 @@
 //! The file tree of a running node: what is mounted over the read-only root, and `/etc`.
 
-use super::console::say;
+use super::console::log;
 use bramble_image_format::layout::{CA_ROOTS, TRUST_STORE};
 use nix::mount::{MsFlags, mount};
 use std::fs;
@@ -35,7 +35,7 @@ pub fn mount_all() {
     for (kind, at, flags, options) in all {
         let _ = fs::create_dir_all(at);
         if let Err(error) = mount(Some(kind), at, Some(kind), flags, Some(options)) {
-            say(&format!("failed to mount {at}: {error}"));
+            log(&format!("failed to mount {at}: {error}"));
         }
     }
     for dir in ["/var/lib/bramble", "/var/log", "/var/tmp", "/run/log", "/run/net"] {
@@ -50,8 +50,8 @@ pub fn mount_all() {
     ] {
         let _ = symlink(to, link);
     }
-    if let Err(error) = open_etc() {
-        say(&format!("failed to make /etc writable: {error}"));
+    if let Err(error) = make_etc_writable() {
+        log(&format!("failed to make /etc writable: {error}"));
     }
     delegate_controllers();
     for (path, value) in SETTINGS {
@@ -61,7 +61,7 @@ pub fn mount_all() {
 }
 
 /// Mounts a writable copy of the image's `/etc` over it.
-fn open_etc() -> io::Result<()> {
+fn make_etc_writable() -> io::Result<()> {
     const COPY: &str = "/run/etc";
     fs::create_dir_all(COPY)?;
     copy(Path::new("/etc"), Path::new(COPY))?;
@@ -94,14 +94,14 @@ fn delegate_controllers() {
 }
 
 /// Sets the node's name and writes the files that contain it.
-pub fn name_node(hostname: &str, machine_id: &str) {
+pub fn set_hostname(hostname: &str, machine_id: &str) {
     if let Err(error) = nix::unistd::sethostname(hostname) {
-        say(&format!("failed to set the hostname: {error}"));
+        log(&format!("failed to set the hostname: {error}"));
     }
     let hosts = format!("127.0.0.1\tlocalhost {hostname}\n::1\tlocalhost\n");
-    put("/etc/hostname", format!("{hostname}\n"), 0o644);
-    put("/etc/hosts", &hosts, 0o644);
-    put("/etc/machine-id", format!("{machine_id}\n"), 0o444);
+    write_file("/etc/hostname", format!("{hostname}\n"), 0o644);
+    write_file("/etc/hosts", &hosts, 0o644);
+    write_file("/etc/machine-id", format!("{machine_id}\n"), 0o444);
     for (path, text) in [
         (
             "/etc/passwd",
@@ -112,7 +112,7 @@ pub fn name_node(hostname: &str, machine_id: &str) {
         (RESOLV_CONF, ""),
     ] {
         if !Path::new(path).exists() {
-            put(path, text, 0o644);
+            write_file(path, text, 0o644);
         }
     }
 }
@@ -123,12 +123,12 @@ pub fn trust(certificates: &[String]) {
         // The link leads into the read-only root.
         let _ = fs::remove_file(TRUST_STORE);
         let roots = fs::read_to_string(CA_ROOTS).unwrap_or_default();
-        put(TRUST_STORE, roots + &certificates.concat(), 0o644);
+        write_file(TRUST_STORE, roots + &certificates.concat(), 0o644);
     }
 }
 
 /// Writes a file in `/etc`, and reports an error.
-pub fn put(path: &str, content: impl AsRef<[u8]>, mode: u32) {
+pub fn write_file(path: &str, content: impl AsRef<[u8]>, mode: u32) {
     let write = || -> io::Result<()> {
         if let Some(dir) = Path::new(path).parent() {
             fs::create_dir_all(dir)?;
@@ -139,7 +139,7 @@ pub fn put(path: &str, content: impl AsRef<[u8]>, mode: u32) {
         file.write_all(content.as_ref())
     };
     if let Err(error) = write() {
-        say(&format!("failed to write {path}: {error}"));
+        log(&format!("failed to write {path}: {error}"));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Writes an update into the spare slot: checks it before, and verifies the slot afterwards.
 
-use super::console::say;
+use super::console::log;
 use super::identity::hex;
 use super::sys;
 use bramble_image_format::update::{HEADER_BYTES, Header, UpdateError};
@@ -14,7 +14,7 @@ use thiserror::Error;
 const CHUNK_BYTES: usize = 1 << 20;
 /// Bytes after which the data is flushed: other writes to the card, such as a master's log, have to
 /// wait for each flush.
-const FLUSH_EVERY: u64 = 2 << 20;
+const FLUSH_BYTES: u64 = 2 << 20;
 /// How much of the slot's start is cleared first: its boot sector, in bytes.
 const WIPE_BYTES: usize = 4096;
 
@@ -69,7 +69,7 @@ pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageErr
     if header.filesystem > room {
         return Err(StageError::Size { theirs: header.filesystem, ours: room });
     }
-    say(&format!("writing {} to the spare slot, {} MiB", header.version, header.unpacked >> 20));
+    log(&format!("writing {} to the spare slot, {} MiB", header.version, header.unpacked >> 20));
     let content = content(&mut file).map_err(named)?;
     let kept = copy(content, &mut slot, header.unpacked)
         .and_then(|()| read_back(&mut slot, header.unpacked));
@@ -85,7 +85,7 @@ pub fn write(path: &Path, device: &Path, board: &str) -> Result<String, StageErr
 
 /// Digest of the data on the medium.
 fn read_back(slot: &mut File, length: u64) -> io::Result<String> {
-    sys::forget_cached(slot).or_else(only_for_files)?;
+    sys::drop_cache(slot).or_else(only_for_files)?;
     slot.rewind()?;
     digest(slot, length)
 }
@@ -148,7 +148,7 @@ fn copy(mut from: impl Read, to: &mut File, length: u64) -> io::Result<()> {
         }
         to.write_all(&chunk[..count])?;
         done += count as u64;
-        if done - flushed >= FLUSH_EVERY {
+        if done - flushed >= FLUSH_BYTES {
             to.sync_data()?;
             flushed = done;
         }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_written_and_what_lies_behind_it_stays() {
+    fn update_leaves_the_rest_of_the_slot_unchanged() {
         let lab = Lab::new();
         assert_eq!(lab.stage(&lab.header(), &lab.content).unwrap(), "2");
         assert_eq!(lab.slot()[..lab.content.len()], lab.content);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_for_this_slot_leaves_it_alone() {
+    fn invalid_updates_leave_the_slot_unchanged() {
         let lab = Lab::new();
         let good = lab.header();
         let mut damaged = lab.content.clone();

@@ -1,6 +1,6 @@
 //! The hardware watchdog, which resets the node if PID 1 hangs.
 
-use super::console::say;
+use super::console::log;
 use super::modules::Modules;
 use super::sys;
 use bramble_image_format::boot::argument;
@@ -26,7 +26,7 @@ impl Watchdog {
     pub fn start(modules: &mut Modules) -> Watchdog {
         let arguments = fs::read_to_string("/proc/cmdline").unwrap_or_default();
         if argument(&arguments, ARGUMENT) == Some("off") {
-            say("watchdog disabled by the kernel command line");
+            log("watchdog disabled by the kernel command line");
             return Watchdog(None);
         }
         if !Path::new(DEVICE).exists() {
@@ -34,7 +34,7 @@ impl Watchdog {
         }
         let device = OpenOptions::new().write(true).open(DEVICE);
         let Ok(device) = device else {
-            say("no watchdog available: a hung node will need a manual reset");
+            log("no watchdog available: a hung node will need a manual reset");
             return Watchdog(None);
         };
         // If the device accepts neither time, it keeps its own.

@@ -4,8 +4,8 @@ use super::disks;
 use super::error::LabError;
 use super::interrupt::Interrupt;
 use super::machine::{self, PID_FILE, QEMU, command};
-use super::place::Place;
-use bramble_disk::error::{Doing, at};
+use super::place::LabDir;
+use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_disk::tool::run;
 use clap::ValueEnum;
 use std::fs::{self, OpenOptions};
@@ -14,12 +14,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// A VM without console output for this long is hung; a working one needs less than a fifth of it.
-const WORDS_MAX: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CONSOLE_OUTPUT_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The accelerator that the user requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Wanted {
+pub enum AccelMode {
     /// Use KVM if it works, otherwise emulate
     Auto,
     /// Use hardware virtualization
@@ -40,20 +40,24 @@ impl Accel {
     ///
     /// # Errors
     /// KVM is wanted but does not work, QEMU is not installed, or the test was interrupted.
-    pub fn settle(wanted: Wanted, place: &Place, interrupt: &Interrupt) -> Result<Accel, LabError> {
+    pub fn select(
+        wanted: AccelMode,
+        place: &LabDir,
+        interrupt: &Interrupt,
+    ) -> Result<Accel, LabError> {
         let note = place.accel();
         let known = fs::read_to_string(&note).unwrap_or_default();
         let noted = [Accel::Kvm, Accel::Tcg].into_iter().find(|accel| accel.name() == known);
         match (wanted, noted) {
-            (Wanted::Tcg, _) => return Ok(Accel::Tcg),
-            (Wanted::Auto, Some(accel)) | (Wanted::Kvm, Some(accel @ Accel::Kvm)) => {
+            (AccelMode::Tcg, _) => return Ok(Accel::Tcg),
+            (AccelMode::Auto, Some(accel)) | (AccelMode::Kvm, Some(accel @ Accel::Kvm)) => {
                 return Ok(accel);
             }
             _ => {}
         }
-        let found = if answers(place, interrupt)? { Accel::Kvm } else { Accel::Tcg };
-        fs::write(&note, found.name()).doing(at("write", &note))?;
-        if wanted == Wanted::Kvm && found != Accel::Kvm {
+        let found = if kvm_works(place, interrupt)? { Accel::Kvm } else { Accel::Tcg };
+        fs::write(&note, found.name()).with_context(failed_to("write", &note))?;
+        if wanted == AccelMode::Kvm && found != Accel::Kvm {
             return Err(LabError::refused(
                 "KVM (/dev/kvm) cannot run a VM on this host. Omit --accel kvm to use \
                  emulation",
@@ -72,21 +76,25 @@ impl Accel {
 
 /// Returns whether KVM can boot the image. On some cloud hosts `/dev/kvm` opens and runs the
 /// firmware but hangs in the boot loader, so only booting an image proves that it works.
-fn answers(place: &Place, interrupt: &Interrupt) -> Result<bool, LabError> {
+fn kvm_works(place: &LabDir, interrupt: &Interrupt) -> Result<bool, LabError> {
     if OpenOptions::new().read(true).write(true).open("/dev/kvm").is_err() {
         return Ok(false);
     }
     let base = disks::latest(&place.images()?)?;
-    let files = place.trial()?;
+    let files = place.probe_files()?;
     let begun = Instant::now();
     let started = run(command(QEMU).args(arguments(&base, &files.console, &files.pid)));
     let spoke = || fs::metadata(&files.console).is_ok_and(|about| about.len() > 0);
-    while started.is_ok() && !interrupt.came() && !spoke() && begun.elapsed() < WORDS_MAX {
-        sleep(LOOK_EVERY);
+    while started.is_ok()
+        && !interrupt.received()
+        && !spoke()
+        && begun.elapsed() < CONSOLE_OUTPUT_TIMEOUT
+    {
+        sleep(POLL_INTERVAL);
     }
     let spoken = started.is_ok() && spoke();
     machine::stop(&files)?;
-    fs::remove_dir_all(&files.top).doing(at("remove", &files.top))?;
+    fs::remove_dir_all(&files.top).with_context(failed_to("remove", &files.top))?;
     interrupt.check()?;
     Ok(spoken)
 }

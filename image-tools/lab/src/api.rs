@@ -11,8 +11,8 @@ use tokio::runtime;
 /// The port of the API.
 pub const PORT: u16 = 8080;
 /// Generous, because a busy emulated node responds slowly.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The cluster status that a node reports.
 #[derive(Debug, Default, Deserialize)]
@@ -51,8 +51,8 @@ impl Api {
     }
 
     /// Returns whether the node responds to `/ping`.
-    pub fn answers(self) -> bool {
-        matches!(self.ask(Method::GET, "/ping", ""), Ok((StatusCode::OK, _)))
+    pub fn responds(self) -> bool {
+        matches!(self.request(Method::GET, "/ping", ""), Ok((StatusCode::OK, _)))
     }
 
     /// Returns the node's cluster, or `None` if it does not respond or has no cluster.
@@ -74,17 +74,17 @@ impl Api {
     pub fn set_roles(self, agent: &str, roles: &[&str]) -> bool {
         let body = serde_json::json!({ "roles": roles }).to_string();
         let path = format!("/v1/bramble/agents/{agent}");
-        self.ask(Method::PATCH, &path, &body).is_ok_and(|(status, _)| status.is_success())
+        self.request(Method::PATCH, &path, &body).is_ok_and(|(status, _)| status.is_success())
     }
 
     fn get<T: DeserializeOwned>(self, path: &str) -> Option<T> {
-        let (status, body) = self.ask(Method::GET, path, "").ok()?;
+        let (status, body) = self.request(Method::GET, path, "").ok()?;
         (status == StatusCode::OK).then(|| serde_json::from_slice(&body).ok())?
     }
 
     /// Sends a request and returns the response status and body. Each call creates its own client,
     /// because the callers have no runtime and send only a few requests per second.
-    fn ask(
+    fn request(
         self,
         method: Method,
         path: &str,
@@ -97,8 +97,8 @@ impl Api {
             .no_proxy()
             // Plain HTTP must not depend on the host's trust store.
             .tls_certs_only([])
-            .connect_timeout(CONNECT_MAX)
-            .timeout(ANSWER_MAX)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(RESPONSE_TIMEOUT)
             .build()?;
         let request = client
             .request(method, format!("http://{}{path}", self.0))
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_and_others_are_none() {
+    fn only_valid_responses_are_parsed() {
         let (api, asked) = node(&[
             "HTTP/1.1 200 OK\r\n\r\npong",
             "HTTP/1.1 200 OK\r\nA: b\r\n\r\n{\"leader\":\"m1\",\"agents\":[{\"name\":\"a1\",\"connected\":true}]}",
@@ -145,7 +145,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\n\r\n{}",
             "HTTP/1.1 404 no\r\n\r\n{}",
         ]);
-        assert!(api.answers());
+        assert!(api.responds());
         let cluster = api.cluster().unwrap();
         assert_eq!(cluster.leader.as_deref(), Some("m1"));
         assert!(cluster.agents[0].connected && cluster.agents[0].name == "a1");
@@ -158,6 +158,6 @@ mod tests {
         assert!(asked[4].starts_with("PATCH /v1/bramble/agents/p1 "));
         assert!(asked[4].ends_with("\r\n\r\n{\"roles\":[\"slave_public\"]}"));
         // The server has exited.
-        assert!(!api.answers());
+        assert!(!api.responds());
     }
 }

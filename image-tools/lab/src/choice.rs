@@ -5,7 +5,7 @@ use super::error::LabError;
 use std::path::Path;
 
 /// Prints which machines are already running, and whether their definitions have changed.
-pub fn tell_running(chosen: &[Machine], running: &[Machine], config: &Path) {
+pub fn print_running(chosen: &[Machine], running: &[Machine], config: &Path) {
     for told in chosen {
         let Some(made) = running.iter().find(|made| made.name == told.name) else { continue };
         let name = &made.name;
@@ -21,7 +21,7 @@ pub fn tell_running(chosen: &[Machine], running: &[Machine], config: &Path) {
 }
 
 /// Replaces each running machine's definition with the one it was created from.
-pub fn as_made(machines: Vec<Machine>, running: &[Machine]) -> Vec<Machine> {
+pub fn with_running_settings(machines: Vec<Machine>, running: &[Machine]) -> Vec<Machine> {
     let made = |one: &Machine| running.iter().find(|made| made.name == one.name).cloned();
     machines.into_iter().map(|one| made(&one).unwrap_or(one)).collect()
 }
@@ -82,11 +82,11 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_keeps_its_address() {
+    fn running_machines_keep_their_addresses() {
         let machines = |text: &str| config::parse(text, "f").unwrap();
         let running = machines("m1: {ip: 10.0.0.90}");
         let told = machines("m1: {ip: 10.0.0.91}\na1: {ip: 10.0.0.92}");
-        let made = as_made(told, &running);
+        let made = with_running_settings(told, &running);
         let seen: Vec<_> = made.iter().map(|one| one.ip.octets()[3]).collect();
         assert_eq!(seen, [90, 92]);
         assert!(check_addresses(&made[1..], &running).is_ok());

@@ -1,6 +1,6 @@
 //! Arguments and output of `bramble-image lab`.
 
-use super::accel::Wanted;
+use super::accel::AccelMode;
 use super::error::LabError;
 use super::{config, destroy, ssh, status, up};
 use clap::{Args, Subcommand};
@@ -14,11 +14,11 @@ const DIRECTORY: &str = ".bramble-lab";
 #[derive(Args)]
 pub struct LabArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: LabCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum LabCommand {
     /// Start machines and wait until they respond
     ///
     /// Requires root to create the lab network. Machines that fail to start, or are interrupted
@@ -36,7 +36,7 @@ enum Verb {
 #[derive(Args)]
 struct DestroyArgs {
     #[command(flatten)]
-    which: WhichArgs,
+    which: SelectionArgs,
     /// Remove masters even if the cluster loses quorum
     #[arg(long)]
     force: bool,
@@ -45,7 +45,7 @@ struct DestroyArgs {
 #[derive(Args)]
 struct SshArgs {
     #[command(flatten)]
-    lab: PlaceArgs,
+    lab: LocationArgs,
     name: String,
     /// Command line for the remote shell [default: an interactive shell]
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -53,16 +53,16 @@ struct SshArgs {
 }
 
 #[derive(Args)]
-struct WhichArgs {
+struct SelectionArgs {
     /// Machine names [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    lab: PlaceArgs,
+    lab: LocationArgs,
 }
 
 #[derive(Args)]
-struct PlaceArgs {
+struct LocationArgs {
     /// Read the machine definitions from this file
     #[arg(
         long,
@@ -80,7 +80,7 @@ struct PlaceArgs {
 #[derive(Args)]
 struct UpArgs {
     #[command(flatten)]
-    which: WhichArgs,
+    which: SelectionArgs,
     /// Create new machines from this `build --board x86` image [default: the lab's latest image]
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
@@ -92,7 +92,7 @@ struct UpArgs {
         env = "BRAMBLE_LAB_ACCEL",
         hide_env_values = true
     )]
-    accel: Wanted,
+    accel: AccelMode,
     /// Wait this long for machines to respond; 0 disables waiting
     #[arg(long, value_name = "SECONDS", default_value = "300")]
     wait: u64,
@@ -105,13 +105,13 @@ struct UpArgs {
 #[derive(Args)]
 struct StatusArgs {
     #[command(flatten)]
-    which: WhichArgs,
+    which: SelectionArgs,
     /// Print a JSON array instead of text
     #[arg(long)]
     json: bool,
 }
 
-impl PlaceArgs {
+impl LocationArgs {
     fn directory(&self) -> PathBuf {
         let beside = self.config.parent().unwrap_or(Path::new("")).join(DIRECTORY);
         self.dir.clone().unwrap_or(beside)
@@ -121,21 +121,21 @@ impl PlaceArgs {
 /// Runs a lab subcommand.
 ///
 /// # Errors
-/// See [`up::up`], [`status::look`], [`destroy::destroy`].
+/// See [`up::up`], [`status::collect`], [`destroy::destroy`].
 pub fn run(args: LabArgs) -> Result<(), LabError> {
     match args.verb {
-        Verb::Up(args) => up::up(&up::Order {
+        LabCommand::Up(args) => up::up(&up::UpOptions {
             directory: args.which.lab.directory(),
             config: args.which.lab.config,
             names: args.which.names,
             image: args.image,
             bramble: args.bramble.map(PathBuf::from),
             accel: args.accel,
-            patience: Duration::from_secs(args.wait),
+            timeout: Duration::from_secs(args.wait),
         }),
-        Verb::Status(args) => tell(&args),
-        Verb::Ssh(args) => ssh::log_in(&args.lab.directory(), &args.name, &args.command),
-        Verb::Destroy(args) => {
+        LabCommand::Status(args) => print_status(&args),
+        LabCommand::Ssh(args) => ssh::log_in(&args.lab.directory(), &args.name, &args.command),
+        LabCommand::Destroy(args) => {
             let directory = args.which.lab.directory();
             let destroyed = destroy::destroy(&directory, &args.which.names, args.force)?;
             for name in &destroyed.machines {
@@ -159,7 +159,7 @@ pub fn run(args: LabArgs) -> Result<(), LabError> {
     }
 }
 
-fn tell(args: &StatusArgs) -> Result<(), LabError> {
+fn print_status(args: &StatusArgs) -> Result<(), LabError> {
     let lab = &args.which.lab;
     // Existing machines are shown even if their file is missing.
     let described = if lab.config.exists() || !lab.directory().exists() {
@@ -167,7 +167,7 @@ fn tell(args: &StatusArgs) -> Result<(), LabError> {
     } else {
         Vec::new()
     };
-    let rows = status::look(&lab.directory(), &described, &args.which.names)?;
+    let rows = status::collect(&lab.directory(), &described, &args.which.names)?;
     if args.json {
         println!("{}", serde_json::json!(rows));
     } else {
@@ -193,27 +193,33 @@ mod tests {
             let words = format!("lab {words}");
             Line::try_parse_from(words.split(' ')).map(|line| line.lab.verb)
         };
-        let Ok(Verb::Up(args)) = line("up m1 --image x.img a1 --config some/f.yaml --accel tcg")
+        let Ok(LabCommand::Up(args)) =
+            line("up m1 --image x.img a1 --config some/f.yaml --accel tcg")
         else {
             panic!("no up")
         };
         assert_eq!(args.which.names, ["m1", "a1"]);
         assert_eq!(args.which.lab.directory(), Path::new("some/.bramble-lab"));
-        assert_eq!((args.accel, args.wait), (Wanted::Tcg, 300));
-        let Ok(Verb::Destroy(args)) = line("destroy --dir /lab") else { panic!("no destroy") };
+        assert_eq!((args.accel, args.wait), (AccelMode::Tcg, 300));
+        let Ok(LabCommand::Destroy(args)) = line("destroy --dir /lab") else {
+            panic!("no destroy")
+        };
         assert_eq!(
             (args.which.lab.directory().to_str(), args.which.names.len()),
             (Some("/lab"), 0)
         );
         assert!(!args.force);
-        let Ok(Verb::Ssh(args)) = line("ssh --dir /lab m1 bramble ps --json") else {
+        let Ok(LabCommand::Ssh(args)) = line("ssh --dir /lab m1 bramble ps --json") else {
             panic!("no ssh")
         };
         assert_eq!(
             (args.name.as_str(), args.command.join(" ")),
             ("m1", "bramble ps --json".into())
         );
-        assert!(matches!(line("status --json"), Ok(Verb::Status(StatusArgs { json: true, .. }))));
+        assert!(matches!(
+            line("status --json"),
+            Ok(LabCommand::Status(StatusArgs { json: true, .. }))
+        ));
         assert!(line("up --accel fast").is_err() && line("reload").is_err());
     }
 }

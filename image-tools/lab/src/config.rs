@@ -16,7 +16,7 @@ const KEYS: [&str; 6] = ["ip", "cpus", "memory", "memory-reserved", "type", "ali
 /// Keys of older files, which are ignored: all machines here use the same image.
 const OLD_KEYS: [&str; 3] = ["box", "box-url", "box-version"];
 /// The installer machine type, which this lab does not need.
-const UNNECESSARY: &str = "boot";
+const IGNORED_TYPE: &str = "boot";
 const CPUS: u32 = 1;
 const CPUS_MAX: u32 = 64;
 const MEMORY_MIB: u32 = 256;
@@ -62,12 +62,12 @@ impl Kind {
 
     /// Returns whether the node is a voter. Any voter may bootstrap the cluster; several agree on
     /// one.
-    pub fn votes(self) -> bool {
+    pub fn is_voter(self) -> bool {
         matches!(self, Kind::Full | Kind::Master)
     }
 
     /// Returns whether the node runs apps.
-    pub fn works(self) -> bool {
+    pub fn runs_apps(self) -> bool {
         self != Kind::Master
     }
 }
@@ -144,7 +144,7 @@ pub fn parse(text: &str, place: &str) -> Result<Vec<Machine>, LabError> {
     }
     let mut drafts = Vec::new();
     for (name, given) in machines {
-        let name = written(name).ok_or_else(form)?;
+        let name = scalar_text(name).ok_or_else(form)?;
         drafts.extend(Draft::read(&name, given).map_err(|text| wrong(format!("{name}: {text}")))?);
     }
     with_addresses(drafts).map_err(wrong)
@@ -183,7 +183,7 @@ impl<'y> Fields<'y> {
 
     fn check_keys(&self) -> Result<(), String> {
         let names = self.0.into_iter().flat_map(|fields| fields.keys());
-        let unknown = names.map(|name| written(name).unwrap_or_else(|| shown(name)));
+        let unknown = names.map(|name| scalar_text(name).unwrap_or_else(|| shown(name)));
         let known = |name: &String| KEYS.iter().chain(&OLD_KEYS).any(|key| key == name);
         match unknown.into_iter().find(|name| !known(name)) {
             Some(name) => Err(format!("unknown key {name}; valid keys: {}", KEYS.join(", "))),
@@ -205,7 +205,7 @@ impl<'y> Fields<'y> {
     /// Returns the machine's type, or `None` if the type is ignored.
     fn kind(&self) -> Result<Option<Kind>, String> {
         let Some(value) = self.get("type") else { return Ok(Some(Kind::Full)) };
-        if value.as_str() == Some(UNNECESSARY) {
+        if value.as_str() == Some(IGNORED_TYPE) {
             return Ok(None);
         }
         let known = Kind::ALL.into_iter().find(|kind| value.as_str() == Some(kind.name()));
@@ -219,7 +219,7 @@ impl<'y> Fields<'y> {
             let letter = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
             !name.is_empty() && name.chars().all(letter)
         };
-        let name = |one: &Yaml<'_>| written(one).filter(good);
+        let name = |one: &Yaml<'_>| scalar_text(one).filter(good);
         let names = value.as_sequence().and_then(|list| list.iter().map(name).collect());
         names.ok_or_else(|| self.wrong("aliases", "use a list of hostnames, like [a.test]"))
     }
@@ -294,7 +294,7 @@ fn with_addresses(drafts: Vec<Draft>) -> Result<Vec<Machine>, String> {
 }
 
 /// Returns a scalar as text, because YAML may parse a name as a number or boolean.
-fn written(value: &Yaml<'_>) -> Option<String> {
+fn scalar_text(value: &Yaml<'_>) -> Option<String> {
     match value {
         Yaml::Value(Scalar::String(text)) => Some(text.to_string()),
         Yaml::Value(Scalar::Integer(number)) => Some(number.to_string()),
@@ -310,7 +310,7 @@ fn shown(value: &Yaml<'_>) -> String {
         Yaml::Value(Scalar::FloatingPoint(number)) => number.to_string(),
         Yaml::Sequence(_) => "a list".into(),
         Yaml::Mapping(_) => "a table".into(),
-        other => written(other).unwrap_or_else(|| "nothing".into()),
+        other => scalar_text(other).unwrap_or_else(|| "nothing".into()),
     }
 }
 

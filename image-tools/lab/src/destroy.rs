@@ -5,7 +5,7 @@ use super::api::Api;
 use super::config::Machine;
 use super::error::LabError;
 use super::machine;
-use super::place::Place;
+use super::place::LabDir;
 use std::path::Path;
 
 /// The result of `destroy`.
@@ -24,14 +24,14 @@ pub struct Destroyed {
 /// The lab or a machine does not exist, the remaining masters would lose quorum (unless `force`),
 /// or removal failed.
 pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destroyed, LabError> {
-    let Some(place) = Place::open(directory)? else {
+    let Some(place) = LabDir::open(directory)? else {
         if names.is_empty() {
             return Ok(Destroyed::default());
         }
         return Err(LabError::refused(format!("no lab found in {}", directory.display())));
     };
-    let _alone = place.alone()?;
-    let machines = place.made()?;
+    let _alone = place.try_lock()?;
+    let machines = place.machines()?;
     let made: Vec<_> = machines.iter().map(|(name, _)| name.clone()).collect();
     if let Some(name) = names.iter().find(|name| !made.contains(name)) {
         let made = if made.is_empty() { "none".into() } else { made.join(", ") };
@@ -42,16 +42,16 @@ pub fn destroy(directory: &Path, names: &[String], force: bool) -> Result<Destro
     let wanted = |name: &String| names.is_empty() || names.contains(name);
     let (gone, stay): (Vec<_>, Vec<_>) = made.iter().cloned().partition(wanted);
     if stay.is_empty() {
-        all(place)?;
+        remove_lab(place)?;
         return Ok(Destroyed { machines: gone, lab: true, leaderless: false });
     }
     let described: Vec<_> = machines.into_iter().filter_map(|(_, machine)| machine).collect();
-    let mut masters = described.iter().filter(|machine| machine.kind.votes()).peekable();
+    let mut masters = described.iter().filter(|machine| machine.kind.is_voter()).peekable();
     let leaderless = masters.peek().is_some() && masters.all(|one| gone.contains(&one.name));
     if !force {
-        keep_majority(&voters(&described, &stay), &made, &gone)?;
+        check_quorum(&voters(&described, &stay), &made, &gone)?;
     }
-    gone.iter().try_for_each(|name| one(&place, name))?;
+    gone.iter().try_for_each(|name| remove_machine(&place, name))?;
     Ok(Destroyed { machines: gone, lab: false, leaderless })
 }
 
@@ -65,7 +65,7 @@ fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
             voters.map(|master| master.name).collect()
         }
         None => {
-            let voters = machines.iter().filter(|machine| machine.kind.votes());
+            let voters = machines.iter().filter(|machine| machine.kind.is_voter());
             voters.map(|machine| machine.name.clone()).collect()
         }
     }
@@ -73,7 +73,7 @@ fn voters(machines: &[Machine], stay: &[String]) -> Vec<String> {
 
 /// Refuses to remove masters if the rest would lose quorum, because new masters could not join
 /// then. Stopped masters count too, since they may be restarted.
-fn keep_majority(voters: &[String], made: &[String], gone: &[String]) -> Result<(), LabError> {
+fn check_quorum(voters: &[String], made: &[String], gone: &[String]) -> Result<(), LabError> {
     let there: Vec<_> = voters.iter().filter(|name| made.contains(name)).collect();
     let left = there.iter().filter(|name| !gone.contains(name)).count();
     let decide = |count: usize| count * 2 > voters.len();
@@ -92,11 +92,11 @@ fn keep_majority(voters: &[String], made: &[String], gone: &[String]) -> Result<
 ///
 /// # Errors
 /// Its process does not end.
-pub fn halt(place: &Place, name: &str) -> Result<(), LabError> {
+pub fn halt(place: &LabDir, name: &str) -> Result<(), LabError> {
     machine::stop(&place.files(name))?;
-    let made = place.made()?.into_iter().find(|(made, _)| made == name);
+    let made = place.machines()?.into_iter().find(|(made, _)| made == name);
     if let Some((_, Some(machine))) = made {
-        place.network().unplug(machine.ip);
+        place.network().remove_tap(machine.ip);
     }
     Ok(())
 }
@@ -105,7 +105,7 @@ pub fn halt(place: &Place, name: &str) -> Result<(), LabError> {
 ///
 /// # Errors
 /// Its process does not end, or its files cannot be removed.
-pub fn one(place: &Place, name: &str) -> Result<(), LabError> {
+pub fn remove_machine(place: &LabDir, name: &str) -> Result<(), LabError> {
     halt(place, name)?;
     place.remove_machine(name)
 }
@@ -113,12 +113,12 @@ pub fn one(place: &Place, name: &str) -> Result<(), LabError> {
 /// Removes the lab.
 ///
 /// # Errors
-/// As [`one`], or the network cannot be removed.
-pub fn all(place: Place) -> Result<(), LabError> {
-    for (name, _) in place.made()? {
-        one(&place, &name)?;
+/// As [`remove_machine`], or the network cannot be removed.
+pub fn remove_lab(place: LabDir) -> Result<(), LabError> {
+    for (name, _) in place.machines()? {
+        remove_machine(&place, &name)?;
     }
-    machine::stop(&place.trial()?)?;
+    machine::stop(&place.probe_files()?)?;
     place.network().remove()?;
     place.remove()
 }
@@ -129,10 +129,10 @@ mod tests {
     use crate::config;
 
     #[test]
-    fn a_cluster_keeps_its_majority() {
+    fn destroy_preserves_quorum() {
         let names = |text: &str| text.split_whitespace().map(String::from).collect::<Vec<_>>();
         let refused = |made: &str, gone: &str| {
-            let refused = keep_majority(&names("m1 m2 m3"), &names(made), &names(gone));
+            let refused = check_quorum(&names("m1 m2 m3"), &names(made), &names(gone));
             refused.err().map(|error| error.to_string())
         };
         assert_eq!(refused("m1 m2 m3 a1", "m2 a1"), None);
@@ -141,11 +141,11 @@ mod tests {
         assert!(refused("m1 m2", "m2").is_some());
         // If quorum is already lost, the rest may be removed.
         assert_eq!(refused("m1", "m1"), None);
-        assert!(keep_majority(&[], &names("m1"), &names("m1")).is_ok());
+        assert!(check_quorum(&[], &names("m1"), &names("m1")).is_ok());
     }
 
     #[test]
-    fn masters_that_stand_still_are_counted() {
+    fn stopped_masters_are_counted() {
         let machines = config::parse("m1: {type: master}\nm2: {}\na1: {type: agent-private}", "f");
         // No machine is running, so none responds.
         assert_eq!(voters(&machines.unwrap(), &[]), ["m1", "m2"]);

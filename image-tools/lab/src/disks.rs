@@ -2,12 +2,12 @@
 
 use super::error::LabError;
 use super::machine::command;
-use super::place::{Files, Place};
+use super::place::{LabDir, MachineFiles};
 use bramble_disk::configure::release;
-use bramble_disk::error::{Doing, at};
+use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_disk::format::QEMU_IMG;
 use bramble_disk::tool::run;
-use bramble_disk::work::Work;
+use bramble_disk::work::WorkDir;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -22,7 +22,7 @@ const DISK_BYTES: u64 = 8 << 30;
 ///
 /// # Errors
 /// No image was given and the lab has none, it is not an x86 image, or copying failed.
-pub fn base(place: &Place, image: Option<&Path>) -> Result<PathBuf, LabError> {
+pub fn base(place: &LabDir, image: Option<&Path>) -> Result<PathBuf, LabError> {
     let directory = place.images()?;
     let Some(image) = image else { return latest(&directory) };
     let release = release(image)?;
@@ -35,12 +35,12 @@ pub fn base(place: &Place, image: Option<&Path>) -> Result<PathBuf, LabError> {
     }
     let copy = directory.join(format!("{}.qcow2", digest(image)?));
     if !copy.exists() {
-        let work = Work::new(&directory)?;
+        let work = WorkDir::new(&directory)?;
         let made = work.path("image");
         let mut convert = command(QEMU_IMG);
         convert.args(["convert", "-f", "raw", "-O", "qcow2"]).arg(image).arg(&made);
         run(&mut convert)?;
-        fs::rename(&made, &copy).doing(at("write", &copy))?;
+        fs::rename(&made, &copy).with_context(failed_to("write", &copy))?;
     }
     Ok(copy)
 }
@@ -48,8 +48,8 @@ pub fn base(place: &Place, image: Option<&Path>) -> Result<PathBuf, LabError> {
 /// A digest that changes with the image file, without reading all of it.
 fn digest(image: &Path) -> Result<String, LabError> {
     const LETTERS: usize = 16;
-    let path = image.canonicalize().doing(at("resolve", image))?;
-    let about = path.metadata().doing(at("read", image))?;
+    let path = image.canonicalize().with_context(failed_to("resolve", image))?;
+    let about = path.metadata().with_context(failed_to("read", image))?;
     let times = (about.mtime(), about.mtime_nsec(), about.len(), about.ino());
     let digest = Sha256::digest(format!("{} {times:?}", path.display()));
     Ok(hex::encode(digest)[..LETTERS].to_string())
@@ -60,7 +60,7 @@ fn digest(image: &Path) -> Result<String, LabError> {
 /// # Errors
 /// There is none.
 pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
-    let entries = fs::read_dir(directory).doing(at("read", directory))?;
+    let entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
     let paths = entries.flatten().map(|entry| entry.path());
     let images = paths.filter(|path| path.extension().is_some_and(|end| end == "qcow2"));
     let made = |path: &PathBuf| {
@@ -78,12 +78,12 @@ pub fn latest(directory: &Path) -> Result<PathBuf, LabError> {
 ///
 /// # Errors
 /// `qemu-img` failed.
-pub fn make(base: &Path, files: &Files) -> Result<(), LabError> {
+pub fn make(base: &Path, files: &MachineFiles) -> Result<(), LabError> {
     let beside = files.disk.with_extension("new");
     let mut create = command(QEMU_IMG);
     create.args(["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b"]).arg(base).arg(&beside);
     run(create.arg(DISK_BYTES.to_string()))?;
-    Ok(fs::rename(&beside, &files.disk).doing(at("write", &files.disk))?)
+    Ok(fs::rename(&beside, &files.disk).with_context(failed_to("write", &files.disk))?)
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_is_known_again_and_the_latest_is_taken() {
+    fn images_are_recognized_and_the_latest_is_used() {
         let dir = tempfile::tempdir().unwrap();
         let image = dir.path().join("x86.img");
         fs::write(&image, "one").unwrap();

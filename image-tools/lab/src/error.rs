@@ -15,7 +15,7 @@ pub enum LabError {
     Refused(String),
     /// Machines did not respond in time.
     #[error("{0}")]
-    Silent(String),
+    Unresponsive(String),
     #[error("interrupted")]
     Interrupted,
 }

@@ -1,7 +1,7 @@
 //! Catches Ctrl-C and termination signals so that partial work can be rolled back before exiting.
 
 use crate::LabError;
-use bramble_disk::error::Doing;
+use bramble_disk::error::ErrorContext;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -20,10 +20,11 @@ impl Interrupt {
     pub fn listen() -> Result<Interrupt, LabError> {
         let asked = Interrupt::default();
         let doing = || "failed to install signal handlers".to_string();
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().doing(doing)?;
+        let runtime =
+            runtime::Builder::new_current_thread().enable_all().build().with_context(doing)?;
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let listening = runtime.block_on(async { kinds.map(signal) });
-        for mut one in listening.into_iter().collect::<Result<Vec<_>, _>>().doing(doing)? {
+        for mut one in listening.into_iter().collect::<Result<Vec<_>, _>>().with_context(doing)? {
             let asked = asked.clone();
             runtime.spawn(async move {
                 while one.recv().await.is_some() {
@@ -36,7 +37,7 @@ impl Interrupt {
     }
 
     /// Returns whether a signal has arrived.
-    pub fn came(&self) -> bool {
+    pub fn received(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
@@ -45,6 +46,6 @@ impl Interrupt {
     /// # Errors
     /// A signal has arrived.
     pub fn check(&self) -> Result<(), LabError> {
-        if self.came() { Err(LabError::Interrupted) } else { Ok(()) }
+        if self.received() { Err(LabError::Interrupted) } else { Ok(()) }
     }
 }

@@ -4,7 +4,7 @@ use super::error::LabError;
 use super::settings::CLUSTER;
 use super::ssh;
 use bramble_disk::cluster::token_of;
-use bramble_disk::error::{Doing, at};
+use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_disk::tool::run;
 use bramble_disk::{DiskError, bramble};
 use std::fs;
@@ -26,12 +26,16 @@ impl Keys {
     ///
     /// # Errors
     /// The bramble binary is missing or failed.
-    pub fn settle(directory: &Path, given: Option<&Path>, founded: bool) -> Result<Keys, LabError> {
+    pub fn load_or_create(
+        directory: &Path,
+        given: Option<&Path>,
+        founded: bool,
+    ) -> Result<Keys, LabError> {
         if !directory.exists() {
             // Both files or none: after an interruption, both are created again.
             let beside = directory.with_extension("new");
             let _ = fs::remove_dir_all(&beside);
-            let program = bramble::program(given)?.ok_or_else(|| {
+            let program = bramble::find_binary(given)?.ok_or_else(|| {
                 DiskError::Refused(
                     "cannot create the lab's keys: bramble binary not found. Run `make \
                      build` or pass --bramble FILE"
@@ -41,18 +45,18 @@ impl Keys {
             let mut command = super::machine::command(&program.to_string_lossy());
             run(command.args(["cluster", "new", CLUSTER, "--out"]).arg(&beside))?;
             ssh::make_key(&beside)?;
-            fs::rename(&beside, directory).doing(at("create", directory))?;
+            fs::rename(&beside, directory).with_context(failed_to("create", directory))?;
         }
         let read = |end: &str| {
             let path = directory.join(format!("{CLUSTER}.{end}"));
-            fs::read(&path).doing(at("read", &path))
+            fs::read(&path).with_context(failed_to("read", &path))
         };
         let founding = read("founding")?;
         let first = token_of(&founding);
         let token = String::from_utf8_lossy(&read("token")?).trim().to_string();
         let founding = Some(founding).filter(|_| !founded || token == first);
         let keys = Keys { token, founding, ssh: ssh::public_key(directory)? };
-        if founded { Ok(keys) } else { keys.with(directory, first) }
+        if founded { Ok(keys) } else { keys.with_token(directory, first) }
     }
 
     /// Uses the keys to join an existing cluster, with its present token if that is known.
@@ -61,16 +65,16 @@ impl Keys {
     /// The token cannot be stored.
     pub fn join(self, directory: &Path, token: Option<String>) -> Result<Keys, LabError> {
         let token = token.unwrap_or_else(|| self.token.clone());
-        Keys { founding: None, ..self }.with(directory, token)
+        Keys { founding: None, ..self }.with_token(directory, token)
     }
 
     /// Uses another token from now on.
-    fn with(self, directory: &Path, token: String) -> Result<Keys, LabError> {
+    fn with_token(self, directory: &Path, token: String) -> Result<Keys, LabError> {
         if token != self.token {
             let path = directory.join(format!("{CLUSTER}.token"));
             let beside = path.with_extension("new");
             let written = fs::write(&beside, &token).and_then(|()| fs::rename(&beside, &path));
-            written.doing(at("write", &path))?;
+            written.with_context(failed_to("write", &path))?;
         }
         Ok(Keys { token, ..self })
     }
@@ -85,26 +89,27 @@ mod tests {
     fn keys_are_made_once_and_whole() {
         let dir = tempfile::tempdir().unwrap();
         let (keys, program) = (dir.path().join("keys"), dir.path().join("bramble"));
-        let said = Keys::settle(&keys, Some(&program), false).err().unwrap().to_string();
+        let said = Keys::load_or_create(&keys, Some(&program), false).err().unwrap().to_string();
         assert!(said.contains("--bramble"), "{said}");
         let script = |text: &str| {
             fs::write(&program, format!("#!/bin/sh\nset -e\n{text}\n")).unwrap();
             fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         };
         script("mkdir \"$5\"; echo half > \"$5/lab.founding\"; echo no luck >&2; exit 1");
-        let said = Keys::settle(&keys, Some(&program), false).err().unwrap().to_string();
+        let said = Keys::load_or_create(&keys, Some(&program), false).err().unwrap().to_string();
         assert!(said.contains("no luck") && !keys.exists(), "{said}");
         script(
             "[ \"$1 $2 $3 $4\" = \"cluster new lab --out\" ]; mkdir \"$5\"; echo token: first > \"$5/lab.founding\"; echo first > \"$5/lab.token\"",
         );
-        let made = Keys::settle(&keys, Some(&program), false).unwrap();
+        let made = Keys::load_or_create(&keys, Some(&program), false).unwrap();
         let founding = Some(&b"token: first\n"[..]);
         assert_eq!((made.token.as_str(), made.founding.as_deref()), ("first", founding));
         assert!(made.ssh.starts_with("ssh-ed25519 ") && made.ssh.ends_with(" lab"), "{}", made.ssh);
         let joined = made.join(&keys, Some("another".into())).unwrap();
         assert_eq!((joined.token.as_str(), joined.founding), ("another", None));
         // Later calls do not run bramble, and a new token drops the bootstrap file.
-        let later = |founded| Keys::settle(&keys, Some(Path::new("/nothing")), founded).unwrap();
+        let later =
+            |founded| Keys::load_or_create(&keys, Some(Path::new("/nothing")), founded).unwrap();
         assert_eq!((later(true).token.as_str(), later(true).founding), ("another", None));
         assert_eq!(
             (later(false).token.as_str(), later(false).founding.as_deref()),

@@ -6,7 +6,7 @@
 use super::accel::Accel;
 use super::config::Machine;
 use super::error::LabError;
-use super::place::{Files, Place};
+use super::place::{LabDir, MachineFiles};
 use bramble_disk::tool::{run, tool};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
@@ -27,8 +27,8 @@ const TRANSLATED_MIB: u32 = 32;
 /// emulation and which the kernel would use to clear every page.
 const EMULATED: &str = "max,-erms,-fsrm";
 /// A killed process exits immediately unless it is blocked in the kernel.
-const KILLED_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Creates a command in its own process group, so that Ctrl-C does not reach it.
 pub fn command(program: &str) -> Command {
@@ -43,7 +43,7 @@ pub fn command(program: &str) -> Command {
 /// QEMU is not installed, or does not start and gives the reason.
 pub fn start(
     machine: &Machine,
-    files: &Files,
+    files: &MachineFiles,
     namespace: &str,
     plug: &str,
     accel: Accel,
@@ -56,7 +56,7 @@ pub fn start(
 
 /// QEMU's arguments. The machine starts with its own boot loader, so that updates, restarts and a
 /// slot on trial work as on real hardware.
-fn arguments(machine: &Machine, files: &Files, plug: &str, accel: Accel) -> Vec<String> {
+fn arguments(machine: &Machine, files: &MachineFiles, plug: &str, accel: Accel) -> Vec<String> {
     let name = &machine.name;
     let path = |path: &Path| path.display().to_string().replace(',', ",,");
     let (disk, cd, console) = (path(&files.disk), path(&files.settings), path(&files.console));
@@ -112,7 +112,7 @@ fn mac(machine: &Machine) -> String {
 }
 
 /// Returns the machine's UUID, the same at each start: derived from its path.
-fn uuid(files: &Files) -> String {
+fn uuid(files: &MachineFiles) -> String {
     let digest = hex::encode(Sha256::digest(files.pid.as_os_str().as_encoded_bytes()));
     let part = |from: usize, to: usize| &digest[from..to];
     format!("{}-{}-8{}-8{}-{}", part(0, 8), part(8, 12), part(13, 16), part(17, 20), part(20, 32))
@@ -122,7 +122,7 @@ fn uuid(files: &Files) -> String {
 pub struct Process(Pid);
 
 /// Finds the process of the machine with these files.
-pub fn find(files: &Files) -> Option<Process> {
+pub fn find(files: &MachineFiles) -> Option<Process> {
     let entries = fs::read_dir("/proc").ok()?;
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     pids.map(|pid| Process(Pid::from_raw(pid))).find(|process| process.is_of(files))
@@ -132,8 +132,8 @@ pub fn find(files: &Files) -> Option<Process> {
 ///
 /// # Errors
 /// The lab's directory cannot be read.
-pub fn running(place: &Place) -> Result<Vec<Machine>, LabError> {
-    let made = place.made()?.into_iter().filter_map(|(_, machine)| machine);
+pub fn running(place: &LabDir) -> Result<Vec<Machine>, LabError> {
+    let made = place.machines()?.into_iter().filter_map(|(_, machine)| machine);
     Ok(made.filter(|one| find(&place.files(&one.name)).is_some()).collect())
 }
 
@@ -143,7 +143,7 @@ impl Process {
     }
 
     /// Returns whether the process was started with these files; false if it has ended.
-    pub fn is_of(&self, files: &Files) -> bool {
+    pub fn is_of(&self, files: &MachineFiles) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
         let pid_file = files.pid.as_os_str().as_encoded_bytes();
@@ -165,7 +165,7 @@ impl Process {
 ///
 /// # Errors
 /// A process belongs to another user or does not exit.
-pub fn stop(files: &Files) -> Result<(), LabError> {
+pub fn stop(files: &MachineFiles) -> Result<(), LabError> {
     let begun = Instant::now();
     // Loop because QEMU forks while it daemonizes.
     while let Some(process) = find(files) {
@@ -176,10 +176,10 @@ pub fn stop(files: &Files) -> Result<(), LabError> {
                 return Err(LabError::refused(format!("failed to kill process {pid}: {error}")));
             }
         }
-        if begun.elapsed() > KILLED_MAX {
+        if begun.elapsed() > KILL_TIMEOUT {
             return Err(LabError::refused(format!("process {pid} did not exit after SIGKILL")));
         }
-        sleep(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -195,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_says_what_the_file_says() {
-        let files = Files::within(Path::new("/labs/a,b/machines/p1"));
+    fn qemu_arguments_match_the_config() {
+        let files = MachineFiles::within(Path::new("/labs/a,b/machines/p1"));
         let p1 = machine("p1: {ip: 10.0.17.9, memory: 512, cpus: 3, type: agent-public}");
         let words = arguments(&p1, &files, "tap9", Accel::Tcg);
         let after = |name: &str| -> Vec<&str> {
@@ -218,17 +218,18 @@ mod tests {
         assert!(words.contains(&"-daemonize".to_string()));
         let uuid = after("-uuid")[0];
         assert_eq!(uuid.split('-').map(str::len).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
-        assert_ne!(uuid, super::uuid(&Files::within(Path::new("/labs/other"))));
+        assert_ne!(uuid, super::uuid(&MachineFiles::within(Path::new("/labs/other"))));
         let words = arguments(&p1, &files, "tap9", Accel::Kvm);
         assert!(words.contains(&"kvm".to_string()) && words.contains(&"host".to_string()));
     }
 
     #[test]
-    fn a_machine_is_found_by_its_files_and_ended_and_others_are_left_alone() {
+    fn stop_kills_only_the_matching_vm() {
         let dir = tempfile::tempdir().unwrap();
-        let (files, others) = (Files::within(dir.path()), Files::within(&dir.path().join("b")));
+        let (files, others) =
+            (MachineFiles::within(dir.path()), MachineFiles::within(&dir.path().join("b")));
         assert!(find(&files).is_none());
-        let sleeper = |files: &Files| {
+        let sleeper = |files: &MachineFiles| {
             let mut shell = Command::new("sh");
             shell.args(["-c", "read line", "qemu", PID_FILE]).arg(&files.pid);
             shell.stdin(Stdio::piped()).spawn().unwrap()
@@ -236,7 +237,7 @@ mod tests {
         let (mut ours, mut other) = (sleeper(&files), sleeper(&others));
         // Between fork and exec it still has the command line of this process.
         while find(&files).is_none() || find(&others).is_none() {
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
         assert!(find(&files).unwrap().memory() > 0);
         let reaper = std::thread::spawn(move || ours.wait().unwrap());

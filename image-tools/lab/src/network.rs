@@ -5,7 +5,7 @@ use super::config::address_in;
 use super::error::LabError;
 use super::machine::command;
 use super::settings::PREFIX_BITS;
-use bramble_disk::error::Doing;
+use bramble_disk::error::ErrorContext;
 use bramble_disk::tool::run;
 use serde::Deserialize;
 use std::net::Ipv4Addr;
@@ -24,7 +24,7 @@ pub struct Network {
     /// The name of its namespace.
     pub namespace: String,
     /// The host's end of the veth pair.
-    cable: String,
+    veth: String,
     /// A /24 network.
     network: Ipv4Addr,
     /// This host's address in the network.
@@ -35,10 +35,10 @@ impl Network {
     /// Returns the network of the lab with this short ID.
     pub fn of(id: &str, network: Ipv4Addr, host: Ipv4Addr) -> Network {
         let (namespace, cable) = (format!("bramble-lab-{id}"), format!("blab-{id}"));
-        Network { namespace, cable, network, host }
+        Network { namespace, veth: cable, network, host }
     }
 
-    fn is_there(&self) -> bool {
+    fn namespace_exists(&self) -> bool {
         Path::new(NAMESPACES).join(&self.namespace).exists()
     }
 
@@ -47,10 +47,10 @@ impl Network {
     /// # Errors
     /// This host uses these addresses already, or the system does not allow it.
     pub fn make(&self) -> Result<(), LabError> {
-        if !self.has_cable() {
+        if !self.has_veth() {
             self.check_free()?;
         }
-        if !self.is_there() {
+        if !self.namespace_exists() {
             ip(&["netns", "add", &self.namespace])?;
         }
         let inside = ["-n", &self.namespace];
@@ -63,19 +63,19 @@ impl Network {
         }
         within(&["link", "set", "lo", "up"])?;
         within(&["link", "set", BRIDGE, "up"])?;
-        if !self.has_cable() {
+        if !self.has_veth() {
             let peer = ["peer", "name", INSIDE, "netns", &self.namespace];
-            ip(&[&["link", "add", &self.cable, "type", "veth"][..], &peer].concat())?;
+            ip(&[&["link", "add", &self.veth, "type", "veth"][..], &peer].concat())?;
         }
         within(&["link", "set", INSIDE, "master", BRIDGE, "up"])?;
         let address = format!("{}/{PREFIX_BITS}", self.host);
-        ip(&["addr", "replace", &address, "dev", &self.cable])?;
-        ip(&["link", "set", &self.cable, "up"])?;
+        ip(&["addr", "replace", &address, "dev", &self.veth])?;
+        ip(&["link", "set", &self.veth, "up"])?;
         Ok(())
     }
 
-    fn has_cable(&self) -> bool {
-        Path::new("/sys/class/net").join(&self.cable).exists()
+    fn has_veth(&self) -> bool {
+        Path::new("/sys/class/net").join(&self.veth).exists()
     }
 
     /// Removes the network, also if parts are missing.
@@ -83,10 +83,10 @@ impl Network {
     /// # Errors
     /// The `ip` command failed.
     pub fn remove(&self) -> Result<(), LabError> {
-        if self.has_cable() {
-            ip(&["link", "del", &self.cable])?;
+        if self.has_veth() {
+            ip(&["link", "del", &self.veth])?;
         }
-        if self.is_there() {
+        if self.namespace_exists() {
             ip(&["netns", "del", &self.namespace])?;
         }
         Ok(())
@@ -96,9 +96,9 @@ impl Network {
     ///
     /// # Errors
     /// The `ip` command failed.
-    pub fn plug(&self, ip_of_machine: Ipv4Addr) -> Result<String, LabError> {
-        self.unplug(ip_of_machine);
-        let name = plug_name(ip_of_machine);
+    pub fn create_tap(&self, ip_of_machine: Ipv4Addr) -> Result<String, LabError> {
+        self.remove_tap(ip_of_machine);
+        let name = tap_name(ip_of_machine);
         let inside = ["-n", &self.namespace];
         ip(&[&inside[..], &["tuntap", "add", &name, "mode", "tap"]].concat())?;
         ip(&[&inside[..], &["link", "set", &name, "master", BRIDGE, "up"]].concat())?;
@@ -106,8 +106,8 @@ impl Network {
     }
 
     /// Removes a machine's TAP device, if it exists.
-    pub fn unplug(&self, ip_of_machine: Ipv4Addr) {
-        let name = plug_name(ip_of_machine);
+    pub fn remove_tap(&self, ip_of_machine: Ipv4Addr) {
+        let name = tap_name(ip_of_machine);
         let _ = ip(&["-n", &self.namespace, "link", "del", &name]);
     }
 
@@ -116,9 +116,9 @@ impl Network {
         let text = ip(&["-4", "-json", "route", "show", "table", "all"])?;
         let routes: Vec<Route> = serde_json::from_slice(&text)
             .map_err(std::io::Error::from)
-            .doing(|| "failed to read the host's routes".into())?;
+            .with_context(|| "failed to read the host's routes".into())?;
         let first = u32::from(self.network);
-        match routes.iter().find(|route| route.dev != self.cable && route.meets(first)) {
+        match routes.iter().find(|route| route.dev != self.veth && route.overlaps(first)) {
             Some(Route { dst, dev }) => Err(LabError::refused(format!(
                 "{}/{PREFIX_BITS} is in use on this host ({dst} via {}). Move the lab's \
                  machines to another network, for example {}",
@@ -132,7 +132,7 @@ impl Network {
 }
 
 /// Interface names have at most 15 characters.
-fn plug_name(ip_of_machine: Ipv4Addr) -> String {
+fn tap_name(ip_of_machine: Ipv4Addr) -> String {
     format!("tap{}", ip_of_machine.octets()[3])
 }
 
@@ -165,7 +165,7 @@ struct Route {
 
 impl Route {
     /// Returns whether the route overlaps a /24 network.
-    fn meets(&self, network: u32) -> bool {
+    fn overlaps(&self, network: u32) -> bool {
         let (address, bits) = self.dst.split_once('/').unwrap_or((&self.dst, "32"));
         let (Ok(address), Ok(bits)) = (address.parse::<Ipv4Addr>(), bits.parse::<u8>()) else {
             return false;
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_that_meet_are_found() {
+    fn overlapping_routes_are_detected() {
         let network = u32::from(Ipv4Addr::new(192, 168, 57, 0));
         for (dst, meets) in [
             ("default", false),
@@ -199,7 +199,7 @@ mod tests {
             ("nonsense/x", false),
         ] {
             let route = Route { dst: dst.into(), dev: "eth0".into() };
-            assert_eq!(route.meets(network), meets, "{dst}");
+            assert_eq!(route.overlaps(network), meets, "{dst}");
         }
     }
 
@@ -212,6 +212,6 @@ mod tests {
             taken.push(address_in(network, last));
         }
         assert!(host_address(network, &taken).is_err());
-        assert!(plug_name(taken[253]).len() <= 15);
+        assert!(tap_name(taken[253]).len() <= 15);
     }
 }

@@ -12,7 +12,7 @@
 use super::config::{Machine, network_of};
 use super::error::LabError;
 use super::network::{Network, host_address};
-use bramble_disk::error::{Doing, at};
+use bramble_disk::error::{ErrorContext, failed_to};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
@@ -42,14 +42,14 @@ struct Description {
 
 /// A lab.
 #[derive(Debug)]
-pub struct Place {
+pub struct LabDir {
     top: PathBuf,
     description: Description,
 }
 
 /// The files of one machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Files {
+pub struct MachineFiles {
     pub top: PathBuf,
     pub description: PathBuf,
     pub disk: PathBuf,
@@ -58,11 +58,11 @@ pub struct Files {
     pub pid: PathBuf,
 }
 
-impl Files {
+impl MachineFiles {
     /// Returns the files in a machine's own directory.
-    pub fn within(top: &Path) -> Files {
+    pub fn within(top: &Path) -> MachineFiles {
         let path = |name: &str| top.join(name);
-        Files {
+        MachineFiles {
             description: path("machine.json"),
             disk: path("disk.qcow2"),
             settings: path("settings.iso"),
@@ -79,33 +79,37 @@ impl Files {
 
 /// An exclusive lock on the lab, released on drop.
 #[derive(Debug)]
-pub struct Alone(#[expect(dead_code, reason = "held until dropped")] Flock<File>);
+pub struct LabLock(#[expect(dead_code, reason = "held until dropped")] Flock<File>);
 
-impl Place {
+impl LabDir {
     /// Opens the lab in a directory; none if there is none.
     ///
     /// # Errors
     /// It cannot be read.
-    pub fn open(directory: &Path) -> Result<Option<Place>, LabError> {
+    pub fn open(directory: &Path) -> Result<Option<LabDir>, LabError> {
         let path = directory.join(DESCRIPTION);
         let text = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            text => text.doing(at("read", &path))?,
+            text => text.with_context(failed_to("read", &path))?,
         };
-        let top = directory.canonicalize().doing(at("resolve", directory))?;
-        let description =
-            serde_json::from_slice(&text).map_err(io::Error::from).doing(at("read", &path))?;
-        Ok(Some(Place { top, description }))
+        let top = directory.canonicalize().with_context(failed_to("resolve", directory))?;
+        let description = serde_json::from_slice(&text)
+            .map_err(io::Error::from)
+            .with_context(failed_to("read", &path))?;
+        Ok(Some(LabDir { top, description }))
     }
 
     /// Opens the lab for these machines, or creates it; returns whether it is new.
     ///
     /// # Errors
     /// The directory is used for something else, or the lab has another network.
-    pub fn open_or_make(directory: &Path, machines: &[Machine]) -> Result<(Place, bool), LabError> {
+    pub fn open_or_make(
+        directory: &Path,
+        machines: &[Machine],
+    ) -> Result<(LabDir, bool), LabError> {
         let taken: Vec<_> = machines.iter().map(|machine| machine.ip).collect();
         let network = network_of(taken[0]);
-        if let Some(place) = Place::open(directory)? {
+        if let Some(place) = LabDir::open(directory)? {
             let there = place.description;
             let shown = directory.display();
             if there.network != network {
@@ -125,15 +129,15 @@ impl Place {
             return Ok((place, false));
         }
         private(directory)?;
-        let mut entries = fs::read_dir(directory).doing(at("read", directory))?;
+        let mut entries = fs::read_dir(directory).with_context(failed_to("read", directory))?;
         if entries.next().is_some() {
             return Err(LabError::refused(format!(
                 "{} is not empty and is not a lab. Choose another directory with --dir",
                 directory.display()
             )));
         }
-        let top = directory.canonicalize().doing(at("resolve", directory))?;
-        let place = Place {
+        let top = directory.canonicalize().with_context(failed_to("resolve", directory))?;
+        let place = LabDir {
             top,
             description: Description { network, host: host_address(network, &taken)? },
         };
@@ -163,8 +167,8 @@ impl Place {
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn trial(&self) -> Result<Files, LabError> {
-        let files = Files::within(&self.top.join(TRIAL));
+    pub fn probe_files(&self) -> Result<MachineFiles, LabError> {
+        let files = MachineFiles::within(&self.top.join(TRIAL));
         private(&files.top)?;
         Ok(files)
     }
@@ -175,15 +179,15 @@ impl Place {
         Network::of(&id, self.description.network, self.description.host)
     }
 
-    pub fn files(&self, name: &str) -> Files {
-        Files::within(&self.top.join(MACHINES).join(name))
+    pub fn files(&self, name: &str) -> MachineFiles {
+        MachineFiles::within(&self.top.join(MACHINES).join(name))
     }
 
     /// Creates a machine's directory, with its settings.
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn describe(&self, machine: &Machine) -> Result<Files, LabError> {
+    pub fn describe(&self, machine: &Machine) -> Result<MachineFiles, LabError> {
         private(&self.top.join(MACHINES))?;
         let files = self.files(&machine.name);
         private(&files.top)?;
@@ -195,15 +199,15 @@ impl Place {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn made(&self) -> Result<Vec<(String, Option<Machine>)>, LabError> {
+    pub fn machines(&self) -> Result<Vec<(String, Option<Machine>)>, LabError> {
         let path = self.top.join(MACHINES);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.doing(at("read", &path))?,
+            entries => entries.with_context(failed_to("read", &path))?,
         };
         let mut made = Vec::new();
         for entry in entries {
-            let name = entry.doing(at("read", &path))?.file_name();
+            let name = entry.with_context(failed_to("read", &path))?.file_name();
             let name = name.to_string_lossy().into_owned();
             let text = fs::read(self.files(&name).description).ok();
             let machine = text.and_then(|text| serde_json::from_slice(&text).ok());
@@ -217,7 +221,7 @@ impl Place {
     ///
     /// # Errors
     /// Another process has locked it.
-    pub fn alone(&self) -> Result<Alone, LabError> {
+    pub fn try_lock(&self) -> Result<LabLock, LabError> {
         self.lock(FlockArg::LockExclusiveNonblock)
     }
 
@@ -225,14 +229,14 @@ impl Place {
     ///
     /// # Errors
     /// The system does not allow it.
-    pub fn alone_after_others(&self) -> Result<Alone, LabError> {
+    pub fn wait_for_lock(&self) -> Result<LabLock, LabError> {
         self.lock(FlockArg::LockExclusive)
     }
 
-    fn lock(&self, how: FlockArg) -> Result<Alone, LabError> {
+    fn lock(&self, how: FlockArg) -> Result<LabLock, LabError> {
         let path = self.top.join(LOCK);
-        let file = File::create(&path).doing(at("write", &path))?;
-        Flock::lock(file, how).map(Alone).map_err(|(_, error)| match error {
+        let file = File::create(&path).with_context(failed_to("write", &path))?;
+        Flock::lock(file, how).map(LabLock).map_err(|(_, error)| match error {
             Errno::EWOULDBLOCK => LabError::refused(format!(
                 "another `bramble-image lab` command is running in {}. Wait for it to finish",
                 self.top.display()
@@ -270,7 +274,11 @@ impl Place {
 
 /// Creates a directory that only its owner can read, because it contains keys.
 fn private(path: &Path) -> Result<(), LabError> {
-    Ok(DirBuilder::new().recursive(true).mode(0o700).create(path).doing(at("create", path))?)
+    Ok(DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .with_context(failed_to("create", path))?)
 }
 
 /// Removes a file or a directory, if it exists.
@@ -278,7 +286,7 @@ fn remove(path: &Path) -> Result<(), LabError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => Ok(removed.doing(at("remove", path))?),
+        removed => Ok(removed.with_context(failed_to("remove", path))?),
     }
 }
 
@@ -286,7 +294,7 @@ fn write_json(path: &Path, value: &impl Serialize) -> Result<(), LabError> {
     let beside = path.with_extension("new");
     let text = serde_json::to_vec(value).map_err(io::Error::from);
     let written = text.and_then(|text| fs::write(&beside, text));
-    Ok(written.and_then(|()| fs::rename(&beside, path)).doing(at("write", path))?)
+    Ok(written.and_then(|()| fs::rename(&beside, path)).with_context(failed_to("write", path))?)
 }
 
 #[cfg(test)]
@@ -303,36 +311,37 @@ mod tests {
     fn a_lab_is_made_found_and_removed_and_nothing_else_is() {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path().join("some/lab");
-        assert!(Place::open(&top).unwrap().is_none());
+        assert!(LabDir::open(&top).unwrap().is_none());
         let of = machines("m1: {ip: 10.1.2.1}\na1: {ip: 10.1.2.3}");
-        let (place, new) = Place::open_or_make(&top, &of).unwrap();
+        let (place, new) = LabDir::open_or_make(&top, &of).unwrap();
         assert!(new && top.metadata().unwrap().mode() & 0o777 == 0o700);
         assert_eq!(place.description.host, Ipv4Addr::new(10, 1, 2, 2));
         let files = place.describe(&of[1]).unwrap();
         assert!(files.exist() && !place.files("m1").exist());
         fs::create_dir(place.files("half").top).unwrap();
-        let made = place.made().unwrap();
+        let made = place.machines().unwrap();
         assert_eq!(made, [("a1".into(), Some(of[1].clone())), ("half".into(), None)]);
-        let alone = place.alone().unwrap();
-        assert!(place.alone().unwrap_err().to_string().contains("command is running"));
+        let alone = place.try_lock().unwrap();
+        assert!(place.try_lock().unwrap_err().to_string().contains("command is running"));
         drop(alone);
         // The same lab is opened again, unless the machines do not fit.
-        let (again, new) = Place::open_or_make(&top, &of).unwrap();
+        let (again, new) = LabDir::open_or_make(&top, &of).unwrap();
         assert!(!new && again.network().namespace == place.network().namespace);
-        let said = |text: &str| Place::open_or_make(&top, &machines(text)).unwrap_err().to_string();
+        let said =
+            |text: &str| LabDir::open_or_make(&top, &machines(text)).unwrap_err().to_string();
         assert!(said("m1: {ip: 10.1.3.1}").contains("--dir"));
         assert!(said("m1: {ip: 10.1.2.2}").contains("this host's address"));
         fs::write(top.join("mine"), "").unwrap();
         place.images().unwrap();
         place.remove_machine("a1").unwrap();
-        assert_eq!(place.made().unwrap().len(), 1);
+        assert_eq!(place.machines().unwrap().len(), 1);
         place.remove().unwrap();
         let left: Vec<_> = fs::read_dir(&top).unwrap().flatten().map(|e| e.file_name()).collect();
         assert_eq!(left, ["mine"]);
-        let refused = Place::open_or_make(&top, &of).unwrap_err().to_string();
+        let refused = LabDir::open_or_make(&top, &of).unwrap_err().to_string();
         assert!(refused.contains("not empty"), "{refused}");
         fs::remove_file(top.join("mine")).unwrap();
-        let (place, _) = Place::open_or_make(&top, &of).unwrap();
+        let (place, _) = LabDir::open_or_make(&top, &of).unwrap();
         place.remove().unwrap();
         assert!(!top.exists());
     }

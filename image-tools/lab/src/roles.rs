@@ -7,7 +7,7 @@ use super::config::{Kind, Machine};
 pub const PUBLIC: &str = "slave_public";
 
 /// Sets the role for those machines that are in the cluster and lack it; returns their names.
-pub fn give(machines: &[Machine]) -> Vec<String> {
+pub fn assign_public_role(machines: &[Machine]) -> Vec<String> {
     let asked = machines.iter().map(|machine| Api::of(machine.ip));
     let Some((api, known)) = asked.into_iter().find_map(|api| Some((api, api.agents()?))) else {
         return Vec::new();

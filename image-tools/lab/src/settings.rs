@@ -4,7 +4,7 @@
 use super::config::Machine;
 use super::error::LabError;
 use super::keys::Keys;
-use bramble_disk::error::{Doing, at};
+use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_image_format::config::quoted;
 use bramble_image_format::layout::{CONFIG_FILE, FOUNDING_FILE};
 use std::fs::{self, OpenOptions};
@@ -44,7 +44,7 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
         "[bramble]".into(),
         "open-api = true".into(),
     ];
-    if machine.reserved_mib > 0 && machine.kind.works() {
+    if machine.reserved_mib > 0 && machine.kind.runs_apps() {
         let offered = machine.memory_mib - machine.reserved_mib;
         lines.push(format!("resources = \"mem:{offered}\""));
     }
@@ -58,7 +58,7 @@ pub fn toml(machine: &Machine, keys: &Keys) -> String {
 pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError> {
     let text = toml(machine, keys);
     let mut files = vec![(CONFIG_FILE, text.as_bytes())];
-    if let Some(founding) = keys.founding.as_deref().filter(|_| machine.kind.votes()) {
+    if let Some(founding) = keys.founding.as_deref().filter(|_| machine.kind.is_voter()) {
         files.push((FOUNDING_FILE, founding));
     }
     let written = || {
@@ -69,7 +69,7 @@ pub fn write(machine: &Machine, keys: &Keys, path: &Path) -> Result<(), LabError
         file.write_all(&archive(&files)?)?;
         fs::rename(&beside, path)
     };
-    Ok(written().doing(at("write", path))?)
+    Ok(written().with_context(failed_to("write", path))?)
 }
 
 /// A tar archive whose length is a multiple of a CD's sector.
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_understands_all_of_it() {
+    fn generated_settings_are_valid() {
         let p1 = machine(
             "p1: {ip: 10.0.0.9, memory: 512, memory-reserved: 128, type: agent-public, aliases: \
              [a.test, b.test]}",
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn who_votes_gets_the_founding_file_and_nobody_else_reads_it() {
+    fn only_voters_get_the_bootstrap_file_and_the_cd_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let keys = keys();
         for (text, names) in [

@@ -4,8 +4,8 @@ use super::config::Machine;
 use super::error::LabError;
 use super::interrupt::Interrupt;
 use super::machine;
-use super::place::Place;
-use bramble_disk::error::{DiskError, Doing, at};
+use super::place::LabDir;
+use bramble_disk::error::{DiskError, ErrorContext, failed_to};
 use bramble_disk::progress::Progress;
 use bramble_disk::tool::{check, run, tool};
 use std::fs;
@@ -29,8 +29,8 @@ const OPTIONS: [&str; 4] = [
     "LogLevel=ERROR",
 ];
 /// Options for non-interactive commands. An emulated machine needs seconds for its first login.
-const ALONE: [&str; 3] = ["BatchMode=yes", "ConnectTimeout=30", "ServerAliveInterval=15"];
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const BATCH_OPTIONS: [&str; 3] = ["BatchMode=yes", "ConnectTimeout=30", "ServerAliveInterval=15"];
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Creates the lab's key.
 ///
@@ -50,7 +50,7 @@ pub fn make_key(keys: &Path) -> Result<(), DiskError> {
 /// It cannot be read.
 pub fn public_key(keys: &Path) -> Result<String, DiskError> {
     let path = keys.join(KEY_FILE).with_extension("pub");
-    Ok(fs::read_to_string(&path).doing(at("read", &path))?.trim().to_string())
+    Ok(fs::read_to_string(&path).with_context(failed_to("read", &path))?.trim().to_string())
 }
 
 /// Arguments of ssh; a command for the machine may follow them.
@@ -66,7 +66,7 @@ fn arguments(keys: &Path, machine: &Machine, more: &[&str]) -> Vec<String> {
 /// The machine does not run, or ssh is not installed. Otherwise this does not return.
 pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabError> {
     check(&[SSH])?;
-    let place = Place::open(directory)?;
+    let place = LabDir::open(directory)?;
     let running = place.as_ref().map_or(Ok(Vec::new()), machine::running)?;
     let machine = running.iter().find(|machine| machine.name == name);
     let (Some(place), Some(machine)) = (place, machine) else {
@@ -89,26 +89,26 @@ pub fn log_in(directory: &Path, name: &str, words: &[String]) -> Result<(), LabE
 /// # Errors
 /// No master responded in time, or the run was interrupted.
 pub fn token(
-    place: &Place,
+    place: &LabDir,
     patience: Duration,
     interrupt: &Interrupt,
     progress: &Progress,
 ) -> Result<Option<String>, LabError> {
     let begun = Instant::now();
-    let voters = machine::running(place)?.into_iter().filter(|machine| machine.kind.votes());
+    let voters = machine::running(place)?.into_iter().filter(|machine| machine.kind.is_voter());
     let voters: Vec<_> = voters.collect();
     for (asked, voter) in voters.iter().cycle().enumerate() {
         interrupt.check()?;
-        progress.tell(format!("requesting the join token from {}", voter.name));
-        let arguments = arguments(&place.keys(), voter, &ALONE);
+        progress.set_message(format!("requesting the join token from {}", voter.name));
+        let arguments = arguments(&place.keys(), voter, &BATCH_OPTIONS);
         match run(tool(SSH).args(arguments).args(["bramble", "token"])) {
             Ok(said) => return Ok(Some(String::from_utf8_lossy(&said).trim().to_string())),
             // Every master has been tried.
             Err(why) if asked + 1 >= voters.len() && begun.elapsed() >= patience => {
                 let text = format!("failed to get the join token from any master: {why}");
-                return Err(LabError::Silent(text));
+                return Err(LabError::Unresponsive(text));
             }
-            Err(_) => sleep(ASK_EVERY),
+            Err(_) => sleep(RETRY_DELAY),
         }
     }
     Ok(None)

@@ -4,7 +4,7 @@ use super::api::Api;
 use super::config::{Kind, Machine};
 use super::error::LabError;
 use super::machine;
-use super::place::Place;
+use super::place::LabDir;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -57,14 +57,14 @@ pub struct Row {
 ///
 /// # Errors
 /// The lab's directory cannot be read.
-pub fn look(
+pub fn collect(
     directory: &Path,
     described: &[Machine],
     names: &[String],
 ) -> Result<Vec<Row>, LabError> {
-    let place = Place::open(directory)?;
+    let place = LabDir::open(directory)?;
     let made: BTreeMap<_, _> = match &place {
-        Some(place) => place.made()?.into_iter().collect(),
+        Some(place) => place.machines()?.into_iter().collect(),
         None => BTreeMap::new(),
     };
     let mut all: Vec<(String, Option<Machine>)> = Vec::new();
@@ -89,7 +89,7 @@ pub fn look(
     }))
 }
 
-fn row(place: Option<&Place>, name: String, machine: Option<Machine>) -> Row {
+fn row(place: Option<&LabDir>, name: String, machine: Option<Machine>) -> Row {
     let files = place.map(|place| place.files(&name)).filter(|files| files.exist());
     let process = files.as_ref().and_then(machine::find);
     let state = match (&files, &process) {
@@ -100,7 +100,7 @@ fn row(place: Option<&Place>, name: String, machine: Option<Machine>) -> Row {
     };
     let ip = machine.as_ref().map(|machine| machine.ip);
     let api = ip.filter(|_| process.is_some()).map(Api::of);
-    let answers = api.is_some_and(Api::answers);
+    let answers = api.is_some_and(Api::responds);
     let cluster = api.filter(|_| answers).and_then(Api::cluster);
     Row {
         ip,
@@ -155,26 +155,26 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn machines_are_told_as_they_are() {
+    fn status_reports_each_machine_state() {
         let dir = tempfile::tempdir().unwrap();
         let top = dir.path().join("lab");
         let all =
             config::parse("m1: {type: master}\na1: {type: agent-private}\na2: {}", "f").unwrap();
-        let rows = look(&top, &all, &[]).unwrap();
+        let rows = collect(&top, &all, &[]).unwrap();
         assert!(rows.iter().all(|row| row.state == State::NotCreated) && rows.len() == 3);
-        let (place, _) = Place::open_or_make(&top, &all).unwrap();
+        let (place, _) = LabDir::open_or_make(&top, &all).unwrap();
         fs::write(place.describe(&all[0]).unwrap().disk, "").unwrap();
         place.describe(&all[1]).unwrap();
         // A machine that is no longer in the file is still shown.
-        let rows = look(&top, &all[1..], &[]).unwrap();
+        let rows = collect(&top, &all[1..], &[]).unwrap();
         let states: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.state)).collect();
         let want = [("a1", State::Half), ("a2", State::NotCreated), ("m1", State::Stopped)];
         assert_eq!(states, want);
         let text = table(&rows);
         let line = "m1    192.168.57.200  master         stopped      -    -";
         assert!(text.starts_with("NAME  ADDRESS") && text.contains(line), "{text}");
-        assert_eq!(look(&top, &all, &["a1".into()]).unwrap().len(), 1);
-        assert!(look(&top, &all, &["x".into()]).is_err());
+        assert_eq!(collect(&top, &all, &["a1".into()]).unwrap().len(), 1);
+        assert!(collect(&top, &all, &["x".into()]).is_err());
         let json = serde_json::to_value(&rows[1]).unwrap();
         assert_eq!((&json["state"], &json["type"]), (&"not-created".into(), &"full".into()));
     }

@@ -4,15 +4,15 @@
 //! existing disks are kept. Machines that this run is already waiting for are also kept, because
 //! they may have become masters that an existing cluster needs for quorum.
 
-use super::accel::{Accel, Wanted};
-use super::choice::{as_made, check_addresses, choose, tell_running};
+use super::accel::{Accel, AccelMode};
+use super::choice::{check_addresses, choose, print_running, with_running_settings};
 use super::config::{self, Machine};
 use super::error::LabError;
 use super::interrupt::Interrupt;
 use super::keys::Keys;
 use super::machine::QEMU;
 use super::network::{IP, Network};
-use super::place::{Alone, Place};
+use super::place::{LabDir, LabLock};
 use super::ssh::{self, KEYGEN, SSH};
 use super::wait::{Waiting, wait};
 use super::{destroy, disks, machine, settings};
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Options for `lab up`.
-pub struct Order {
+pub struct UpOptions {
     /// The config file.
     pub config: PathBuf,
     /// The lab's directory.
@@ -34,25 +34,25 @@ pub struct Order {
     pub image: Option<PathBuf>,
     /// The bramble binary that creates the cluster's keys.
     pub bramble: Option<PathBuf>,
-    pub accel: Wanted,
+    pub accel: AccelMode,
     /// How long to wait for nodes to respond; zero disables waiting.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The changes of this run.
 #[derive(Default)]
-struct Begun {
+struct RunChanges {
     /// Whether it has created the lab.
     lab: bool,
     /// The machines that it started, and whether it created them.
     machines: Vec<(Machine, bool)>,
 }
 
-impl Begun {
+impl RunChanges {
     /// Returns whether all machines of the lab are from this run.
-    fn is_all_of(&self, place: &Place) -> Result<bool, LabError> {
+    fn is_all_of(&self, place: &LabDir) -> Result<bool, LabError> {
         let ours = |name: &String| self.machines.iter().any(|(machine, _)| machine.name == *name);
-        Ok(self.lab && place.made()?.iter().all(|(name, _)| ours(name)))
+        Ok(self.lab && place.machines()?.iter().all(|(name, _)| ours(name)))
     }
 }
 
@@ -61,7 +61,7 @@ impl Begun {
 /// # Errors
 /// The file or the arguments are wrong, this host lacks something, the run was interrupted, or a
 /// node did not answer in time.
-pub fn up(order: &Order) -> Result<(), LabError> {
+pub fn up(order: &UpOptions) -> Result<(), LabError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(LabError::refused(
             "the lab needs root to create its network. Run it with sudo",
@@ -71,27 +71,27 @@ pub fn up(order: &Order) -> Result<(), LabError> {
     let chosen = choose(&all, &order.names, &order.config)?;
     check(&[QEMU, QEMU_IMG, IP, SSH, KEYGEN])?;
     let interrupt = Interrupt::listen()?;
-    let (place, lab) = Place::open_or_make(&order.directory, &all)?;
-    let alone = place.alone()?;
+    let (place, lab) = LabDir::open_or_make(&order.directory, &all)?;
+    let alone = place.try_lock()?;
     let running = machine::running(&place)?;
-    tell_running(&chosen, &running, &order.config);
-    let [all, chosen] = [all, chosen].map(|machines| as_made(machines, &running));
+    print_running(&chosen, &running, &order.config);
+    let [all, chosen] = [all, chosen].map(|machines| with_running_settings(machines, &running));
     let rest: Vec<_> = chosen.iter().filter(|one| !running.contains(one)).cloned().collect();
     check_addresses(&rest, &running)?;
-    let mut begun = Begun { lab, ..Begun::default() };
+    let mut begun = RunChanges { lab, ..RunChanges::default() };
     let started = start(order, &place, &rest, &mut begun, &interrupt);
     if let Err(error) = started {
-        return Err(take_back(place, &alone, &begun, error));
+        return Err(roll_back(place, &alone, &begun, error));
     }
     // While this waits, other processes may add machines.
     drop(alone);
-    if order.patience.is_zero() {
+    if order.timeout.is_zero() {
         return Ok(());
     }
     let waiting = Waiting { all: &all, started: &chosen, place: &place };
-    match wait(&waiting, order.patience, &interrupt) {
+    match wait(&waiting, order.timeout, &interrupt) {
         Err(LabError::Interrupted) => {
-            let alone = place.alone_after_others()?;
+            let alone = place.wait_for_lock()?;
             if !begun.is_all_of(&place)? {
                 println!(
                     "The started machines keep running because other nodes may depend on \
@@ -100,17 +100,17 @@ pub fn up(order: &Order) -> Result<(), LabError> {
                 );
                 return Err(LabError::Interrupted);
             }
-            Err(take_back(place, &alone, &begun, LabError::Interrupted))
+            Err(roll_back(place, &alone, &begun, LabError::Interrupted))
         }
         ended => ended,
     }
 }
 
 fn start(
-    order: &Order,
-    place: &Place,
+    order: &UpOptions,
+    place: &LabDir,
     rest: &[Machine],
-    begun: &mut Begun,
+    begun: &mut RunChanges,
     interrupt: &Interrupt,
 ) -> Result<(), LabError> {
     if rest.is_empty() {
@@ -119,9 +119,10 @@ fn start(
     let progress = Progress::steps(rest.len() as u64 + 3);
     progress.step("keys");
     let disk = |name: &str| place.files(name).disk.exists();
-    let votes = |made: &Option<Machine>| made.as_ref().is_some_and(|machine| machine.kind.votes());
-    let founded = place.made()?.iter().any(|(name, made)| votes(made) && disk(name));
-    let keys = Keys::settle(&place.keys(), order.bramble.as_deref(), founded)?;
+    let votes =
+        |made: &Option<Machine>| made.as_ref().is_some_and(|machine| machine.kind.is_voter());
+    let founded = place.machines()?.iter().any(|(name, made)| votes(made) && disk(name));
+    let keys = Keys::load_or_create(&place.keys(), order.bramble.as_deref(), founded)?;
     interrupt.check()?;
     progress.step("image");
     let (old, new): (Vec<_>, Vec<_>) = rest.iter().partition(|machine| disk(&machine.name));
@@ -131,15 +132,15 @@ fn start(
     };
     interrupt.check()?;
     progress.step("accelerator and network");
-    let accel = Accel::settle(order.accel, place, interrupt)?;
+    let accel = Accel::select(order.accel, place, interrupt)?;
     let network = place.network();
     network.make()?;
-    let start = |begun: &mut Begun, machine: &Machine, keys: &Keys| {
+    let start = |begun: &mut RunChanges, machine: &Machine, keys: &Keys| {
         interrupt.check()?;
         progress.step("machines");
         begun.machines.push((machine.clone(), !disk(&machine.name)));
         start_one(place, machine, keys, base.as_deref(), (&network, accel))?;
-        progress.say(&format!("{}: started ({}, {})", machine.name, machine.ip, accel.name()));
+        progress.println(&format!("{}: started ({}, {})", machine.name, machine.ip, accel.name()));
         Ok::<_, LabError>(())
     };
     old.into_iter().try_for_each(|machine| start(begun, machine, &keys))?;
@@ -158,15 +159,15 @@ fn start(
 
 /// Returns the cluster's join token, if a master is running and responds.
 fn newest_token(
-    order: &Order,
-    place: &Place,
+    order: &UpOptions,
+    place: &LabDir,
     interrupt: &Interrupt,
     progress: &Progress,
 ) -> Result<Option<String>, LabError> {
-    match ssh::token(place, order.patience, interrupt, progress) {
+    match ssh::token(place, order.timeout, interrupt, progress) {
         // Without waiting, machines may be started while the first master is still starting.
-        Err(LabError::Silent(why)) if order.patience.is_zero() => {
-            progress.say(&format!("{why}; new machines use the last known token"));
+        Err(LabError::Unresponsive(why)) if order.timeout.is_zero() => {
+            progress.println(&format!("{why}; new machines use the last known token"));
             Ok(None)
         }
         said => said,
@@ -174,7 +175,7 @@ fn newest_token(
 }
 
 fn start_one(
-    place: &Place,
+    place: &LabDir,
     machine: &Machine,
     keys: &Keys,
     base: Option<&Path>,
@@ -185,19 +186,19 @@ fn start_one(
     if let (Some(base), false) = (base, files.disk.exists()) {
         disks::make(base, &files)?;
     }
-    let plug = network.plug(machine.ip)?;
+    let plug = network.create_tap(machine.ip)?;
     machine::start(machine, &files, &network.namespace, &plug, accel)
 }
 
 /// Rolls back this run's changes and returns the error that caused the rollback.
-fn take_back(place: Place, _alone: &Alone, begun: &Begun, why: LabError) -> LabError {
+fn roll_back(place: LabDir, _alone: &LabLock, begun: &RunChanges, why: LabError) -> LabError {
     let undo = || {
         if begun.is_all_of(&place)? {
-            return destroy::all(place);
+            return destroy::remove_lab(place);
         }
         for (machine, made) in &begun.machines {
             match made {
-                true => destroy::one(&place, &machine.name)?,
+                true => destroy::remove_machine(&place, &machine.name)?,
                 false => destroy::halt(&place, &machine.name)?,
             }
         }

@@ -4,14 +4,14 @@ use super::api::Api;
 use super::config::Machine;
 use super::error::LabError;
 use super::interrupt::Interrupt;
-use super::place::{Files, Place};
+use super::place::{LabDir, MachineFiles};
 use super::{machine, roles};
 use bramble_disk::progress::Progress;
 use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Console lines shown for an unresponsive machine.
 const LINES: usize = 12;
 
@@ -20,7 +20,7 @@ pub struct Waiting<'w> {
     /// All machines of the file.
     pub all: &'w [Machine],
     pub started: &'w [Machine],
-    pub place: &'w Place,
+    pub place: &'w LabDir,
 }
 
 /// Waits until each machine has joined a cluster with a leader. Returns immediately if no master is
@@ -36,8 +36,9 @@ pub fn wait(
 ) -> Result<(), LabError> {
     let begun = Instant::now();
     let runs = |one: &Machine| machine::find(&waiting.place.files(&one.name)).is_some();
-    if !waiting.all.iter().any(|one| one.kind.votes() && runs(one)) {
-        let voters = waiting.all.iter().filter(|one| one.kind.votes()).map(|one| one.name.as_str());
+    if !waiting.all.iter().any(|one| one.kind.is_voter() && runs(one)) {
+        let voters =
+            waiting.all.iter().filter(|one| one.kind.is_voter()).map(|one| one.name.as_str());
         let voters: Vec<_> = voters.collect();
         println!("The agents are waiting for a master. Start one of: {}", voters.join(", "));
         return Ok(());
@@ -47,15 +48,18 @@ pub fn wait(
     while !left.is_empty() {
         interrupt.check()?;
         let names: Vec<_> = left.iter().map(|one| one.name.as_str()).collect();
-        progress.tell(format!("waiting for {}", names.join(", ")));
+        progress.set_message(format!("waiting for {}", names.join(", ")));
         for one in std::mem::take(&mut left) {
-            if is_in(one) {
+            if has_joined(one) {
                 let seconds = begun.elapsed().as_secs_f32();
                 progress.advance(1);
-                progress.say(&format!("{}: ready at {} ({seconds:.1} s)", one.name, one.ip));
+                progress.println(&format!("{}: ready at {} ({seconds:.1} s)", one.name, one.ip));
             } else if !runs(one) {
                 let files = waiting.place.files(&one.name);
-                return Err(silent(&format!("{} exited unexpectedly", one.name), &files));
+                return Err(unresponsive_error(
+                    &format!("{} exited unexpectedly", one.name),
+                    &files,
+                ));
             } else {
                 left.push(one);
             }
@@ -63,14 +67,14 @@ pub fn wait(
         if let Some(one) = left.first().filter(|_| begun.elapsed() > patience) {
             let files = waiting.place.files(&one.name);
             let what = format!("{} did not respond within {} s", one.name, patience.as_secs());
-            return Err(silent(&what, &files));
+            return Err(unresponsive_error(&what, &files));
         }
         if !left.is_empty() {
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
     drop(progress);
-    for name in roles::give(waiting.all) {
+    for name in roles::assign_public_role(waiting.all) {
         println!("{name}: assigned role {}", roles::PUBLIC);
     }
     Ok(())
@@ -78,20 +82,20 @@ pub fn wait(
 
 /// Returns whether the machine's cluster has a leader and, if the machine runs apps, its agent is
 /// connected.
-fn is_in(one: &Machine) -> bool {
+fn has_joined(one: &Machine) -> bool {
     let Some(cluster) = Api::of(one.ip).cluster().filter(|cluster| cluster.leader.is_some()) else {
         return false;
     };
     let connected = cluster.agents.iter().any(|agent| agent.name == one.name && agent.connected);
-    connected || !one.kind.works()
+    connected || !one.kind.runs_apps()
 }
 
-fn silent(what: &str, files: &Files) -> LabError {
+fn unresponsive_error(what: &str, files: &MachineFiles) -> LabError {
     let text = fs::read(&files.console).unwrap_or_default();
     let text = String::from_utf8_lossy(&text).replace('\r', "");
     let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let last = lines[lines.len().saturating_sub(LINES)..].join("\n  ");
-    LabError::Silent(format!(
+    LabError::Unresponsive(format!(
         "{what}. Last console output ({}):\n  {last}",
         files.console.display()
     ))

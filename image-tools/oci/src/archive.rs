@@ -86,7 +86,7 @@ pub struct Naming {
 
 impl Naming {
     /// Converts a file name to an image name: `My App.tar.gz` becomes `my-app`.
-    pub fn of_file(name: &str) -> Option<String> {
+    pub fn from_file_name(name: &str) -> Option<String> {
         let stem = name.split('.').next().unwrap_or_default().to_lowercase();
         let good = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
         let stem: String = stem.chars().map(good).collect();
@@ -109,7 +109,7 @@ pub fn load_archive(
     let archive = Archive::read(Session::begin(store)?, reader)?;
     let host = Platform::host();
     let found = match (archive.has("manifest.json"), archive.has("index.json")) {
-        (true, true) => of_both(&archive, &host)?,
+        (true, true) => find_in_both_formats(&archive, &host)?,
         (true, false) => docker_save::find(&archive)?,
         (false, true) => layout::find(&archive, &host, naming.file.as_deref())?,
         (false, false) => return Err(ArchiveError::NotImages),
@@ -117,7 +117,7 @@ pub fn load_archive(
     if found.is_empty() {
         return Err(ArchiveError::Empty);
     }
-    let found = named(found, naming, progress)?;
+    let found = apply_naming(found, naming, progress)?;
     let mut images = Vec::new();
     for image in &found {
         images.extend(archive.install(image, &host, progress)?);
@@ -128,7 +128,10 @@ pub fn load_archive(
 
 /// Merges the two formats that Docker writes: only `manifest.json` has all names, and only the OCI
 /// layout has all platforms of an image.
-fn of_both(archive: &Archive, host: &Platform) -> Result<Vec<Found>, ArchiveError> {
+fn find_in_both_formats(
+    archive: &Archive,
+    host: &Platform,
+) -> Result<Vec<ArchiveImage>, ArchiveError> {
     // If the layout is incomplete, the list that `docker load` uses is used.
     let by_platform = layout::find(archive, host, None).unwrap_or_default();
     let mut found = Vec::new();
@@ -148,11 +151,11 @@ fn of_both(archive: &Archive, host: &Platform) -> Result<Vec<Found>, ArchiveErro
 }
 
 /// Skips unnamed images, or applies the user-supplied name to one of them.
-fn named(
-    mut found: Vec<Found>,
+fn apply_naming(
+    mut found: Vec<ArchiveImage>,
     naming: &Naming,
     progress: &mut dyn FnMut(String),
-) -> Result<Vec<Found>, ArchiveError> {
+) -> Result<Vec<ArchiveImage>, ArchiveError> {
     let unnamed = found.iter().filter(|image| image.names.is_empty()).count();
     if let Some(name) = &naming.name {
         let only = found.len() == 1;
@@ -184,20 +187,20 @@ pub fn check_archive(reader: impl Read + Send + 'static) -> Result<(), ArchiveEr
         let name = member_name(&entry.path, &entry)?;
         if entry.kind == EntryKind::File && (name == "manifest.json" || name == "index.json") {
             let list = serde_json::from_reader((&mut tar).take(DOCUMENT_BYTES_MAX));
-            lists |= list.is_ok_and(|list| names_images(&list));
+            lists |= list.is_ok_and(|list| lists_images(&list));
         }
     }
     if lists { Ok(()) } else { Err(ArchiveError::NotImages) }
 }
 
 /// Whether a list of images, in either form, is not empty.
-fn names_images(list: &serde_json::Value) -> bool {
+fn lists_images(list: &serde_json::Value) -> bool {
     let images = list.as_array().or_else(|| list.get("manifests")?.as_array());
     images.is_some_and(|images| !images.is_empty())
 }
 
 /// An image listed in an archive, with its members verified.
-pub(super) struct Found {
+pub(super) struct ArchiveImage {
     /// Empty if the archive has no complete name for it.
     pub names: Vec<ImageReference>,
     pub digest: Digest,
@@ -327,7 +330,7 @@ impl Archive {
 
     fn install(
         &self,
-        found: &Found,
+        found: &ArchiveImage,
         host: &Platform,
         progress: &mut dyn FnMut(String),
     ) -> Result<Vec<Image>, ArchiveError> {

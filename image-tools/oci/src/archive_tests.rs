@@ -277,7 +277,7 @@ fn replace(members: &Members, path: &str, from: &str, to: &str) -> Vec<u8> {
 }
 
 /// The case name, the archive, and a substring of the expected error.
-type Lie = (&'static str, Vec<u8>, String);
+type InvalidArchive = (&'static str, Vec<u8>, String);
 
 fn without(members: &Members, path: &str) -> Vec<u8> {
     let mut members = members.clone();
@@ -285,7 +285,7 @@ fn without(members: &Members, path: &str) -> Vec<u8> {
     pack(&members)
 }
 
-fn check_lies(lies: Vec<Lie>) {
+fn check_rejected(lies: Vec<InvalidArchive>) {
     let (_dir, store) = open();
     let present = TestImage::new("amd64", vec![Tar::new().dir("p").done()]);
     load(&store, pack(&docker_save_old(&present, &["present"]))).unwrap();
@@ -316,7 +316,7 @@ fn lies_of_docker_save_archives_are_named() {
     };
     let flip = |data: &mut Vec<u8>| data[1024] ^= 1;
     let named = format!("configuration {config}");
-    check_lies(vec![
+    check_rejected(vec![
         ("no list", without(&old, list), "not an image archive".into()),
         ("no config", without(&old, &config), "(image configuration)".into()),
         ("no layer", without(&old, &layer), "archive is missing".into()),
@@ -354,7 +354,7 @@ fn lies_of_layouts_are_named() {
     };
     let size = format!("\"size\":{}", oci[&manifest].len());
     let key = "org.opencontainers.image.ref.name";
-    check_lies(vec![
+    check_rejected(vec![
         ("no mark", without(&oci, "oci-layout"), "oci-layout".into()),
         ("other version", replace(&oci, "oci-layout", "1.0.0", "2.0.0"), "2.0.0".into()),
         ("no blob", without(&oci, &layer), layer.clone()),
@@ -414,9 +414,9 @@ fn bombs_are_refused_before_the_disk_is_full() {
 }
 
 #[test]
-fn a_lost_sender_leaves_nothing() {
-    struct Lost(Cursor<Vec<u8>>);
-    impl Read for Lost {
+fn an_aborted_upload_leaves_nothing() {
+    struct AbortingReader(Cursor<Vec<u8>>);
+    impl Read for AbortingReader {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             match self.0.read(buffer)? {
                 0 => Err(io::ErrorKind::ConnectionAborted.into()),
@@ -427,7 +427,7 @@ fn a_lost_sender_leaves_nothing() {
     let (dir, store) = open();
     let before = listing(dir.path());
     let whole = pack(&docker_save_old(&TestImage::sample(), &["x"]));
-    let lost = Lost(Cursor::new(whole[..whole.len() / 2].to_vec()));
+    let lost = AbortingReader(Cursor::new(whole[..whole.len() / 2].to_vec()));
     let error = load_archive(&store, lost, &Naming::default(), &mut |_| {}).unwrap_err();
     assert!(chain(&error).contains("aborted"), "{error}");
     assert_eq!(listing(dir.path()), before);

@@ -17,28 +17,28 @@ const ENTRY_BYTES: u64 = 1024;
     "not enough disk space: more than the {} MB available in {} is needed ({} MB is \
      reserved for the node)",
     limit_bytes / 1_000_000,
-    place.display(),
+    dir.display(),
     DISK_RESERVE_BYTES / 1_000_000
 )]
 pub struct BudgetError {
     pub limit_bytes: u64,
     /// The directory for the files.
-    pub place: PathBuf,
+    pub dir: PathBuf,
 }
 
 pub(crate) struct Budget {
-    left: AtomicU64,
+    remaining: AtomicU64,
     limit: u64,
-    place: PathBuf,
+    dir: PathBuf,
 }
 
 impl Budget {
     pub(crate) fn new(limit: u64, place: &Path) -> Budget {
-        Budget { left: AtomicU64::new(limit), limit, place: place.to_owned() }
+        Budget { remaining: AtomicU64::new(limit), limit, dir: place.to_owned() }
     }
 
     /// The free space on the disk of `dir`, without the reserve.
-    pub(crate) fn of_disk(dir: &Path) -> std::io::Result<Budget> {
+    pub(crate) fn from_free_space(dir: &Path) -> std::io::Result<Budget> {
         let disk = rustix::fs::statvfs(dir)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         Ok(Budget::new(free.saturating_sub(DISK_RESERVE_BYTES).min(LOAD_BYTES_MAX), dir))
@@ -51,10 +51,10 @@ impl Budget {
 
     /// Counts bytes before they are written.
     pub(crate) fn take(&self, bytes: u64) -> Result<(), BudgetError> {
-        self.left
+        self.remaining
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))
             .map(drop)
-            .map_err(|_| BudgetError { limit_bytes: self.limit, place: self.place.clone() })
+            .map_err(|_| BudgetError { limit_bytes: self.limit, dir: self.dir.clone() })
     }
 
     pub(crate) fn take_entry(&self, size: u64) -> Result<(), BudgetError> {
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refuses_what_does_not_fit() {
+    fn rejects_writes_over_the_budget() {
         let budget = Budget::new(10_000_000, Path::new("/data"));
         assert!(budget.take(6_000_000).is_ok());
         let error = budget.take(5_000_000).unwrap_err().to_string();

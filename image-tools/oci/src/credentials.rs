@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_of_the_pull_comes_before_the_nodes_and_is_never_repeated() {
+    fn pull_login_takes_precedence_and_is_never_printed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config.json");
         let of = |password: &str| {

@@ -28,7 +28,7 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 pub(crate) fn decompressed<R: Read + Send + 'static>(
     reader: R,
 ) -> io::Result<Box<dyn Read + Send>> {
-    open(reader, Further::Refused)
+    open(reader, ExtraFormats::Refused)
 }
 
 /// Like [`decompressed`], but also bzip2 and xz, which users choose for their own files. For image
@@ -39,19 +39,19 @@ pub(crate) fn decompressed<R: Read + Send + 'static>(
 pub(crate) fn decompressed_any<R: Read + Send + 'static>(
     reader: R,
 ) -> io::Result<Box<dyn Read + Send>> {
-    open(reader, Further::Read)
+    open(reader, ExtraFormats::Allowed)
 }
 
 /// Policy for formats that image layers do not use.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Further {
+enum ExtraFormats {
     Refused,
-    Read,
+    Allowed,
 }
 
 fn open<R: Read + Send + 'static>(
     mut reader: R,
-    further: Further,
+    further: ExtraFormats,
 ) -> io::Result<Box<dyn Read + Send>> {
     let mut magic = Vec::new();
     reader.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
@@ -67,10 +67,10 @@ fn open<R: Read + Send + 'static>(
     if magic.starts_with(&ZSTD_MAGIC) || is_skippable(&magic) {
         return Ok(Box::new(ZstdReader::new(whole)));
     }
-    if further == Further::Read && magic.starts_with(b"\xfd7zXZ\0") {
+    if further == ExtraFormats::Allowed && magic.starts_with(b"\xfd7zXZ\0") {
         return Ok(Box::new(XzReader::new_mem_limit(whole, true, XZ_MEMORY_KIB_MAX)));
     }
-    if further == Further::Read && magic.starts_with(b"BZh") {
+    if further == ExtraFormats::Allowed && magic.starts_with(b"BZh") {
         return Ok(Box::new(MultiBzDecoder::new(whole)));
     }
     match magic.as_slice() {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_every_packing() {
+    fn reads_every_compression_format() {
         let data: Vec<u8> = (0..300_000u32).map(|n| (n / 7 % 251) as u8).collect();
         let zstd = |data: &[u8]| compress_to_vec(data, CompressionLevel::Fastest);
         let skippable = b"\x50\x2a\x4d\x18\x03\x00\x00\x00abc".to_vec();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_by_name() {
+    fn unsupported_format_error_names_the_format() {
         for (magic, name) in [(&b"\xfd7zXZ\0\0"[..], "xz"), (b"BZh91AY", "bzip2")] {
             let error = read_all(magic.to_vec()).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::Unsupported);

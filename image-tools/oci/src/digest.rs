@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_what_passes() {
+    fn hashing_reader_hashes_and_counts_bytes() {
         let mut reader = HashingReader::new(&b"hello"[..]);
         io::copy(&mut reader, &mut io::sink()).unwrap();
         assert_eq!(reader.finish(), (Digest::of(b"hello"), 5));

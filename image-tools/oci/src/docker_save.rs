@@ -5,7 +5,7 @@
 //! names, the index is used: it has all platforms, the manifest only that of the machine that saved
 //! the images.
 
-use super::archive::{Archive, ArchiveError, Found};
+use super::archive::{Archive, ArchiveError, ArchiveImage};
 use super::digest::Digest;
 use super::model;
 use serde::Deserialize;
@@ -14,20 +14,20 @@ const MANIFEST: &str = "manifest.json";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct ManifestEntry {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Option<Vec<String>>,
 }
 
-pub(super) fn find(archive: &Archive) -> Result<Vec<Found>, ArchiveError> {
+pub(super) fn find(archive: &Archive) -> Result<Vec<ArchiveImage>, ArchiveError> {
     let bytes = archive.document(archive.file(MANIFEST, "image list")?, MANIFEST)?;
-    let saved: Vec<Saved> = model::parse(&bytes, "image list")
+    let saved: Vec<ManifestEntry> = model::parse(&bytes, "image list")
         .map_err(|source| ArchiveError::Document { path: MANIFEST.to_owned(), source })?;
-    saved.iter().map(|saved| found(archive, saved)).collect()
+    saved.iter().map(|saved| resolve_image(archive, saved)).collect()
 }
 
-fn found(archive: &Archive, saved: &Saved) -> Result<Found, ArchiveError> {
+fn resolve_image(archive: &Archive, saved: &ManifestEntry) -> Result<ArchiveImage, ArchiveError> {
     let mut names = Vec::new();
     for name in saved.repo_tags.iter().flatten() {
         let reference =
@@ -42,7 +42,7 @@ fn found(archive: &Archive, saved: &Saved) -> Result<Found, ArchiveError> {
     for layer in saved.layers.iter().flatten() {
         layers.push(archive.file(layer, "image layer")?.clone());
     }
-    Ok(Found {
+    Ok(ArchiveImage {
         names,
         digest: config.digest.clone(),
         index_digest: None,

@@ -24,7 +24,7 @@ use zip::result::ZipError;
 /// Longest target of a symbolic link in a zip archive (Linux' PATH_MAX).
 const LINK_BYTES_MAX: u64 = 4096;
 /// Permissions that are kept: without set-user-id, set-group-id and sticky bits.
-const MODE_KEPT: u32 = 0o777;
+const MODE_MASK: u32 = 0o777;
 /// Permissions that a directory's owner always gets, so that a sandbox can be removed.
 const MODE_DIRECTORY_MIN: u32 = 0o700;
 /// Permissions of an entry without any.
@@ -64,19 +64,19 @@ pub enum ExtractError {
 
 /// Archive format. Compression is detected separately, from the content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Packing {
+pub enum ArchiveFormat {
     Tar,
     Zip,
 }
 
-impl Packing {
+impl ArchiveFormat {
     /// Whether a file is an archive, by its name (Marathon's list, and plain `.tar`).
-    pub fn of(name: &str) -> Option<Packing> {
+    pub fn of(name: &str) -> Option<ArchiveFormat> {
         const TAR: [&str; 7] = [".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".tar"];
         if name.ends_with(".zip") {
-            return Some(Packing::Zip);
+            return Some(ArchiveFormat::Zip);
         }
-        TAR.iter().any(|suffix| name.ends_with(suffix)).then_some(Packing::Tar)
+        TAR.iter().any(|suffix| name.ends_with(suffix)).then_some(ArchiveFormat::Tar)
     }
 }
 
@@ -94,7 +94,7 @@ pub enum Source {
 /// part of it.
 pub fn extract(
     archive: &Path,
-    packing: Packing,
+    packing: ArchiveFormat,
     dir: &Path,
     stop: &Arc<AtomicBool>,
 ) -> Result<(), ExtractError> {
@@ -103,8 +103,8 @@ pub fn extract(
     let unpacker = Unpacker::new(dir, &budget, Purpose::Files)?;
     let file = Stoppable { inner: file, stop: Arc::clone(stop) };
     match packing {
-        Packing::Tar => untar(file, unpacker),
-        Packing::Zip => unzip(file, unpacker),
+        ArchiveFormat::Tar => untar(file, unpacker),
+        ArchiveFormat::Zip => unzip(file, unpacker),
     }
 }
 
@@ -126,7 +126,7 @@ pub fn place(
     let failed = |source| ExtractError::Place { name: name.into(), source };
     let mut root = RootDir::open(dir).map_err(failed)?;
     let parent = root.make_directory(above).map_err(failed)?;
-    if rootdir::look(parent.as_fd(), last).map_err(failed)?.is_some() {
+    if rootdir::lstat(parent.as_fd(), last).map_err(failed)?.is_some() {
         root.remove(parent.as_fd(), last).map_err(failed)?;
     }
     if then == Source::Moved && rustix::fs::renameat(CWD, file, &*parent, last).is_ok() {
@@ -149,12 +149,12 @@ pub fn place(
 ///
 /// # Errors
 /// The free space cannot be read.
-pub fn spare_bytes(dir: &Path) -> Result<u64, ExtractError> {
+pub fn available_bytes(dir: &Path) -> Result<u64, ExtractError> {
     Ok(budget(dir)?.limit())
 }
 
 fn budget(dir: &Path) -> Result<Budget, ExtractError> {
-    Budget::of_disk(dir).map_err(|source| ExtractError::Space { path: dir.into(), source })
+    Budget::from_free_space(dir).map_err(|source| ExtractError::Space { path: dir.into(), source })
 }
 
 fn open(path: &Path) -> Result<File, ExtractError> {
@@ -164,7 +164,7 @@ fn open(path: &Path) -> Result<File, ExtractError> {
 fn untar(file: Stoppable, mut unpacker: Unpacker<'_>) -> Result<(), ExtractError> {
     let mut tar = TarStream::new(decompressed_any(file).map_err(ExtractError::Read)?);
     while let Some(entry) = tar.next_entry().map_err(UnpackError::from)? {
-        unpacker.entry(&mut tar, &tamed(entry))?;
+        unpacker.entry(&mut tar, &sanitize(entry))?;
     }
     unpacker.finish()?;
     Ok(())
@@ -195,18 +195,18 @@ fn unzip(file: Stoppable, mut unpacker: Unpacker<'_>) -> Result<(), ExtractError
             target.read_to_end(&mut entry.link).map_err(ExtractError::Read)?;
             entry.size = 0;
         }
-        let mut content = Declared { left: entry.size, inner: file };
-        unpacker.entry(&mut content, &tamed(entry))?;
+        let mut content = SizeLimitedReader { left: entry.size, inner: file };
+        unpacker.entry(&mut content, &sanitize(entry))?;
     }
     unpacker.finish()?;
     Ok(())
 }
 
 /// Strips the ownership, attributes and mode bits that a sandbox does not allow.
-fn tamed(mut entry: Entry) -> Entry {
+fn sanitize(mut entry: Entry) -> Entry {
     (entry.uid, entry.gid) = (0, 0);
     entry.xattrs.clear();
-    entry.mode &= MODE_KEPT;
+    entry.mode &= MODE_MASK;
     if entry.kind == EntryKind::Directory {
         entry.mode |= MODE_DIRECTORY_MIN;
     }
@@ -236,12 +236,12 @@ impl io::Seek for Stoppable {
 
 /// Content of a zip entry, limited to the size in its header, which the budget has counted: the
 /// real content may be larger.
-struct Declared<R> {
+struct SizeLimitedReader<R> {
     left: u64,
     inner: R,
 }
 
-impl<R: Read> Read for Declared<R> {
+impl<R: Read> Read for SizeLimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
         self.left = self.left.checked_sub(count as u64).ok_or_else(|| {

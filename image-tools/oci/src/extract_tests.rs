@@ -16,24 +16,24 @@ const TAR_XZ: &[&str] = &[
     "b1c467fb020000000004595a",
 ];
 
-struct Lab {
+struct Fixture {
     root: TempDir,
     stop: Arc<AtomicBool>,
 }
 
-impl Lab {
-    fn new() -> Lab {
+impl Fixture {
+    fn new() -> Fixture {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("sandbox")).unwrap();
         fs::write(root.path().join("secret"), "s").unwrap();
-        Lab { root, stop: Arc::default() }
+        Fixture { root, stop: Arc::default() }
     }
 
     fn sandbox(&self) -> PathBuf {
         self.root.path().join("sandbox")
     }
 
-    fn extract(&self, bytes: &[u8], packing: Packing) -> Result<(), ExtractError> {
+    fn extract(&self, bytes: &[u8], packing: ArchiveFormat) -> Result<(), ExtractError> {
         let archive = self.root.path().join("archive");
         fs::write(&archive, bytes).unwrap();
         extract(&archive, packing, &self.sandbox(), &self.stop)
@@ -88,8 +88,8 @@ fn zipped() -> Vec<u8> {
 }
 
 #[test]
-fn names_tell_archives() {
-    use Packing::{Tar, Zip};
+fn the_file_name_determines_the_format() {
+    use ArchiveFormat::{Tar, Zip};
     for (name, packing) in [
         ("a.tgz", Some(Tar)),
         ("a.tar.gz", Some(Tar)),
@@ -103,22 +103,22 @@ fn names_tell_archives() {
         ("zip", None),
         ("a.jar", None),
     ] {
-        assert_eq!(Packing::of(name), packing, "{name}");
+        assert_eq!(ArchiveFormat::of(name), packing, "{name}");
     }
 }
 
 #[test]
-fn every_packing_gives_the_same_file() {
+fn every_format_extracts_the_same_file() {
     let xz = hex::decode(TAR_XZ.concat()).unwrap();
     let cases = [
-        ("tar", tarball(), Packing::Tar),
-        ("gzip", gzip(&tarball()), Packing::Tar),
-        ("bzip2", bzip2(&tarball()), Packing::Tar),
-        ("xz", xz, Packing::Tar),
-        ("zip", zipped(), Packing::Zip),
+        ("tar", tarball(), ArchiveFormat::Tar),
+        ("gzip", gzip(&tarball()), ArchiveFormat::Tar),
+        ("bzip2", bzip2(&tarball()), ArchiveFormat::Tar),
+        ("xz", xz, ArchiveFormat::Tar),
+        ("zip", zipped(), ArchiveFormat::Zip),
     ];
     for (name, bytes, packing) in cases {
-        let lab = Lab::new();
+        let lab = Fixture::new();
         lab.extract(&bytes, packing).unwrap_or_else(|error| panic!("{name}: {error:?}"));
         assert_eq!(lab.read("d/f"), "hello\n", "{name}");
         let found = fs::metadata(lab.sandbox().join("d/f")).unwrap();
@@ -129,16 +129,16 @@ fn every_packing_gives_the_same_file() {
 
 #[test]
 fn whiteouts_are_plain_names_here_and_links_stay_links() {
-    let lab = Lab::new();
-    lab.extract(&tarball(), Packing::Tar).unwrap();
+    let lab = Fixture::new();
+    lab.extract(&tarball(), ArchiveFormat::Tar).unwrap();
     assert_eq!(lab.read(".wh.plain"), "kept");
-    lab.extract(&zipped(), Packing::Zip).unwrap();
+    lab.extract(&zipped(), ArchiveFormat::Zip).unwrap();
     assert_eq!(fs::read_link(lab.sandbox().join("l")).unwrap(), Path::new("d/f"));
     assert_eq!(lab.read("l"), "hello\n");
 }
 
 #[test]
-fn nothing_leaves_the_directory() {
+fn entries_cannot_escape_the_directory() {
     let mut up = tar::Builder::new(Vec::new());
     let mut evil = header(tar::EntryType::Regular, 1, 0o644);
     evil.as_old_mut().name[..9].copy_from_slice(b"../secret");
@@ -148,11 +148,11 @@ fn nothing_leaves_the_directory() {
     zip.start_file("../secret", SimpleFileOptions::default()).unwrap();
     zip.write_all(b"x").unwrap();
     let cases = [
-        (up.into_inner().unwrap(), Packing::Tar),
-        (zip.finish().unwrap().into_inner(), Packing::Zip),
+        (up.into_inner().unwrap(), ArchiveFormat::Tar),
+        (zip.finish().unwrap().into_inner(), ArchiveFormat::Zip),
     ];
     for (bytes, packing) in cases {
-        let lab = Lab::new();
+        let lab = Fixture::new();
         let error = lab.extract(&bytes, packing).unwrap_err();
         assert!(matches!(error, ExtractError::Unpack(UnpackError::Escape { .. })), "{error:?}");
         assert_eq!(fs::read_to_string(lab.root.path().join("secret")).unwrap(), "s");
@@ -160,8 +160,8 @@ fn nothing_leaves_the_directory() {
 }
 
 #[test]
-fn a_link_unpacked_before_leads_nowhere_else() {
-    let lab = Lab::new();
+fn an_existing_symlink_cannot_escape_the_sandbox() {
+    let lab = Fixture::new();
     symlink(lab.root.path(), lab.sandbox().join("out")).unwrap();
     let file = lab.root.path().join("file");
     fs::write(&file, "mine").unwrap();
@@ -175,7 +175,7 @@ fn a_link_unpacked_before_leads_nowhere_else() {
 
 #[test]
 fn files_are_placed_under_their_names() {
-    let lab = Lab::new();
+    let lab = Fixture::new();
     let file = lab.root.path().join("file");
     fs::write(&file, "1").unwrap();
     place(&file, Source::Kept, &lab.sandbox(), "a/b", 0o755).unwrap();
@@ -194,15 +194,15 @@ fn files_are_placed_under_their_names() {
 }
 
 #[test]
-fn damaged_archives_and_a_stop_are_errors() {
+fn corrupt_archives_and_cancellation_are_errors() {
     let xz = hex::decode(TAR_XZ.concat()).unwrap();
     for bytes in [gzip(&tarball()), bzip2(&tarball()), xz, tarball()] {
-        let lab = Lab::new();
-        assert!(lab.extract(&bytes[..bytes.len() / 2], Packing::Tar).is_err());
+        let lab = Fixture::new();
+        assert!(lab.extract(&bytes[..bytes.len() / 2], ArchiveFormat::Tar).is_err());
     }
-    let lab = Lab::new();
-    assert!(lab.extract(b"no archive", Packing::Zip).is_err());
+    let lab = Fixture::new();
+    assert!(lab.extract(b"no archive", ArchiveFormat::Zip).is_err());
     lab.stop.store(true, Ordering::Relaxed);
-    assert!(lab.extract(&tarball(), Packing::Tar).is_err());
-    assert!(lab.extract(&zipped(), Packing::Zip).is_err());
+    assert!(lab.extract(&tarball(), ArchiveFormat::Tar).is_err());
+    assert!(lab.extract(&zipped(), ArchiveFormat::Zip).is_err());
 }

@@ -3,7 +3,7 @@
 //! Descriptors are grouped by name. For each name, the image that best matches the host platform is
 //! selected, including from nested indexes.
 
-use super::archive::{Archive, ArchiveError, Found, blob_path};
+use super::archive::{Archive, ArchiveError, ArchiveImage, blob_path};
 use super::digest::Digest;
 use super::model::{self, ConfigFile, Descriptor, Document, DocumentError, INDEX_DEPTH_MAX};
 use super::platform::Platform;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 const INDEX: &str = "index.json";
-const MARK: &str = "oci-layout";
+const LAYOUT_FILE: &str = "oci-layout";
 /// The complete name, written by containerd and buildx; the standard key then has only the tag.
 const CONTAINERD_NAME: &str = "io.containerd.image.name";
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
@@ -22,7 +22,7 @@ const CANDIDATES_MAX: usize = 1024;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Mark {
+struct LayoutFile {
     image_layout_version: String,
 }
 
@@ -43,8 +43,9 @@ pub(super) fn find(
     archive: &Archive,
     host: &Platform,
     file: Option<&str>,
-) -> Result<Vec<Found>, ArchiveError> {
-    let mark: Mark = read(archive, archive.file(MARK, "OCI layout marker")?, MARK)?;
+) -> Result<Vec<ArchiveImage>, ArchiveError> {
+    let mark: LayoutFile =
+        read(archive, archive.file(LAYOUT_FILE, "OCI layout marker")?, LAYOUT_FILE)?;
     if !mark.image_layout_version.starts_with("1.") {
         return Err(ArchiveError::LayoutVersion(mark.image_layout_version));
     }
@@ -136,7 +137,7 @@ fn choose(
     name: Key,
     candidates: Vec<Candidate>,
     host: &Platform,
-) -> Result<Found, ArchiveError> {
+) -> Result<ArchiveImage, ArchiveError> {
     let only = candidates.len() == 1;
     let mut best: Option<(u32, &Candidate)> = None;
     for candidate in &candidates {
@@ -166,7 +167,7 @@ fn choose(
     for layer in &manifest.layers {
         layers.push(archive.blob(&layer.digest, Some(layer.size), "layer")?.clone());
     }
-    Ok(Found {
+    Ok(ArchiveImage {
         names: name.into_iter().collect(),
         digest: candidate.descriptor.digest.clone(),
         index_digest: candidate.index_digest.clone(),

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_documents_apart() {
+    fn distinguishes_manifests_from_indexes() {
         let hex = "b".repeat(64);
         let descriptor =
             |media: &str| format!(r#"{{"mediaType":"{media}","digest":"sha256:{hex}","size":3}}"#);

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_is_wrong() {
+    fn errors_identify_the_invalid_part() {
         check("", Err("empty"));
         check("https://host.local/app", Err("without http://"));
         check("Nginx", Err("lower case"));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_its_parts() {
+    fn exposes_its_components() {
         let reference: ImageReference = "localhost:5000/a/b:c".parse().unwrap();
         assert_eq!(reference.registry(), "localhost:5000");
         assert_eq!(reference.repository(), "a/b");

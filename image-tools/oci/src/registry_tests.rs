@@ -31,7 +31,7 @@ enum Access {
 }
 
 /// The registry's content and behavior. Paths are relative to `/v2/`.
-struct Fake {
+struct FakeRegistry {
     access: Access,
     content: BTreeMap<String, Vec<u8>>,
     /// Injected failures for each path, one per request.
@@ -55,16 +55,16 @@ enum Failure {
 const BASIC: &str = "Basic dXNlcjpwYXNz";
 const TOKEN: &str = "Bearer secret-token";
 
-impl Fake {
+impl FakeRegistry {
     async fn start(
         access: Access,
         members: &Members,
         failures: &[(&str, &[Failure])],
-    ) -> Arc<Fake> {
+    ) -> Arc<FakeRegistry> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let content = members.iter().map(|(path, data)| (path.clone(), data.clone())).collect();
         let failures = failures.iter().map(|(path, f)| (path.to_string(), f.to_vec())).collect();
-        let fake = Arc::new(Fake {
+        let fake = Arc::new(FakeRegistry {
             access,
             content,
             failures: Mutex::new(failures),
@@ -76,7 +76,7 @@ impl Fake {
             while let Ok((stream, _)) = listener.accept().await {
                 let fake = Arc::clone(&serving);
                 let service = service_fn(move |request| {
-                    let reply = fake.answer(&request);
+                    let reply = fake.respond(&request);
                     async move { Ok::<_, Infallible>(reply) }
                 });
                 tokio::spawn(
@@ -88,7 +88,7 @@ impl Fake {
         fake
     }
 
-    fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
+    fn respond(&self, request: &Request<Incoming>) -> Response<Body> {
         let path = request.uri().path().to_owned();
         let header = |name: &str| {
             request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or_default().to_owned()
@@ -233,25 +233,35 @@ fn http_client(_insecure: bool) -> reqwest::ClientBuilder {
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }
 
-struct Room {
+struct Fixture {
     dir: tempfile::TempDir,
     store: Arc<Store>,
 }
 
-impl Room {
-    fn new() -> Room {
+impl Fixture {
+    fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(&dir.path().join("store")).unwrap();
-        Room { dir, store }
+        Fixture { dir, store }
     }
 
-    async fn pull(&self, fake: &Fake, login: bool, version: &str) -> Result<Image, PullError> {
+    async fn pull(
+        &self,
+        fake: &FakeRegistry,
+        login: bool,
+        version: &str,
+    ) -> Result<Image, PullError> {
         let registry = registry(self.dir.path(), login, fake.address);
         registry.pull(&self.store, &fake.name(version), None, &|_| {}).await
     }
 
     /// Runs a pull that must fail, and checks that the store is unchanged.
-    async fn refused(&self, fake: &Fake, login: bool, version: &str) -> (PullError, String) {
+    async fn refused(
+        &self,
+        fake: &FakeRegistry,
+        login: bool,
+        version: &str,
+    ) -> (PullError, String) {
         let before = listing(self.store.root());
         let error = self.pull(fake, login, version).await.expect_err("must be refused");
         assert_eq!(listing(self.store.root()), before, "left behind after {error}");
@@ -274,8 +284,8 @@ async fn pulls_with_every_access_and_packing() {
     ];
     for (access, login, packing) in cases {
         let (members, digest, _) = sample(packing);
-        let fake = Fake::start(access, &members, &[]).await;
-        let room = Room::new();
+        let fake = FakeRegistry::start(access, &members, &[]).await;
+        let room = Fixture::new();
         let image = room.pull(&fake, login, "").await.unwrap();
         assert_eq!(image.digest.to_string(), digest);
         assert_eq!(image.reference, fake.name(":latest").to_string());
@@ -298,11 +308,11 @@ async fn pulls_with_every_access_and_packing() {
 }
 
 #[tokio::test]
-async fn without_credentials_it_says_so() {
+async fn missing_credentials_are_reported() {
     for (access, login) in [(Access::Basic, false), (Access::Bearer { login: true }, false)] {
         let (members, _, _) = sample(gzip);
-        let fake = Fake::start(access, &members, &[]).await;
-        let (error, text) = Room::new().refused(&fake, login, "").await;
+        let fake = FakeRegistry::start(access, &members, &[]).await;
+        let (error, text) = Fixture::new().refused(&fake, login, "").await;
         assert!(matches!(error, PullError::Denied { status: 401, .. }), "{text}");
         assert!(text.contains("needs other credentials"), "{text}");
         assert!(!error.is_transient());
@@ -310,10 +320,10 @@ async fn without_credentials_it_says_so() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_named() {
+async fn missing_images_and_layers_are_reported() {
     let (members, _, layer) = sample(gzip);
-    let fake = Fake::start(Access::Anonymous, &members, &[]).await;
-    let (error, text) = Room::new().refused(&fake, false, ":nope").await;
+    let fake = FakeRegistry::start(Access::Anonymous, &members, &[]).await;
+    let (error, text) = Fixture::new().refused(&fake, false, ":nope").await;
     assert!(matches!(error, PullError::NotFound { status: 404, .. }), "{text}");
     let expected = format!(
         "image {} does not exist at registry {} (status 404)",
@@ -325,14 +335,14 @@ async fn what_is_not_there_is_named() {
     // A manifest whose layer is missing.
     let mut gone = members;
     gone.remove(&layer);
-    let fake = Fake::start(Access::Anonymous, &gone, &[]).await;
-    let (error, text) = Room::new().refused(&fake, false, "").await;
+    let fake = FakeRegistry::start(Access::Anonymous, &gone, &[]).await;
+    let (error, text) = Fixture::new().refused(&fake, false, "").await;
     assert!(matches!(error, PullError::NotFound { .. }), "{text}");
 }
 
 #[tokio::test]
 async fn an_unreachable_registry_is_named() {
-    let room = Room::new();
+    let room = Fixture::new();
     // No concurrent test is assigned this port.
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let reference: ImageReference = format!("{address}/library/app").parse().unwrap();
@@ -370,8 +380,8 @@ async fn the_right_platform_is_chosen() {
     };
     let (all, none) = (index(&entries), index(&entries[..2]));
     let served = serve(&members, &[("latest", &all), ("none", &none)]);
-    let fake = Fake::start(Access::Anonymous, &served, &[]).await;
-    let room = Room::new();
+    let fake = FakeRegistry::start(Access::Anonymous, &served, &[]).await;
+    let room = Fixture::new();
     let image = room.pull(&fake, false, "").await.unwrap();
     assert_eq!(image.digest.to_string(), entries[2]["digest"]);
     assert_eq!(image.index_digest.as_ref().unwrap().to_string(), all);
@@ -406,8 +416,8 @@ async fn corrupt_content_is_refused() {
         (with("library/app/manifests/latest", |data| *data = b"{}".to_vec()), "", "schema version"),
     ];
     for (number, (members, version, part)) in cases.into_iter().enumerate() {
-        let fake = Fake::start(Access::Anonymous, &members, &[]).await;
-        let (error, text) = Room::new().refused(&fake, false, version).await;
+        let fake = FakeRegistry::start(Access::Anonymous, &members, &[]).await;
+        let (error, text) = Fixture::new().refused(&fake, false, version).await;
         assert!(text.contains(part), "case {number}: {text}");
         assert!(!error.is_transient(), "case {number}: {text}");
     }
@@ -422,17 +432,18 @@ async fn broken_transfers_are_resumed_and_bounded() {
     let (members, _, layer) = sample(plain);
     let manifest = "library/app/manifests/latest";
     let failures = [(manifest, &[Unavailable][..]), (&layer, &[Unavailable, Half])];
-    let fake = Fake::start(Access::Anonymous, &members, &failures).await;
-    let room = Room::new();
+    let fake = FakeRegistry::start(Access::Anonymous, &members, &failures).await;
+    let room = Fixture::new();
     room.pull(&fake, false, "").await.unwrap();
     let half = members[&layer].len() / 2;
     assert_eq!(fake.count(&format!("/v2/{layer} bytes={half}-")), 1, "{:?}", fake.requests);
     assert_eq!(fake.count(&layer), 3);
 
-    let fake = Fake::start(Access::Anonymous, &members, &[(manifest, &[Unavailable; 9])]).await;
-    let (error, text) = Room::new().refused(&fake, false, "").await;
+    let fake =
+        FakeRegistry::start(Access::Anonymous, &members, &[(manifest, &[Unavailable; 9])]).await;
+    let (error, text) = Fixture::new().refused(&fake, false, "").await;
     assert!(matches!(error, PullError::Status { status: 503, .. }), "{text}");
-    assert_eq!(fake.count(manifest), 1 + transfer::DOCUMENT_PAUSES_MS.len());
+    assert_eq!(fake.count(manifest), 1 + transfer::DOCUMENT_RETRY_DELAYS_MS.len());
 }
 
 #[tokio::test]
@@ -443,20 +454,20 @@ async fn rate_limits_and_token_servers_are_judged_by_status_and_header() {
     let (members, _, _) = sample(gzip);
     let manifest = "library/app/manifests/latest";
     let failures = [(manifest, &[Failure::Limited("1")][..]), ("token", &[Failure::Unavailable])];
-    let fake = Fake::start(Access::Bearer { login: false }, &members, &failures).await;
+    let fake = FakeRegistry::start(Access::Bearer { login: false }, &members, &failures).await;
     let began = Instant::now();
-    Room::new().pull(&fake, false, "").await.unwrap();
+    Fixture::new().pull(&fake, false, "").await.unwrap();
     assert!(began.elapsed() >= Duration::from_secs(1), "retried before Retry-After");
 
     let failures = [(manifest, &[Failure::Limited("3600")][..])];
-    let fake = Fake::start(Access::Anonymous, &members, &failures).await;
-    let (_, text) = Room::new().refused(&fake, false, "").await;
+    let fake = FakeRegistry::start(Access::Anonymous, &members, &failures).await;
+    let (_, text) = Fixture::new().refused(&fake, false, "").await;
     assert!(text.contains("rate-limiting") && text.contains("in 3600 s"), "{text}");
     assert_eq!(fake.count(manifest), 1);
 
     let failures = [("token", &[Failure::Unavailable; 9][..])];
-    let fake = Fake::start(Access::Bearer { login: false }, &members, &failures).await;
-    let (error, text) = Room::new().refused(&fake, false, "").await;
+    let fake = FakeRegistry::start(Access::Bearer { login: false }, &members, &failures).await;
+    let (error, text) = Fixture::new().refused(&fake, false, "").await;
     assert!(matches!(error, PullError::Token { status: 503, .. }), "{text}");
 }
 
@@ -466,8 +477,9 @@ async fn a_dropped_pull_leaves_nothing() {
         return;
     }
     let (members, _, layer) = sample(gzip);
-    let fake = Fake::start(Access::Anonymous, &members, &[(&layer, &[Failure::Stall])]).await;
-    let room = Room::new();
+    let fake =
+        FakeRegistry::start(Access::Anonymous, &members, &[(&layer, &[Failure::Stall])]).await;
+    let room = Fixture::new();
     let before = listing(room.store.root());
     let (unpacking, mut seen) = tokio::sync::mpsc::unbounded_channel();
     let progress = move |line: String| unpacking.send(line).unwrap();
@@ -488,7 +500,7 @@ async fn a_dropped_pull_leaves_nothing() {
 }
 
 #[test]
-fn certificates_are_passed_over_only_where_it_is_meant() {
+fn tls_verification_is_skipped_only_for_insecure_registries() {
     let registry = Registry::new(RegistryConfig {
         insecure_registries: vec!["10.0.0.1:5000".into(), "pi.local".into()],
         docker_config: None,

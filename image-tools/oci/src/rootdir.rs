@@ -86,7 +86,7 @@ impl RootDir {
         for end in 1..=names.len() {
             let (name, above) = (&names[end - 1], &names[..end - 1]);
             let parent = self.directory(above)?;
-            let there = look(parent.as_fd(), name)?;
+            let there = lstat(parent.as_fd(), name)?;
             let hidden = there.as_ref().is_some_and(is_whiteout);
             if hidden {
                 self.remove(parent.as_fd(), name)?;
@@ -106,7 +106,7 @@ impl RootDir {
     }
 
     /// Notes that the archive has an entry for this directory.
-    pub(crate) fn named(&mut self, names: &[OsString]) {
+    pub(crate) fn mark_explicit(&mut self, names: &[OsString]) {
         self.implied.remove(&join(names));
     }
 
@@ -134,7 +134,7 @@ pub(crate) fn open_directory(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result
 }
 
 /// Reads the metadata of a name without following a link; `None` if nothing has this name.
-pub(crate) fn look(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Stat>> {
+pub(crate) fn lstat(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Stat>> {
     match rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),
         Err(Errno::NOENT) => Ok(None),

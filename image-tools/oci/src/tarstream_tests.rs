@@ -44,7 +44,7 @@ fn reads_all_kinds() {
 }
 
 #[test]
-fn long_names_and_attributes_come_whole() {
+fn long_names_and_attributes_are_preserved() {
     let long = format!("{}/x", "directory/".repeat(40));
     let capability = b"\x01\0\0\x02\n\0=\0binary\n";
     let archive = Tar::new()
@@ -100,7 +100,7 @@ fn every_truncation_is_noticed() {
 }
 
 #[test]
-fn a_verified_archive_may_just_stop() {
+fn a_verified_archive_needs_no_end_marker() {
     let names = |archive: &[u8]| {
         let mut stream = TarStream::verified(archive);
         let mut names = Vec::new();
@@ -131,7 +131,7 @@ fn a_verified_archive_may_just_stop() {
 }
 
 #[test]
-fn refuses_what_it_cannot_keep() {
+fn rejects_invalid_and_unsupported_entries() {
     let huge = |kind| {
         let mut header = header(kind, "x", "", 0o644, 2 * EXTENSION_BYTES_MAX);
         header.set_cksum();

@@ -128,7 +128,7 @@ pub(crate) struct Unpacker<'a> {
     entries: u64,
     root: RootDir,
     budget: &'a Budget,
-    seen: Unpacked,
+    summary: Unpacked,
     /// Set at the end: creating files in a directory changes its time.
     directory_times: Vec<(Vec<OsString>, (i64, u32))>,
     buffer: Vec<u8>,
@@ -155,25 +155,25 @@ impl<'a> Unpacker<'a> {
             .map_err(|source| UnpackError::Open { path: dir.to_owned(), source })?;
         let (seen, directory_times) = (Unpacked::default(), Vec::new());
         let buffer = vec![0; COPY_BUFFER_BYTES];
-        Ok(Unpacker { purpose, entries: 0, root, budget, seen, directory_times, buffer })
+        Ok(Unpacker { purpose, entries: 0, root, budget, summary: seen, directory_times, buffer })
     }
 
     /// Ends unpacking; returns what was in the layer.
     pub(crate) fn finish(mut self) -> Result<Unpacked, UnpackError> {
         self.set_directory_times()?;
-        let mut links = std::mem::take(&mut self.seen.links_below);
+        let mut links = std::mem::take(&mut self.summary.links_below);
         // A later entry may have the same name.
         links.retain(|link| !self.has(&link.path));
-        self.seen.links_below = links;
-        self.seen.implied = self.root.implied().into_iter().map(PathBuf::from).collect();
-        Ok(self.seen)
+        self.summary.links_below = links;
+        self.summary.implied = self.root.implied().into_iter().map(PathBuf::from).collect();
+        Ok(self.summary)
     }
 
     fn has(&mut self, path: &OsStr) -> bool {
         let names = clean(path.as_bytes()).unwrap_or_default();
         let Some((name, above)) = names.split_last() else { return false };
         let parent = self.root.directory(above);
-        parent.and_then(|parent| rootdir::look(parent.as_fd(), name)).is_ok_and(|it| it.is_some())
+        parent.and_then(|parent| rootdir::lstat(parent.as_fd(), name)).is_ok_and(|it| it.is_some())
     }
 
     /// Unpacks the next entry; `tar` returns its content.
@@ -196,13 +196,13 @@ impl<'a> Unpacker<'a> {
             return self.whiteout(entry, parent, name, hidden);
         }
         if matches!(entry.kind, EntryKind::Char | EntryKind::Block) {
-            self.seen.devices_skipped += 1;
+            self.summary.devices_skipped += 1;
             return Ok(());
         }
         if entry.kind == EntryKind::Directory {
             return self.directory(entry, parent, name, names.clone());
         }
-        if rootdir::look(parent, name).map_err(applying("stat", entry))?.is_some() {
+        if rootdir::lstat(parent, name).map_err(applying("stat", entry))?.is_some() {
             self.root.remove(parent, name).map_err(applying("replace", entry))?;
         }
         match entry.kind {
@@ -235,8 +235,8 @@ impl<'a> Unpacker<'a> {
         name: &OsStr,
         names: Vec<OsString>,
     ) -> Result<(), UnpackError> {
-        self.root.named(&names);
-        let there = rootdir::look(parent, name).map_err(applying("stat", entry))?;
+        self.root.mark_explicit(&names);
+        let there = rootdir::lstat(parent, name).map_err(applying("stat", entry))?;
         let mut opaque = false;
         if let Some(stat) = &there
             && rootdir::file_type(stat) != FileType::Directory
@@ -282,7 +282,7 @@ impl<'a> Unpacker<'a> {
             }
             file.write_all(&self.buffer[..count]).map_err(applying("write", entry))?;
         }
-        self.seen.bytes += entry.size;
+        self.summary.bytes += entry.size;
         self.metadata(entry, file.as_fd())?;
         rustix::fs::futimens(&file, &times(entry.mtime))
             .map_err(|error| applying("set the time of", entry)(error.into()))
@@ -312,7 +312,7 @@ impl<'a> Unpacker<'a> {
             Ok(()) => Ok(()),
             Err(Errno::NOENT | Errno::NOTDIR) if self.purpose == Purpose::Layer => {
                 let (path, target) = (join(path), join(&names));
-                self.seen.links_below.push(LinkBelow { path, target });
+                self.summary.links_below.push(LinkBelow { path, target });
                 Ok(())
             }
             Err(Errno::NOENT | Errno::NOTDIR) => Err(missing()),
@@ -338,7 +338,7 @@ impl<'a> Unpacker<'a> {
         }
         // A whiteout hides only names of the layers below. What this layer itself has under the
         // name stays: a file hides them anyway, a directory must be made opaque.
-        match rootdir::look(parent, hidden).map_err(applying("stat", entry))? {
+        match rootdir::lstat(parent, hidden).map_err(applying("stat", entry))? {
             Some(stat) if rootdir::file_type(&stat) == FileType::Directory => {
                 let fd = rootdir::open_directory(parent, hidden)
                     .map_err(applying("open the directory of", entry))?;
@@ -368,7 +368,7 @@ impl<'a> Unpacker<'a> {
             }
             match rustix::fs::fsetxattr(fd, name.as_slice(), value, XattrFlags::empty()) {
                 Ok(()) => {}
-                Err(Errno::OPNOTSUPP) => self.seen.xattrs_skipped += 1,
+                Err(Errno::OPNOTSUPP) => self.summary.xattrs_skipped += 1,
                 Err(error) => {
                     return Err(applying("set an attribute of", entry)(error.into()));
                 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 /// Longest time for one request.
-const REQUEST_MAX: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Error)]
 pub(super) enum ClientError {
@@ -36,7 +36,7 @@ impl Client {
                 source: source.into(),
             })?;
         }
-        Ok(Client(http_client(Trust::SystemAnd(extra)).timeout(REQUEST_MAX).build()?))
+        Ok(Client(http_client(Trust::SystemAnd(extra)).timeout(REQUEST_TIMEOUT).build()?))
     }
 }
 

@@ -12,20 +12,21 @@ pub(crate) const HTML: &str = "text/html";
 /// Choose the format that the client prefers; on a tie, the earlier one. `None`: it accepts none.
 ///
 /// If two ranges match a format, the more specific one decides its weight (RFC 9110, 12.5.1).
-pub(crate) fn choose<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'a str> {
-    let ranges: Vec<Range> = headers
+pub(crate) fn negotiate<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'a str> {
+    let ranges: Vec<MediaRange> = headers
         .get_all(ACCEPT)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
-        .filter_map(Range::parse)
+        .filter_map(MediaRange::parse)
         .collect();
     if ranges.is_empty() {
         return forms.first().copied();
     }
     let mut best: Option<(u16, u8, &'a str)> = None;
     for form in forms {
-        let fit = ranges.iter().filter_map(|range| Some((range.fit(form)?, range.weight))).max();
+        let fit =
+            ranges.iter().filter_map(|range| Some((range.specificity(form)?, range.weight))).max();
         let Some((specific, weight)) = fit.filter(|(_, weight)| *weight > 0) else { continue };
         if best.is_none_or(|(w, s, _)| (weight, specific) > (w, s)) {
             best = Some((weight, specific, form));
@@ -35,21 +36,21 @@ pub(crate) fn choose<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'a s
 }
 
 /// Refuse a client that does not accept JSON.
-pub(crate) fn need_json(headers: &HeaderMap) -> Result<(), ApiError> {
-    choose(headers, &[JSON]).map(|_| ()).ok_or(ApiError::NotAcceptable)
+pub(crate) fn require_json_accepted(headers: &HeaderMap) -> Result<(), ApiError> {
+    negotiate(headers, &[JSON]).map(|_| ()).ok_or(ApiError::NotAcceptable)
 }
 
 /// Refuse a body whose content type is not JSON.
-pub(crate) fn body_is_json(headers: &HeaderMap) -> Result<(), ApiError> {
+pub(crate) fn require_json_body(headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(()) };
-    let kind = kind(value);
+    let kind = media_type(value);
     let ok = matches!(kind.as_str(), "" | "*/*" | "application/*") || is_json(&kind);
     if ok { Ok(()) } else { Err(ApiError::MediaType) }
 }
 
 /// Whether the content type of a body is JSON, for endpoints that accept any type.
-pub(crate) fn says_json(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|value| is_json(&kind(value)))
+pub(crate) fn has_json_content_type(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|value| is_json(&media_type(value)))
 }
 
 fn is_json(kind: &str) -> bool {
@@ -57,21 +58,21 @@ fn is_json(kind: &str) -> bool {
 }
 
 /// A content type without its parameters.
-fn kind(value: &HeaderValue) -> String {
+fn media_type(value: &HeaderValue) -> String {
     let value = value.to_str().unwrap_or_default();
     value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
 
 /// One media range of an `Accept` header.
-struct Range {
+struct MediaRange {
     kind: String,
     sub: String,
     /// The `q` value in thousandths.
     weight: u16,
 }
 
-impl Range {
-    fn parse(text: &str) -> Option<Range> {
+impl MediaRange {
+    fn parse(text: &str) -> Option<MediaRange> {
         let mut parts = text.split(';').map(str::trim);
         let name = parts.next().filter(|name| !name.is_empty())?.to_ascii_lowercase();
         // `*` alone is what java.net.HttpURLConnection sends for "anything".
@@ -83,11 +84,11 @@ impl Range {
             .find_map(|p| p.strip_prefix("q="))
             .and_then(|q| q.parse::<f32>().ok())
             .map_or(1000, |q| (q.clamp(0.0, 1.0) * 1000.0) as u16);
-        Some(Range { kind: kind.to_string(), sub: sub.to_string(), weight })
+        Some(MediaRange { kind: kind.to_string(), sub: sub.to_string(), weight })
     }
 
     /// How closely the range matches `form`, if at all.
-    fn fit(&self, form: &str) -> Option<u8> {
+    fn specificity(&self, form: &str) -> Option<u8> {
         let (kind, sub) = form.split_once('/')?;
         match (self.kind.as_str(), self.sub.as_str()) {
             ("*", _) => Some(0),
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_client_chooses() {
+    fn negotiation_follows_the_accept_header() {
         let rows = [
             ("", Some(JSON)),
             ("*/*", Some(JSON)),
@@ -123,12 +124,12 @@ mod tests {
             if !accept.is_empty() {
                 headers.insert(ACCEPT, HeaderValue::from_static(accept));
             }
-            assert_eq!(choose(&headers, &[JSON, TEXT]), want, "{accept}");
+            assert_eq!(negotiate(&headers, &[JSON, TEXT]), want, "{accept}");
         }
     }
 
     #[test]
-    fn bodies_of_other_kinds_are_refused() {
+    fn non_json_bodies_are_rejected() {
         let rows = [
             ("application/json", true),
             ("application/json; charset=utf-8", true),
@@ -141,8 +142,8 @@ mod tests {
         for (kind, ok) in rows {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-            assert_eq!(body_is_json(&headers).is_ok(), ok, "{kind}");
+            assert_eq!(require_json_body(&headers).is_ok(), ok, "{kind}");
         }
-        assert!(body_is_json(&HeaderMap::new()).is_ok());
+        assert!(require_json_body(&HeaderMap::new()).is_ok());
     }
 }

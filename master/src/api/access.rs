@@ -4,7 +4,7 @@
 //! This module only makes the decision; `error` builds the response to a rejected request.
 
 use super::error::ApiError;
-use super::locals::Local;
+use super::locals::LocalClient;
 use http::header::{HOST, ORIGIN, UPGRADE};
 use http::{HeaderMap, Method};
 use nix::ifaddrs::getifaddrs;
@@ -17,9 +17,9 @@ pub(crate) enum Peer {
     Unix,
     Tcp(SocketAddr),
     /// An IPv6 client on another network. `--open-api` alone does not admit it.
-    Far(SocketAddr),
+    External(SocketAddr),
     /// A local client that is not an administrator of this host.
-    Stranger(SocketAddr, Local),
+    UntrustedLocal(SocketAddr, LocalClient),
 }
 
 impl Peer {
@@ -27,7 +27,7 @@ impl Peer {
     pub(crate) fn address(self) -> Option<IpAddr> {
         match self {
             Peer::Unix => None,
-            Peer::Tcp(address) | Peer::Far(address) | Peer::Stranger(address, _) => {
+            Peer::Tcp(address) | Peer::External(address) | Peer::UntrustedLocal(address, _) => {
                 Some(address.ip().to_canonical())
             }
         }
@@ -37,7 +37,7 @@ impl Peer {
     pub(crate) fn is_local(self) -> bool {
         match self {
             Peer::Unix => true,
-            Peer::Far(_) | Peer::Stranger(..) => false,
+            Peer::External(_) | Peer::UntrustedLocal(..) => false,
             // Another node may forward the address as ::ffff:127.0.0.1.
             Peer::Tcp(address) => address.ip().to_canonical().is_loopback(),
         }
@@ -46,7 +46,7 @@ impl Peer {
 
 /// Returns whether an IPv6 client is outside every /64 network in which this host has an address
 /// (`own`). Private addresses never count as external.
-pub(crate) fn is_far(client: IpAddr, own: impl FnOnce() -> Vec<Ipv6Addr>) -> bool {
+pub(crate) fn is_external(client: IpAddr, own: impl FnOnce() -> Vec<Ipv6Addr>) -> bool {
     const NETWORK: std::ops::RangeTo<usize> = ..4;
     let IpAddr::V6(client) = client else { return false };
     let private =
@@ -76,15 +76,17 @@ pub(crate) fn check(
     let admits = open_api || login;
     let address = match peer {
         Peer::Unix => return Ok(()),
-        Peer::Far(address) if admits => return Err(ApiError::FarNetwork { peer: address.ip() }),
-        Peer::Stranger(_, who) if !admits => return Err(ApiError::Stranger { who }),
-        Peer::Tcp(address) | Peer::Far(address) | Peer::Stranger(address, _) => address,
+        Peer::External(address) if admits => {
+            return Err(ApiError::ExternalNetwork { peer: address.ip() });
+        }
+        Peer::UntrustedLocal(_, who) if !admits => return Err(ApiError::UntrustedLocal { who }),
+        Peer::Tcp(address) | Peer::External(address) | Peer::UntrustedLocal(address, _) => address,
     };
     if !admits && !peer.is_local() {
         return Err(ApiError::AccessDenied { peer: address.ip() });
     }
     let host = headers.get(HOST).and_then(|h| h.to_str().ok());
-    if let Some(origin) = headers.get(ORIGIN).filter(|_| acts(method, headers)) {
+    if let Some(origin) = headers.get(ORIGIN).filter(|_| is_mutating(method, headers)) {
         let origin = origin.to_str().unwrap_or_default();
         if host.is_none_or(|host| !same_host(origin, host)) {
             return Err(ApiError::ForeignOrigin { origin: origin.to_string() });
@@ -98,7 +100,7 @@ pub(crate) fn check(
 
 /// Returns whether a request can do more than read. A protocol upgrade can, regardless of its
 /// method.
-pub(crate) fn acts(method: &Method, headers: &HeaderMap) -> bool {
+pub(crate) fn is_mutating(method: &Method, headers: &HeaderMap) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
         || headers.contains_key(UPGRADE)
 }
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn access_follows_the_peer() {
+    fn access_depends_on_the_peer() {
         let rows = [
             // peer, method, origin, host, open api, verdict
             ("unix", Method::POST, "http://evil.example", "x", false, "ok"),
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_internet_is_far() {
+    fn only_public_addresses_on_other_networks_are_external() {
         let own = || ["fe80::1", "2001:db8:1:2::1"].map(|own| own.parse().unwrap()).to_vec();
         for (client, far) in [
             ("2001:db8:1:2::7", false),
@@ -198,18 +200,18 @@ mod tests {
             ("::1", false),
             ("192.0.2.7", false),
         ] {
-            assert_eq!(is_far(client.parse().unwrap(), own), far, "{client}");
+            assert_eq!(is_external(client.parse().unwrap(), own), far, "{client}");
         }
         assert!(own_addresses().contains(&Ipv6Addr::LOCALHOST));
-        let far = Peer::Far("[2001:db8::7]:4000".parse().unwrap());
+        let far = Peer::External("[2001:db8::7]:4000".parse().unwrap());
         let ask = |open| check(far, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
-        assert!(matches!(ask(true), ApiError::FarNetwork { .. }));
+        assert!(matches!(ask(true), ApiError::ExternalNetwork { .. }));
         assert!(matches!(ask(false), ApiError::AccessDenied { .. }));
         // A user may come from another machine, but not from the internet.
         let login = |peer| check(peer, &Method::GET, &HeaderMap::new(), false, true);
-        assert!(matches!(login(far), Err(ApiError::FarNetwork { .. })));
+        assert!(matches!(login(far), Err(ApiError::ExternalNetwork { .. })));
         assert!(login(Peer::Tcp(FAR.parse().unwrap())).is_ok());
-        let task = Peer::Stranger(NEAR.parse().unwrap(), Local::Task);
+        let task = Peer::UntrustedLocal(NEAR.parse().unwrap(), LocalClient::Task);
         assert!(login(task).is_ok());
     }
 

@@ -31,7 +31,7 @@ pub(crate) async fn put(call: &Call, path: String, body: Body) -> Result<Reply, 
     let boundary = multer::parse_boundary(kind.unwrap_or_default()).map_err(multipart)?;
     let limit = SizeLimit::new().whole_stream(ARTIFACT_BYTES_MAX + OVERHEAD_BYTES_MAX);
     let constraints = Constraints::new().size_limit(limit);
-    let mut parts = Multipart::with_constraints(pieces(body), boundary, constraints);
+    let mut parts = Multipart::with_constraints(chunk_stream(body), boundary, constraints);
     let mut field = file(&mut parts).await?;
     let named = field.file_name().map(str::to_string).filter(|_| path.is_empty());
     let path = ArtifactPath::parse(&named.unwrap_or(path))?;
@@ -40,7 +40,7 @@ pub(crate) async fn put(call: &Call, path: String, body: Body) -> Result<Reply, 
         incoming.write(&chunk).await?;
     }
     let location = location(call, &path);
-    let replaced = incoming.keep(path).await?;
+    let replaced = incoming.commit(path).await?;
     let status = if replaced { StatusCode::OK } else { StatusCode::CREATED };
     let mut answer = reply::empty(status);
     if let Ok(location) = HeaderValue::try_from(location) {
@@ -69,7 +69,9 @@ fn multipart(error: multer::Error) -> ApiError {
 }
 
 /// Returns the body as a stream of chunks that ends after the first error.
-fn pieces(body: Body) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send + 'static {
+fn chunk_stream(
+    body: Body,
+) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send + 'static {
     futures_util::stream::unfold(Some(body), |body| async {
         let mut body = body?;
         match body::next(&mut body).await {

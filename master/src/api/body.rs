@@ -2,7 +2,7 @@
 
 use super::accept;
 use super::error::ApiError;
-use super::limits::{BODY_BYTES_MAX, BODY_IDLE_MAX, DISCARD_BYTES_MAX, DISCARD_TIME_MAX};
+use super::limits::{BODY_BYTES_MAX, BODY_IDLE_TIMEOUT, DISCARD_BYTES_MAX, DISCARD_TIMEOUT};
 use axum::body::Body;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -45,7 +45,7 @@ pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>,
 /// As [`read`]; 415 for another content type; 400 if the body is not JSON, or is neither an object
 /// nor an array.
 pub(crate) async fn json(headers: &HeaderMap, body: Body) -> Result<Value, ApiError> {
-    accept::body_is_json(headers)?;
+    accept::require_json_body(headers)?;
     any_json(headers, body).await
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn any_json(headers: &HeaderMap, body: Body) -> Result<Value, A
         return Err(ApiError::NoJson { details: "the request has no body".into() });
     }
     let value = bramble_protocol::json::read(&bytes)
-        .map_err(|error| ApiError::BrokenJson { details: error.to_string() })?;
+        .map_err(|error| ApiError::MalformedJson { details: error.to_string() })?;
     match value {
         Value::Object(_) | Value::Array(_) => Ok(value),
         other => {
@@ -72,12 +72,12 @@ pub(crate) async fn any_json(headers: &HeaderMap, body: Body) -> Result<Value, A
 /// Returns the next chunk of a body, or `None` at its end.
 pub(crate) async fn next(body: &mut Body) -> Result<Option<Bytes>, ApiError> {
     loop {
-        let frame = tokio::time::timeout(BODY_IDLE_MAX, body.frame())
+        let frame = tokio::time::timeout(BODY_IDLE_TIMEOUT, body.frame())
             .await
             .map_err(|_| ApiError::BodyTimeout)?;
         match frame {
             None => return Ok(None),
-            Some(Err(_)) => return Err(ApiError::BodyCut),
+            Some(Err(_)) => return Err(ApiError::BodyTruncated),
             Some(Ok(frame)) => {
                 if let Ok(data) = frame.into_data() {
                     return Ok(Some(data));
@@ -98,7 +98,7 @@ pub(crate) async fn discard(mut body: Body) {
             }
         }
     };
-    let _ = tokio::time::timeout(DISCARD_TIME_MAX, drain).await;
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, drain).await;
 }
 
 #[cfg(test)]
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn long_bodies_are_refused_without_being_kept() {
+    async fn oversized_bodies_are_rejected_without_buffering() {
         let pieces = futures_util::stream::iter(
             (0..200).map(|_| Ok::<_, std::io::Error>(Bytes::from(vec![b'x'; 1 << 16]))),
         );
@@ -117,12 +117,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_cut_off_is_an_error() {
+    async fn a_truncated_body_is_an_error() {
         let pieces = futures_util::stream::iter([
             Ok(Bytes::from_static(b"ab")),
             Err(std::io::Error::other("gone")),
         ]);
         let error = read(&HeaderMap::new(), Body::from_stream(pieces)).await.unwrap_err();
-        assert!(matches!(error, ApiError::BodyCut));
+        assert!(matches!(error, ApiError::BodyTruncated));
     }
 }

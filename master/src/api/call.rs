@@ -2,16 +2,16 @@
 
 use super::access::Peer;
 use super::defaults::name_networks;
-use super::editing::Editing;
+use super::editing::EditLocks;
 use super::limits::REQUESTS_MAX;
 use super::login::revocation::Access;
-use super::login::{Logins, Who};
-use super::page::Views;
+use super::login::{Logins, Principal};
+use super::page::ViewCache;
 use super::query::Query;
-use super::relay::{Aim, Quiet};
+use super::relay::{ForwardTarget, LeaderlessSince};
 use super::{Api, MeasureSource};
 use crate::artifacts::Artifacts;
-use crate::masters::Lead;
+use crate::masters::LeaderRoute;
 use crate::store::Store;
 use axum::body::Body;
 use bramble_core::model::State;
@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     /// Measures the resource usage of this host and its tasks.
     pub(crate) measured: MeasureSource,
     /// Rendered web UI views, shared between browsers.
-    pub(crate) shown: Views,
+    pub(crate) view_cache: ViewCache,
     /// The node's name.
     pub(crate) hostname: String,
     /// The name for container networks whose definition gives none.
@@ -47,8 +47,8 @@ pub(crate) struct Shared {
     pub(crate) shutdown: CancellationToken,
     /// Limits the number of streams that continue after their handler has returned.
     pub(crate) streams: Arc<Semaphore>,
-    pub(crate) editing: Editing,
-    pub(crate) quiet: Quiet,
+    pub(crate) edit_locks: EditLocks,
+    pub(crate) leaderless_since: LeaderlessSince,
     pub(crate) logins: Arc<Logins>,
     pub(super) requests: Semaphore,
     pub(super) views: Semaphore,
@@ -70,7 +70,7 @@ impl Shared {
     }
 
     /// Returns the `host:port` at which other nodes reach this node's API. Reads the store.
-    pub(crate) fn reached_at(&self) -> String {
+    pub(crate) fn advertised_address(&self) -> String {
         let id = self.api.node_id.agent();
         let host = self.api.store.read(|state| state.agents.get(&id).map(|a| a.reach.host.clone()));
         match host.filter(|host| !host.is_empty()) {
@@ -81,8 +81,8 @@ impl Shared {
     }
 
     /// Returns whether this master is the current leader.
-    pub(crate) fn leads(&self) -> bool {
-        matches!(*self.api.masters.lead().borrow(), Lead::Here { .. })
+    pub(crate) fn is_leader(&self) -> bool {
+        matches!(*self.api.masters.leader_route().borrow(), LeaderRoute::Local { .. })
     }
 
     /// Requests being handled now.
@@ -107,12 +107,12 @@ pub(crate) struct Hangup(pub(crate) CancellationToken);
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
     /// Replaces the shared `Api` for this request, for example with a filtered state.
-    pub(super) apart: Option<Api>,
+    pub(super) api_override: Option<Api>,
     /// The original client, even if another node forwarded the request.
     pub(crate) peer: Peer,
-    pub(crate) who: Who,
+    pub(crate) who: Principal,
     /// The node that must serve the request, if another node forwarded it.
-    pub(crate) aim: Option<Aim>,
+    pub(crate) aim: Option<ForwardTarget>,
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
     /// Path and query, as the client wrote them.
@@ -136,13 +136,13 @@ impl Call {
     }
 
     pub(crate) fn api(&self) -> &Api {
-        self.apart.as_ref().unwrap_or(&self.shared.api)
+        self.api_override.as_ref().unwrap_or(&self.shared.api)
     }
 
     /// Returns a copy of this request that is served from `state`.
-    pub(crate) fn answered_from(&self, state: State) -> Call {
+    pub(crate) fn with_state(&self, state: State) -> Call {
         let store = Arc::new(Store::new(state));
-        Call { apart: Some(Api { store, ..self.shared.api.clone() }), ..self.clone() }
+        Call { api_override: Some(Api { store, ..self.shared.api.clone() }), ..self.clone() }
     }
 
     /// `host:port` that the client used for this node.

@@ -3,7 +3,7 @@
 use super::Api;
 use super::call::Call;
 use super::error::ApiError;
-use super::limits::PROPOSE_TIME_MAX;
+use super::limits::PROPOSE_TIMEOUT;
 use super::reply::{self, DEPLOYMENT_HEADER, Reply};
 use super::{admission, rights};
 use crate::events::group_of;
@@ -11,7 +11,7 @@ use crate::propose::Committed;
 use bramble_core::command::{AppChange, Command, Requester};
 use bramble_core::deploy::INSTANCES_PER_COMMAND_MAX;
 use bramble_core::event::Event;
-use bramble_core::model::{AppId, DeploymentId, InstanceId, Time, UndoReason};
+use bramble_core::model::{AppId, DeploymentId, InstanceId, RollbackReason, Time};
 use bramble_protocol::rest::deployment;
 use bramble_protocol::rest::event::EventBody;
 use bramble_protocol::timestamp;
@@ -46,15 +46,17 @@ async fn commit_for(
         user: call.who.user().map(|login| login.name.clone()),
         of_one_app,
     };
-    Ok(within(call.api().propose.propose_for(command, Some(requester))).await??)
+    Ok(with_propose_timeout(call.api().propose.propose_for(command, Some(requester))).await??)
 }
 
 /// Waits for a proposal, with a timeout.
 ///
 /// # Errors
 /// 503 if the proposal was not committed in time.
-pub(crate) async fn within<T>(proposing: impl Future<Output = T>) -> Result<T, ApiError> {
-    let proposed = tokio::time::timeout(PROPOSE_TIME_MAX, proposing).await;
+pub(crate) async fn with_propose_timeout<T>(
+    proposing: impl Future<Output = T>,
+) -> Result<T, ApiError> {
+    let proposed = tokio::time::timeout(PROPOSE_TIMEOUT, proposing).await;
     proposed.map_err(|_| ApiError::ProposeTimeout)
 }
 
@@ -83,7 +85,7 @@ async fn start(
     let command = Command::ChangeApps { deployment_id: deployment_id.clone(), changes, force };
     let committed = commit_for(call, command, of_one_app)
         .await
-        .inspect_err(|error| failed(call.api(), &touched, error))?;
+        .inspect_err(|error| publish_failure(call.api(), &touched, error))?;
     tracing::info!(deployment_id = %deployment_id, "deployment started");
     Ok(started(call.api(), deployment_id, &committed))
 }
@@ -123,7 +125,7 @@ pub(crate) async fn wipe(call: &Call, removed: impl Fn(&AppId) -> bool) -> Resul
 pub(crate) async fn roll_back(
     call: &Call,
     id: DeploymentId,
-    reason: UndoReason,
+    reason: RollbackReason,
 ) -> Result<Started, ApiError> {
     let api = call.api();
     let deployment_id = DeploymentId::new(Uuid::new_v4().to_string());
@@ -133,7 +135,7 @@ pub(crate) async fn roll_back(
     let command = Command::RollBack { id: id.clone(), deployment_id, reason };
     let committed = commit(call, command).await.inspect_err(|error| {
         if let Some(touched) = &touched {
-            failed(api, touched, error);
+            publish_failure(api, touched, error);
         }
     })?;
     tracing::info!(deployment_id = %id, "deployment rollback started");
@@ -149,7 +151,7 @@ fn started(api: &Api, id: DeploymentId, committed: &Committed) -> Started {
     Started { id, version }
 }
 
-fn failed(api: &Api, touched: &[AppId], error: &ApiError) {
+fn publish_failure(api: &Api, touched: &[AppId], error: &ApiError) {
     api.events.publish(EventBody::GroupChangeFailed {
         group_id: group_of(touched),
         version: timestamp::format(api.store.now()),

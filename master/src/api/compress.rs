@@ -20,12 +20,12 @@ use std::io::Write;
 /// worthwhile.
 pub(crate) async fn gzip(request: &HeaderMap, answer: Reply) -> Reply {
     let Some(bytes) = answer.body().size_hint().exact() else { return answer };
-    if !(GZIP_BYTES_MIN..=GZIP_BYTES_MAX).contains(&bytes) || !shrinks(answer.headers()) {
+    if !(GZIP_BYTES_MIN..=GZIP_BYTES_MAX).contains(&bytes) || !is_compressible(answer.headers()) {
         return answer;
     }
     let (mut parts, body) = answer.into_parts();
     parts.headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
-    if !wanted(request) {
+    if !accepts_gzip(request) {
         return Reply::from_parts(parts, body);
     }
     // A body with a known size is in memory, so reading it neither waits nor fails.
@@ -37,20 +37,20 @@ pub(crate) async fn gzip(request: &HeaderMap, answer: Reply) -> Reply {
         }
     };
     let compressing = plain.clone();
-    let packed = tokio::task::spawn_blocking(move || pack(&compressing)).await;
+    let packed = tokio::task::spawn_blocking(move || encode(&compressing)).await;
     let Ok(Ok(packed)) = packed else { return Reply::from_parts(parts, Body::from(plain)) };
     parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     parts.headers.remove(CONTENT_LENGTH);
     Reply::from_parts(parts, Body::from(packed))
 }
 
-fn pack(plain: &[u8]) -> std::io::Result<Vec<u8>> {
+fn encode(plain: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(plain)?;
     encoder.finish()
 }
 
-fn shrinks(headers: &HeaderMap) -> bool {
+fn is_compressible(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default();
     [accept::JSON, accept::TEXT, accept::HTML].contains(&kind)
@@ -59,7 +59,7 @@ fn shrinks(headers: &HeaderMap) -> bool {
 }
 
 /// Whether `Accept-Encoding` contains gzip, or `*`, with a weight above 0.
-fn wanted(request: &HeaderMap) -> bool {
+fn accepts_gzip(request: &HeaderMap) -> bool {
     let values = request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     let mut any = false;
     for coding in values.flat_map(|value| value.split(',')) {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gzip_is_wanted_by_name() {
+    fn gzip_follows_accept_encoding() {
         let rows = [
             ("", false),
             ("gzip", true),
@@ -96,8 +96,8 @@ mod tests {
         for (text, want) in rows {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(text));
-            assert_eq!(wanted(&headers), want, "{text}");
+            assert_eq!(accepts_gzip(&headers), want, "{text}");
         }
-        assert!(!wanted(&HeaderMap::new()));
+        assert!(!accepts_gzip(&HeaderMap::new()));
     }
 }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_that_asks_is_named_if_it_may() {
+    fn an_allowed_origin_is_echoed() {
         let rows: [(&[&str], &str, Option<&str>); 6] = [
             (&[], "http://a", None),
             (&["*"], "http://a", Some("*")),

@@ -5,7 +5,7 @@ use super::change;
 use super::error::ApiError;
 use super::reply::{self, Reply};
 use bramble_core::command::Command;
-use bramble_core::model::{AppId, DeploymentId, State, UndoReason};
+use bramble_core::model::{AppId, DeploymentId, RollbackReason, State};
 use bramble_protocol::rest::deployment;
 use bramble_protocol::rest::probing::{ReadinessCheckResultJson, readiness_results};
 use http::StatusCode;
@@ -35,6 +35,6 @@ pub(crate) async fn delete(call: &Call, id: String) -> Result<Reply, ApiError> {
         change::commit(call, Command::CancelDeployment { id }).await?;
         return Ok(reply::empty(StatusCode::ACCEPTED));
     }
-    let started = change::roll_back(call, id, UndoReason::Requested).await?;
+    let started = change::roll_back(call, id, RollbackReason::Requested).await?;
     Ok(change::result(StatusCode::OK, &started))
 }

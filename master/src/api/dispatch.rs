@@ -1,14 +1,14 @@
 //! Handles every request in this order: access, limits, endpoint, handler, common headers.
 
 use super::access;
-use super::editing::Editing;
-use super::endpoint::{self, Form, Matched, Special};
+use super::editing::EditLocks;
+use super::endpoint::{self, PathBehavior, ResponseFormat, RouteMatch};
 use super::error::ApiError;
 use super::limits::{REQUESTS_MAX, STREAMS_MAX, VIEWS_MAX};
 use super::login::revocation::{self, Access};
-use super::login::{self, Who};
+use super::login::{self, Principal};
 use super::query::Query;
-use super::relay::{self, Origin, Passed, Quiet};
+use super::relay::{self, Forwarded, LeaderlessSince, Origin};
 use super::reply::{self, Reply};
 use super::{Api, ApiConfig, accept, compress, cors, page, rights};
 use crate::api::call::Call;
@@ -43,24 +43,24 @@ pub(crate) fn router(
         artifacts: config.artifacts.clone(),
         settings: config.settings.clone(),
         measured: config.measured.clone(),
-        shown: <_>::default(),
+        view_cache: <_>::default(),
         hostname: config.hostname.clone(),
         default_network_name: config.default_network_name.clone(),
         port: http.port(),
         started: Instant::now(),
         shutdown,
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-        editing: Editing::default(),
-        quiet: Quiet::default(),
+        edit_locks: EditLocks::default(),
+        leaderless_since: LeaderlessSince::default(),
         logins: <_>::default(),
         views: Semaphore::new(VIEWS_MAX),
         requests: Semaphore::new(REQUESTS_MAX),
         counts: Counts::default(),
     };
-    Router::new().fallback(answer).with_state(Arc::new(shared))
+    Router::new().fallback(handle_request).with_state(Arc::new(shared))
 }
 
-async fn answer(
+async fn handle_request(
     extract::State(shared): extract::State<Arc<Shared>>,
     request: Request<Body>,
 ) -> Reply {
@@ -78,39 +78,39 @@ async fn answer(
         shared.counts.failed.fetch_add(1, Ordering::Relaxed);
     }
     tracing::debug!(%method, path, status = status.as_u16(), "request handled");
-    let leader = shared.leads().then(|| format!("http://{}", shared.reached_at()));
-    reply::decorate(answer.headers_mut(), leader.as_deref());
+    let leader = shared.is_leader().then(|| format!("http://{}", shared.advertised_address()));
+    reply::add_common_headers(answer.headers_mut(), leader.as_deref());
     // CORS is decided by the node that the browser contacted.
     if !passed_on {
         cors::allow(&shared.allow_origins, &headers, answer.headers_mut());
     }
     // A HEAD response has no body, but reports the uncompressed length.
-    let finished = method == Method::HEAD || answer.extensions().get::<Passed>().is_some();
+    let finished = method == Method::HEAD || answer.extensions().get::<Forwarded>().is_some();
     if finished { answer } else { compress::gzip(&headers, answer).await }
 }
 
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
     // A request without an origin did not come through `listen`, so it gets no permissions.
     let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
-    if let Some(answer) = page::to_https(&shared, &origin, &request) {
+    if let Some(answer) = page::redirect_to_https(&shared, &origin, &request) {
         return Ok(answer);
     }
     let Origin { peer, user, aim, .. } = origin;
-    let meant = page::meant(request.uri());
+    let meant = page::strip_api_prefix(request.uri());
     let by_page = meant.is_some();
     if let Some(meant) = meant {
         *request.uri_mut() = meant;
     }
     let (method, headers) = (request.method(), request.headers());
     let target = endpoint::find(method, request.uri().path());
-    let is_public = target.as_ref().is_some_and(|one| one.resource.special == Special::Public);
+    let is_public = target.as_ref().is_some_and(|one| one.resource.special == PathBehavior::Public);
     let who = match aim {
         // Handlers of public paths do not depend on the client's identity.
         _ if is_public => {
             access::check(peer, method, headers, shared.open_api, true)?;
-            Who::Machine
+            Principal::Trusted
         }
-        None => match login::admit(&shared, peer, method, headers).await {
+        None => match login::authenticate(&shared, peer, method, headers).await {
             Err(error) if error.status() == StatusCode::UNAUTHORIZED && by_page => {
                 let mut answer = error.reply();
                 // The browser would show its own login dialog and cache those credentials
@@ -120,11 +120,11 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
             }
             Err(error) if error.status() == StatusCode::UNAUTHORIZED => {
                 // Redirect browsers to the login form; other clients get the error.
-                return page::to_login(&request).ok_or(error);
+                return page::redirect_to_login(&request).ok_or(error);
             }
             who => who?,
         },
-        Some(_) => login::passed_on(&shared, peer, user.as_deref(), headers).await?,
+        Some(_) => login::authenticate_forwarded(&shared, peer, user.as_deref(), headers).await?,
     };
     let target = target.ok_or_else(|| {
         let is_metronome =
@@ -132,7 +132,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
     })?;
     // Long-polling web UI requests must not use up the permits of ordinary requests.
-    let places = match page::waits(request.uri()) {
+    let places = match page::is_long_poll(request.uri()) {
         true => &shared.views,
         false => &shared.requests,
     };
@@ -142,7 +142,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     let (parts, body) = request.into_parts();
     let call = Call {
         shared: shared.clone(),
-        apart: None,
+        api_override: None,
         peer,
         who,
         aim,
@@ -155,7 +155,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         headers: parts.headers,
     };
     revocation::watch(&call);
-    let reply = relay::settle(target, &call, Content { body, upgrade }).await?;
+    let reply = relay::route_request(target, &call, Content { body, upgrade }).await?;
     Ok(call.access.attach(reply))
 }
 
@@ -165,8 +165,8 @@ fn origin_form(uri: Uri) -> Uri {
 }
 
 /// Serves a request with this node's own handlers.
-pub(crate) async fn perform(
-    target: &Matched,
+pub(crate) async fn serve_locally(
+    target: &RouteMatch,
     call: &Call,
     content: Content,
 ) -> Result<Reply, ApiError> {
@@ -176,19 +176,19 @@ pub(crate) async fn perform(
             let call = match call.who {
                 // Only a node without the cluster state serves an unauthenticated request itself,
                 // so a master must verify it.
-                Who::Unchecked => {
-                    asked = Call { who: login::ask(call).await?, ..call.clone() };
+                Principal::Unverified => {
+                    asked = Call { who: login::verify_on_master(call).await?, ..call.clone() };
                     revocation::watch(&asked);
                     &asked
                 }
                 _ => call,
             };
-            let seen = rights::check(endpoint.right, target, call)?;
+            let seen = rights::check(endpoint.requirement, target, call)?;
             let call = seen.as_ref().unwrap_or(call);
-            if endpoint.form == Form::Json {
-                accept::need_json(&call.headers)?;
+            if endpoint.form == ResponseFormat::Json {
+                accept::require_json_accepted(&call.headers)?;
             }
-            (endpoint.handler)(call, &target.at, content).await
+            (endpoint.handler)(call, &target.params, content).await
         }
         None => Err(ApiError::MethodNotAllowed),
     };
@@ -208,6 +208,6 @@ pub(crate) async fn perform(
 }
 
 /// Whether the method only reads; HEAD is a GET for which hyper omits the body.
-pub(crate) fn reads(method: &Method) -> bool {
+pub(crate) fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }

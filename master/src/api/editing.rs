@@ -9,38 +9,38 @@ use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// Number of lock stripes, selected by a hash of the app id. A collision only makes two apps wait
 /// for each other.
-const TURNS: usize = 256;
+const STRIPES: usize = 256;
 
 /// The locks for changes.
-pub(crate) struct Editing {
+pub(crate) struct EditLocks {
     all: RwLock<()>,
     apps: Vec<Mutex<()>>,
 }
 
 /// Holds a lock until dropped.
-pub(crate) enum Turn<'a> {
+pub(crate) enum EditGuard<'a> {
     One { _others: RwLockReadGuard<'a, ()>, _app: MutexGuard<'a, ()> },
     All { _everything: RwLockWriteGuard<'a, ()> },
 }
 
-impl Default for Editing {
+impl Default for EditLocks {
     fn default() -> Self {
-        Self { all: RwLock::new(()), apps: (0..TURNS).map(|_| Mutex::new(())).collect() }
+        Self { all: RwLock::new(()), apps: (0..STRIPES).map(|_| Mutex::new(())).collect() }
     }
 }
 
-impl Editing {
+impl EditLocks {
     /// Locks one app or pod.
-    pub(crate) async fn one(&self, id: &AppId) -> Turn<'_> {
+    pub(crate) async fn lock_app(&self, id: &AppId) -> EditGuard<'_> {
         let others = self.all.read().await;
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(id.as_str());
-        let app = self.apps[(hash % TURNS as u64) as usize].lock().await;
-        Turn::One { _others: others, _app: app }
+        let app = self.apps[(hash % STRIPES as u64) as usize].lock().await;
+        EditGuard::One { _others: others, _app: app }
     }
 
     /// Locks all apps, pods and groups.
-    pub(crate) async fn all(&self) -> Turn<'_> {
-        Turn::All { _everything: self.all.write().await }
+    pub(crate) async fn lock_all(&self) -> EditGuard<'_> {
+        EditGuard::All { _everything: self.all.write().await }
     }
 }
 
@@ -51,23 +51,23 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    fn comes_now<F: Future>(turn: F) -> bool {
+    fn is_ready<F: Future>(turn: F) -> bool {
         let mut context = Context::from_waker(Waker::noop());
         matches!(pin!(turn).poll(&mut context), Poll::Ready(_))
     }
 
     #[tokio::test]
-    async fn an_app_waits_for_itself_and_for_all_and_for_no_other() {
-        let editing = Editing::default();
+    async fn an_app_lock_conflicts_only_with_itself_and_the_global_lock() {
+        let editing = EditLocks::default();
         let (one, other) = (AppId::new("/one"), AppId::new("/other"));
-        let turn = editing.one(&one).await;
-        assert!(!comes_now(editing.one(&one)));
-        assert!(comes_now(editing.one(&other)));
-        assert!(!comes_now(editing.all()));
+        let turn = editing.lock_app(&one).await;
+        assert!(!is_ready(editing.lock_app(&one)));
+        assert!(is_ready(editing.lock_app(&other)));
+        assert!(!is_ready(editing.lock_all()));
         drop(turn);
-        let turn = editing.all().await;
-        assert!(!comes_now(editing.one(&other)) && !comes_now(editing.all()));
+        let turn = editing.lock_all().await;
+        assert!(!is_ready(editing.lock_app(&other)) && !is_ready(editing.lock_all()));
         drop(turn);
-        assert!(comes_now(editing.one(&one)));
+        assert!(is_ready(editing.lock_app(&one)));
     }
 }

@@ -5,18 +5,19 @@ use super::access::Peer;
 use super::call::{Call, Content};
 use super::endpoints::RESOURCES;
 use super::error::ApiError;
-use super::path::{self, At};
+use super::path::{self, PathParams};
 use super::reply::Reply;
 use http::Method;
 use std::future::Future;
 use std::pin::Pin;
 
-pub(crate) type Answer<'a> = Pin<Box<dyn Future<Output = Result<Reply, ApiError>> + Send + 'a>>;
-pub(crate) type Handler = for<'a> fn(&'a Call, &'a At, Content) -> Answer<'a>;
+pub(crate) type HandlerFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<Reply, ApiError>> + Send + 'a>>;
+pub(crate) type Handler = for<'a> fn(&'a Call, &'a PathParams, Content) -> HandlerFuture<'a>;
 
 /// The node that serves requests for a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answers {
+pub(crate) enum ServedBy {
     /// The receiving node: the response is about this node, or is the same everywhere.
     Node,
     /// The leader: the request reads or changes the replicated state, or needs the agents'
@@ -32,7 +33,7 @@ pub(crate) enum Answers {
 
 /// The permission that an endpoint requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Right {
+pub(crate) enum Requirement {
     /// Read access, filtered to the user's groups.
     View,
     /// Read access to the whole cluster, for responses that cannot be filtered.
@@ -59,7 +60,7 @@ pub(crate) enum Right {
     Root,
 }
 
-impl Right {
+impl Requirement {
     /// Checks a client that is not logged in as a user. It may do everything that does not require
     /// a local connection.
     ///
@@ -67,24 +68,28 @@ impl Right {
     /// The endpoint requires a local connection that the client does not have.
     pub(super) fn check(self, call: &Call) -> Result<(), ApiError> {
         match self {
-            Right::View
-            | Right::ViewAll
-            | Right::Own
-            | Right::Change
-            | Right::Operate
-            | Right::Admin => Ok(()),
-            Right::Machine | Right::Trusted if call.peer.is_local() => Ok(()),
-            Right::Machine | Right::Trusted => Err(ApiError::NodeOnly),
-            Right::Root | Right::Proven if call.peer == Peer::Unix && call.aim.is_none() => Ok(()),
-            Right::Proven if call.peer.is_local() && call.aim.is_none() => Ok(()),
-            Right::Root | Right::Proven => Err(ApiError::SocketOnly),
+            Requirement::View
+            | Requirement::ViewAll
+            | Requirement::Own
+            | Requirement::Change
+            | Requirement::Operate
+            | Requirement::Admin => Ok(()),
+            Requirement::Machine | Requirement::Trusted if call.peer.is_local() => Ok(()),
+            Requirement::Machine | Requirement::Trusted => Err(ApiError::NodeOnly),
+            Requirement::Root | Requirement::Proven
+                if call.peer == Peer::Unix && call.aim.is_none() =>
+            {
+                Ok(())
+            }
+            Requirement::Proven if call.peer.is_local() && call.aim.is_none() => Ok(()),
+            Requirement::Root | Requirement::Proven => Err(ApiError::SocketOnly),
         }
     }
 }
 
 /// The format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ResponseFormat {
     /// JSON; clients that do not accept it are refused.
     Json,
     /// The handler chooses.
@@ -95,7 +100,7 @@ pub(crate) enum Form {
 
 /// Special properties of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Special {
+pub(crate) enum PathBehavior {
     Usual,
     /// For methods that it does not list, the path matches another resource.
     OwnMethodsOnly,
@@ -110,16 +115,16 @@ pub(crate) enum Special {
 /// A path and its endpoints.
 pub(crate) struct Resource {
     pub(crate) path: &'static str,
-    pub(crate) answers: Answers,
-    pub(crate) special: Special,
+    pub(crate) served_by: ServedBy,
+    pub(crate) special: PathBehavior,
     pub(crate) endpoints: &'static [Endpoint],
 }
 
 /// One method of a path.
 pub(crate) struct Endpoint {
     pub(crate) method: Method,
-    pub(crate) form: Form,
-    pub(crate) right: Right,
+    pub(crate) form: ResponseFormat,
+    pub(crate) requirement: Requirement,
     #[cfg(test)]
     pub(crate) summary: &'static str,
     pub(crate) handler: Handler,
@@ -127,38 +132,40 @@ pub(crate) struct Endpoint {
 
 /// The resource that matches a request's path, and the variable parts of the path.
 #[derive(Clone)]
-pub(crate) struct Matched {
+pub(crate) struct RouteMatch {
     pub(crate) resource: &'static Resource,
-    pub(crate) at: At,
+    pub(crate) params: PathParams,
 }
 
 /// Find the resource for a path; `None`: there is none.
-pub(crate) fn find(method: &Method, path: &str) -> Option<Matched> {
+pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
     let mut segments = path::segments(path);
     // Chronos' paths before its version 3.
     if segments.first().is_some_and(|first| first == "scheduler") {
         segments.insert(0, "v1".into());
     }
     let mut fitting = RESOURCES.iter().filter(|resource| {
-        resource.special != Special::OwnMethodsOnly || resource.endpoint(method).is_some()
+        resource.special != PathBehavior::OwnMethodsOnly || resource.endpoint(method).is_some()
     });
     fitting.find_map(|resource| {
-        let at = path::read(resource.path, &segments)?;
-        Some(Matched { resource, at })
+        let at = path::match_pattern(resource.path, &segments)?;
+        Some(RouteMatch { resource, params: at })
     })
 }
 
 impl Resource {
     fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
         let named = |endpoint: &&Endpoint| match *method {
-            Method::HEAD => endpoint.method == Method::GET && endpoint.form != Form::Stream,
+            Method::HEAD => {
+                endpoint.method == Method::GET && endpoint.form != ResponseFormat::Stream
+            }
             _ => endpoint.method == *method,
         };
         self.endpoints.iter().find(named)
     }
 }
 
-impl Matched {
+impl RouteMatch {
     pub(crate) fn endpoint(&self, method: &Method) -> Option<&'static Endpoint> {
         self.resource.endpoint(method)
     }
@@ -177,13 +184,13 @@ impl Matched {
 mod tests {
     use super::*;
 
-    fn meant(method: &str, path: &str) -> String {
+    fn matched_pattern(method: &str, path: &str) -> String {
         let method: Method = method.parse().expect("a method");
         find(&method, path).map_or_else(String::new, |matched| matched.resource.path.into())
     }
 
     #[test]
-    fn suffixes_name_something_of_an_app_where_there_is_such_a_method() {
+    fn suffixes_match_subresources_only_for_their_methods() {
         for (method, path, pattern) in [
             ("GET", "/v2/apps/tasks", "/v2/apps/{app+}"),
             ("PUT", "/v2/apps/a/tasks", "/v2/apps/{app+}/tasks"),
@@ -204,12 +211,12 @@ mod tests {
             ("PUT", "/v1/scheduler/job/success/a", "/v1/scheduler/job/success/{job}"),
             ("GET", "/v2", ""),
         ] {
-            assert_eq!(meant(method, path), pattern, "{method} {path}");
+            assert_eq!(matched_pattern(method, path), pattern, "{method} {path}");
         }
     }
 
     #[test]
-    fn no_two_entries_are_the_same_and_changes_need_more_than_to_look() {
+    fn paths_are_unique_and_writes_require_more_than_view() {
         let mut paths: Vec<&str> = RESOURCES.iter().map(|resource| resource.path).collect();
         paths.sort_unstable();
         paths.dedup();
@@ -218,8 +225,9 @@ mod tests {
             for endpoint in resource.endpoints {
                 let reads = endpoint.method == Method::GET;
                 // A plugin is always unknown, whatever the method.
-                let fits =
-                    reads || endpoint.right > Right::ViewAll || resource.path.contains("plugin");
+                let fits = reads
+                    || endpoint.requirement > Requirement::ViewAll
+                    || resource.path.contains("plugin");
                 assert!(fits, "{} {}", endpoint.method, resource.path);
             }
         }

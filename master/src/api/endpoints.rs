@@ -2,7 +2,7 @@
 //! each method. The first matching path wins. The doc comments of `/v1/bramble` become the
 //! summaries in `docs/reference/openapi.json`.
 
-use super::endpoint::{Answers, Endpoint, Form, Resource, Right, Special};
+use super::endpoint::{Endpoint, PathBehavior, Requirement, Resource, ResponseFormat, ServedBy};
 use super::{
     apps, artifacts, deployments, events, groups, jobs, logging, mesos, metrics, native, page,
     pages, pods, queue, system, tasks,
@@ -17,22 +17,22 @@ macro_rules! resources {
     })+) => {
         pub(crate) static RESOURCES: &[Resource] = &[$(Resource {
             path: $path,
-            answers: Answers::$answers,
+            served_by: ServedBy::$answers,
             special: resources!(@special $($special)?),
             endpoints: &[$(Endpoint {
                 method: Method::$method,
                 form: resources!(@form $($form)?),
-                right: Right::$right,
+                requirement: Requirement::$right,
                 #[cfg(test)]
                 summary: concat!($($summary)?),
                 handler: |$call, $at, $content| Box::pin(async move { $answer }),
             }),+],
         }),+];
     };
-    (@special) => { Special::Usual };
-    (@special $special:ident) => { Special::$special };
-    (@form) => { Form::Json };
-    (@form $form:ident) => { Form::$form };
+    (@special) => { PathBehavior::Usual };
+    (@special $special:ident) => { PathBehavior::$special };
+    (@form) => { ResponseFormat::Json };
+    (@form $form:ident) => { ResponseFormat::$form };
 }
 
 resources! {
@@ -59,7 +59,7 @@ resources! {
         GET View Any => |call, at, _| page::usage_of_app(call, &at.app()).await,
     }
     "/ui/part/usage/machines/{agent+}", Leader {
-        GET View Any => |call, at, _| page::usage_of_machine(call, at.text(0)).await,
+        GET View Any => |call, at, _| page::usage_of_node(call, at.text(0)).await,
     }
     "/ui/backup", Leader { POST Proven Any => |call, _, content| page::backup(call, content.body).await }
     "/ui/{path*}", Leader { GET Own Any => |call, at, _| page::view(call, at.text(0)).await }
@@ -80,9 +80,9 @@ resources! {
         PUT Change => |call, _, content| apps::put_many(call, content.body).await,
         PATCH Change => |call, _, content| apps::patch_many(call, content.body).await,
     }
-    "/v2/apps/{group*}/*", Leader { GET View => |call, at, _| apps::below(call, &at.below()) }
+    "/v2/apps/{group*}/*", Leader { GET View => |call, at, _| apps::below(call, &at.group_prefix()) }
     "/v2/apps/{group*}/*/tasks", Tasks {
-        GET View Any => |call, at, _| tasks::below(call, at.below()),
+        GET View Any => |call, at, _| tasks::below(call, at.group_prefix()),
     }
     "/v2/apps/{app+}/tasks", Tasks {
         GET View Any => |call, at, _| tasks::of_app(call, at.app()),
@@ -166,7 +166,7 @@ resources! {
     "/v2/schemas/app", Leader { GET View => |_, _, _| Ok(pages::app_schema()) }
     "/v2/leader", LeaderAlone {
         GET View => |call, _, _| system::leader(call),
-        DELETE Admin => |call, _, _| system::abdicate(call),
+        DELETE Admin => |call, _, _| system::step_down(call),
     }
     "/v2/plugins", Node { GET View => |_, _, _| Ok(system::plugins()) }
     "/v2/plugins/{plugin}/{path*}", Node {

@@ -3,7 +3,7 @@
 //!
 //! Messages that start with an upper-case letter are Marathon's own, or follow its style.
 
-use super::locals::Local;
+use super::locals::LocalClient;
 use super::relay::NOT_LEADER_HEADER;
 use super::reply::{self, Reply};
 use crate::artifacts::ArtifactError;
@@ -24,7 +24,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub(crate) enum ApiError {
     #[error("Invalid JSON")]
-    BrokenJson { details: String },
+    MalformedJson { details: String },
     #[error("Please specify data in JSON format")]
     NoJson { details: String },
     #[error("the body must be multipart/form-data with a file in the field 'file': {0}")]
@@ -111,7 +111,7 @@ pub(crate) enum ApiError {
     #[error("timed out reading the request body")]
     BodyTimeout,
     #[error("the request body is truncated")]
-    BodyCut,
+    BodyTruncated,
     #[error("this endpoint requires a connection upgrade to {0}")]
     UpgradeNeeded(&'static str),
     #[error(
@@ -124,21 +124,21 @@ pub(crate) enum ApiError {
     #[error(
         "{} may not use this API, because it grants root access to the cluster: run as root \
          or as the user who started the node, or {}",
-        stranger(*who),
+        describe_local_client(*who),
         turn_on("open-api")
     )]
-    Stranger { who: Local },
+    UntrustedLocal { who: LocalClient },
     #[error(
         "requests from {peer} are not allowed: over IPv6, open-api only admits this host's \
          own networks unless http is also set ([::]:8080 admits everyone)"
     )]
-    FarNetwork { peer: IpAddr },
+    ExternalNetwork { peer: IpAddr },
     #[error("invalid user name, password or token")]
-    WrongLogin,
+    InvalidCredentials,
     #[error("too many failed logins from your address. Try again in {seconds} s")]
     TooManyLogins { seconds: u64 },
     #[error("permission denied: {user} needs the '{needed}' role on {place}")]
-    NoRight { user: String, needed: &'static str, place: String },
+    PermissionDenied { user: String, needed: &'static str, place: String },
     #[error("{}", bramble_protocol::chronos::NO_METRONOME)]
     NoMetronome,
     #[error("{0}")]
@@ -147,7 +147,7 @@ pub(crate) enum ApiError {
         "not all masters support users yet. Check their versions with `bramble status`; \
          after an upgrade, the rollback period (update-grace) must also expire"
     )]
-    NoUsersYet,
+    UsersUnsupported,
     #[error("{0} require all masters to be upgraded and the update-grace period to expire")]
     UpgradeFirst(&'static str),
     #[error("the cluster already has users. Log in as one of them")]
@@ -172,7 +172,7 @@ pub(crate) enum ApiError {
     #[error("{max} event streams are already open. Try again after one closes")]
     TooManyEventStreams { max: usize },
     /// `away` lists the unreachable candidates: the user most likely wants to remove one of them.
-    #[error("'{name}' could be any of: {}", marked(candidates, away))]
+    #[error("'{name}' could be any of: {}", format_candidates(candidates, away))]
     Ambiguous { name: String, candidates: Vec<String>, away: Vec<String> },
     #[error("task {0} is not running")]
     NotRunning(String),
@@ -201,9 +201,9 @@ pub(crate) enum ApiError {
         "image {name} is in use by {app}. Remove the app first, or use force (`images rm \
          --force`)"
     )]
-    ImageUsed { name: String, app: AppId },
+    ImageInUse { name: String, app: AppId },
     #[error("{name} has been unreachable for {seconds} s. Try again when it reconnects")]
-    AgentAway { name: String, seconds: u64 },
+    AgentUnreachable { name: String, seconds: u64 },
     #[error(transparent)]
     Stream(#[from] StreamError),
 }
@@ -212,13 +212,13 @@ impl ApiError {
     pub(crate) fn status(&self) -> StatusCode {
         use ApiError as E;
         match self {
-            E::BrokenJson { .. }
+            E::MalformedJson { .. }
             | E::NoJson { .. }
             | E::Multipart(_)
             | E::ScaleAndWipe
             | E::TaskIdUnparsable(_)
             | E::PodIdMismatch { .. }
-            | E::BodyCut => StatusCode::BAD_REQUEST,
+            | E::BodyTruncated => StatusCode::BAD_REQUEST,
             E::WrongType { .. } | E::NotValid { .. } | E::Argument(_) => {
                 StatusCode::UNPROCESSABLE_ENTITY
             }
@@ -248,24 +248,25 @@ impl ApiError {
             E::BodyTooLarge { .. } | E::SecretTooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             E::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             E::UpgradeNeeded(_) => StatusCode::UPGRADE_REQUIRED,
-            E::AccessDenied { .. } | E::Stranger { .. } | E::FarNetwork { .. } | E::WrongLogin => {
-                StatusCode::UNAUTHORIZED
-            }
+            E::AccessDenied { .. }
+            | E::UntrustedLocal { .. }
+            | E::ExternalNetwork { .. }
+            | E::InvalidCredentials => StatusCode::UNAUTHORIZED,
             E::NoMetronome => StatusCode::NOT_FOUND,
             E::TooManyLogins { .. } => StatusCode::TOO_MANY_REQUESTS,
-            E::NoRight { .. }
+            E::PermissionDenied { .. }
             | E::Forbidden(_)
             | E::NodeOnly
             | E::SocketOnly
             | E::ForeignOrigin { .. }
             | E::ForeignHost { .. } => StatusCode::FORBIDDEN,
-            E::NoUsersYet
+            E::UsersUnsupported
             | E::UpgradeFirst(_)
             | E::HasUsers
             | E::Ambiguous { .. }
             | E::Stopped(_)
             | E::NotRunning(_)
-            | E::ImageUsed { .. } => StatusCode::CONFLICT,
+            | E::ImageInUse { .. } => StatusCode::CONFLICT,
             E::LeaderLost | E::ForwardingLoop => StatusCode::BAD_GATEWAY,
             E::NotLeader
             | E::NoMaster(_)
@@ -283,7 +284,8 @@ impl ApiError {
             E::Propose(ProposeError::NotLeader | ProposeError::Unavailable(_)) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
-            E::AgentAway { .. } | E::Stream(StreamError::AgentAway(_) | StreamError::Failed(_)) => {
+            E::AgentUnreachable { .. }
+            | E::Stream(StreamError::AgentNotConnected(_) | StreamError::Failed(_)) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             E::Stream(StreamError::NotFound(_)) => StatusCode::NOT_FOUND,
@@ -302,7 +304,7 @@ impl ApiError {
     pub(crate) fn reply(&self) -> Reply {
         let status = self.status();
         let mut answer = match self {
-            ApiError::BrokenJson { details } => {
+            ApiError::MalformedJson { details } => {
                 reply::json(status, &ErrorBody::broken_json(details))
             }
             ApiError::NoJson { details } => reply::json(status, &ErrorBody::no_json(details)),
@@ -329,7 +331,9 @@ impl ApiError {
             ApiError::UpgradeNeeded(protocol) => {
                 answer.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(protocol));
             }
-            ApiError::AccessDenied { .. } | ApiError::Stranger { .. } | ApiError::WrongLogin => {
+            ApiError::AccessDenied { .. }
+            | ApiError::UntrustedLocal { .. }
+            | ApiError::InvalidCredentials => {
                 let asks = HeaderValue::from_static("Basic realm=\"bramble\", charset=\"UTF-8\"");
                 answer.headers_mut().insert(header::WWW_AUTHENTICATE, asks);
             }
@@ -353,7 +357,7 @@ impl ApiError {
     }
 }
 
-fn marked(candidates: &[String], away: &[String]) -> String {
+fn format_candidates(candidates: &[String], away: &[String]) -> String {
     let mark = |id: &String| match away.contains(id) {
         true => format!("{id} (unreachable)"),
         false => id.clone(),
@@ -453,11 +457,11 @@ fn rejection_message(rejection: &Rejection) -> String {
 }
 
 /// Describes a rejected local client.
-fn stranger(who: Local) -> String {
+fn describe_local_client(who: LocalClient) -> String {
     match who {
-        Local::Task => "a task".into(),
-        Local::User(uid) => format!("local user {uid}"),
-        Local::Trusted | Local::Unknown => "a process that has exited".into(),
+        LocalClient::Task => "a task".into(),
+        LocalClient::User(uid) => format!("local user {uid}"),
+        LocalClient::Trusted | LocalClient::Unknown => "a process that has exited".into(),
     }
 }
 
@@ -474,13 +478,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusals_read_as_marathon_writes_them() {
+    async fn errors_match_marathons_format() {
         let app = || AppId::new("/x");
         let field = || vec![FieldError::new("/id", "e")];
         let rejected = |r| ApiError::Propose(ProposeError::Rejected(r));
         let rows: Vec<(ApiError, u16, &str)> = vec![
             (
-                ApiError::BrokenJson { details: "EOF".into() },
+                ApiError::MalformedJson { details: "EOF".into() },
                 400,
                 r#"{"message":"Invalid JSON","details":"EOF"}"#,
             ),

@@ -6,9 +6,9 @@
 use super::call::Call;
 use super::change;
 use super::error::ApiError;
-use super::limits::EVENTS_SILENCE_MAX;
+use super::limits::EVENTS_KEEPALIVE_INTERVAL;
 use super::reply::{self, Reply};
-use crate::events::{CallbackUrl, PlanFormat, STREAMS_MAX, Stream, Wanted};
+use crate::events::{CallbackUrl, EventFilter, PlanFormat, STREAMS_MAX, Stream};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_protocol::rest::event::{EventBody, EventJson};
@@ -25,10 +25,10 @@ const EVENT_STREAM: &str = "text/event-stream";
 ///
 /// Any master can serve it: events are derived from the log, which all masters apply.
 pub(crate) fn stream(call: &Call) -> Result<Reply, ApiError> {
-    if call.method != Method::GET || !asks_for_stream(call) {
+    if call.method != Method::GET || !accepts_event_stream(call) {
         return Err(ApiError::MethodNotAllowed);
     }
-    let wanted = Wanted {
+    let wanted = EventFilter {
         types: call.query.all("event_type").map(str::to_string).collect(),
         own: call.query.flag("own", false),
     };
@@ -48,7 +48,7 @@ pub(crate) fn stream(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Returns whether the client explicitly accepts an event stream; `*/*` is not enough.
-fn asks_for_stream(call: &Call) -> bool {
+fn accepts_event_stream(call: &Call) -> bool {
     let named = |value: &str| value.to_ascii_lowercase().contains(EVENT_STREAM);
     call.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(named)
 }
@@ -62,7 +62,7 @@ struct Feed {
 async fn next(mut feed: Feed) -> Option<(Result<Bytes, io::Error>, Feed)> {
     let event = tokio::select! {
         () = feed.stop.cancelled() => return None,
-        event = tokio::time::timeout(EVENTS_SILENCE_MAX, feed.events.next()) => event,
+        event = tokio::time::timeout(EVENTS_KEEPALIVE_INTERVAL, feed.events.next()) => event,
     };
     match event {
         Ok(Some(notice)) => Some((Ok(notice.frame(feed.format)), feed)),
@@ -85,7 +85,7 @@ pub(crate) async fn subscribe(call: &Call) -> Result<Reply, ApiError> {
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
     change::commit(call, Command::AddCallback { url: url.clone() }).await?;
     let client_ip = call.client_ip();
-    Ok(told(call, EventBody::Subscribe { client_ip, callback_url: url }))
+    Ok(publish_and_respond(call, EventBody::Subscribe { client_ip, callback_url: url }))
 }
 
 /// `DELETE /v2/eventSubscriptions?callbackUrl=`. An unsubscribed URL gets the same response.
@@ -94,7 +94,7 @@ pub(crate) async fn unsubscribe(call: &Call) -> Result<Reply, ApiError> {
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;
     change::commit(call, Command::RemoveCallback { url: url.clone() }).await?;
     let client_ip = call.client_ip();
-    Ok(told(call, EventBody::Unsubscribe { client_ip, callback_url: url }))
+    Ok(publish_and_respond(call, EventBody::Unsubscribe { client_ip, callback_url: url }))
 }
 
 fn callback_url(call: &Call) -> String {
@@ -102,7 +102,7 @@ fn callback_url(call: &Call) -> String {
 }
 
 /// Publishes an event and returns it as the response.
-fn told(call: &Call, body: EventBody) -> Reply {
+fn publish_and_respond(call: &Call, body: EventBody) -> Reply {
     let answer = reply::json(StatusCode::OK, &EventJson::new(&body, call.api().store.now()));
     call.api().events.publish(body);
     answer

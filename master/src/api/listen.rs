@@ -5,8 +5,8 @@
 
 use super::access::{self, Peer};
 use super::call::Hangup;
-use super::limits::{CONNECTIONS_MAX, HEAD_TIME_MAX, SHUTDOWN_TIME_MAX};
-use super::locals::{Local, Locals};
+use super::limits::{CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT};
+use super::locals::{LocalAccess, LocalClient};
 use super::relay::{self, Origin};
 use super::{ApiConfig, ServeError, TlsSource};
 use crate::masters::Relayed;
@@ -38,11 +38,11 @@ use tokio_util::task::TaskTracker;
 /// File mode of the local socket: its owner may administer the node without further proof.
 const SOCKET_MODE: u32 = 0o600;
 /// The first byte of a TLS handshake.
-const TLS_GREETING: u8 = 0x16;
+const TLS_HANDSHAKE: u8 = 0x16;
 /// Pause after a failed accept (out of descriptors, mostly), so that the loop does not spin.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Listen backlog. When it is full, the kernel makes clients retry.
-const WAITING_CONNECTIONS_MAX: i32 = 1024;
+const BACKLOG: i32 = 1024;
 
 #[derive(Debug, Error)]
 pub enum BindError {
@@ -50,7 +50,7 @@ pub enum BindError {
         "the HTTP address {address} is in use by another process. Choose another with \
          --http or --chronos"
     )]
-    AddressTaken { address: SocketAddr },
+    AddressInUse { address: SocketAddr },
     #[error("failed to bind the HTTP address {address}")]
     Tcp {
         address: SocketAddr,
@@ -58,7 +58,7 @@ pub enum BindError {
         source: io::Error,
     },
     #[error("the local socket {} is in use by another process", path.display())]
-    SocketTaken { path: PathBuf },
+    SocketInUse { path: PathBuf },
     #[error("failed to create the local socket {}", path.display())]
     Socket {
         path: PathBuf,
@@ -75,8 +75,8 @@ pub struct Listeners {
     pub(super) unix: UnixListener,
     socket: PathBuf,
     http: SocketAddr,
-    open_to_far: bool,
-    locals: Locals,
+    open_to_external: bool,
+    locals: LocalAccess,
 }
 
 impl Listeners {
@@ -94,7 +94,7 @@ impl Listeners {
 pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     let bound = |address: SocketAddr| {
         bind_tcp(address).map_err(|source| match source.kind() {
-            io::ErrorKind::AddrInUse => BindError::AddressTaken { address },
+            io::ErrorKind::AddrInUse => BindError::AddressInUse { address },
             _ => BindError::Tcp { address, source },
         })
     };
@@ -104,12 +104,20 @@ pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
     let http = tcp.local_addr().map_err(|source| BindError::Tcp { address, source })?;
     let path = config.socket.as_path();
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
-        return Err(BindError::SocketTaken { path: path.to_path_buf() });
+        return Err(BindError::SocketInUse { path: path.to_path_buf() });
     }
     let unix = bind_private(path)
         .map_err(|source| BindError::Socket { path: path.to_path_buf(), source })?;
-    let (open_to_far, locals) = (config.open_to_far, config.locals.clone());
-    Ok(Listeners { tcp, second, unix, socket: path.to_path_buf(), http, open_to_far, locals })
+    let (open_to_far, locals) = (config.open_to_external, config.locals.clone());
+    Ok(Listeners {
+        tcp,
+        second,
+        unix,
+        socket: path.to_path_buf(),
+        http,
+        open_to_external: open_to_far,
+        locals,
+    })
 }
 
 /// Listens on an address. `[::]` also accepts IPv4, and falls back to IPv4 only if the host has no
@@ -124,7 +132,7 @@ fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;
-        socket.listen(WAITING_CONNECTIONS_MAX)?;
+        socket.listen(BACKLOG)?;
         TcpListener::from_std(socket.into())
     };
     match listen(address) {
@@ -166,12 +174,13 @@ pub(crate) async fn run(
     (router, tls): (Router, TlsSource),
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
-    let Listeners { tcp, second, unix, socket, http, open_to_far, locals } = listeners;
+    let Listeners { tcp, second, unix, socket, http, open_to_external: open_to_far, locals } =
+        listeners;
     let tracker = TaskTracker::new();
     let server = Server {
         router,
         tls,
-        open_to_far,
+        open_to_external: open_to_far,
         locals,
         shutdown: shutdown.clone(),
         tracker: tracker.clone(),
@@ -189,7 +198,7 @@ pub(crate) async fn run(
         server.accept_relayed(relayed)
     );
     tracker.close();
-    if tokio::time::timeout(SHUTDOWN_TIME_MAX, tracker.wait()).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, tracker.wait()).await.is_err() {
         tracing::warn!(connections = tracker.len(), "shutdown timed out, closing open connections");
     }
     fs::remove_file(&socket).map_err(|source| ServeError::RemoveSocket { path: socket, source })
@@ -209,7 +218,7 @@ impl Source {
     fn origin(self, headers: &mut HeaderMap) -> Option<Origin> {
         match self {
             Source::Client(peer) | Source::Secure(peer) => {
-                relay::forget(headers);
+                relay::strip_internal_headers(headers);
                 let secure = matches!(self, Source::Secure(_));
                 Some(Origin { peer, user: None, aim: None, secure })
             }
@@ -221,8 +230,8 @@ impl Source {
 struct Server {
     router: Router,
     tls: TlsSource,
-    open_to_far: bool,
-    locals: Locals,
+    open_to_external: bool,
+    locals: LocalAccess,
     shutdown: CancellationToken,
     tracker: TaskTracker,
 }
@@ -240,17 +249,18 @@ impl Server {
                     // Convert a mapped IPv4 address, so that an IPv4 client is recognised on both
                     // kinds of socket.
                     from.set_ip(from.ip().to_canonical());
-                    tune(&stream);
-                    let far = !self.open_to_far && access::is_far(from.ip(), access::own_addresses);
+                    set_socket_options(&stream);
+                    let far = !self.open_to_external
+                        && access::is_external(from.ip(), access::own_addresses);
                     let locals = self.locals.clone();
                     let source = async move {
                         match (far, from.ip().is_loopback()) {
-                            (true, _) => Peer::Far(from),
-                            (false, true) => near(locals, from).await,
+                            (true, _) => Peer::External(from),
+                            (false, true) => identify_local_peer(locals, from).await,
                             (false, false) => Peer::Tcp(from),
                         }
                     };
-                    self.spawn_either(stream, source, permit);
+                    self.spawn_http_or_https(stream, source, permit);
                 }
                 Err(error) => self.pause(&error).await,
             }
@@ -293,11 +303,11 @@ impl Server {
 
     async fn pause(&self, error: &io::Error) {
         tracing::warn!(%error, "failed to accept connection");
-        tokio::time::sleep(ACCEPT_RETRY).await;
+        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
     }
 
     /// Serves a connection as HTTPS or plain HTTP, depending on its first byte.
-    fn spawn_either<F>(&self, stream: TcpStream, source: F, permit: OwnedSemaphorePermit)
+    fn spawn_http_or_https<F>(&self, stream: TcpStream, source: F, permit: OwnedSemaphorePermit)
     where
         F: Future<Output = Peer> + Send + 'static,
     {
@@ -306,7 +316,7 @@ impl Server {
         self.tracker.spawn(async move {
             let _permit = permit;
             let mut first = [0; 1];
-            let greeting = timeout(HEAD_TIME_MAX, stream.peek(&mut first));
+            let greeting = timeout(HEADER_TIMEOUT, stream.peek(&mut first));
             let greeted = tokio::select! {
                 greeted = greeting => matches!(greeted, Ok(Ok(1))),
                 () = shutdown.cancelled() => false,
@@ -314,15 +324,15 @@ impl Server {
             if !greeted {
                 return;
             }
-            if first[0] != TLS_GREETING {
+            if first[0] != TLS_HANDSHAKE {
                 let source = Source::Client(source.await);
-                return converse(router, stream, source, shutdown).await;
+                return serve_http(router, stream, source, shutdown).await;
             }
             // Without a certificate, close the connection.
             let Some(config) = tls() else { return };
             let accepting = TlsAcceptor::from(config).accept(stream);
-            if let Ok(Ok(stream)) = timeout(HEAD_TIME_MAX, accepting).await {
-                converse(router, stream, Source::Secure(source.await), shutdown).await;
+            if let Ok(Ok(stream)) = timeout(HEADER_TIMEOUT, accepting).await {
+                serve_http(router, stream, Source::Secure(source.await), shutdown).await;
             }
         });
     }
@@ -335,13 +345,13 @@ impl Server {
         let (router, shutdown) = (self.router.clone(), self.shutdown.clone());
         self.tracker.spawn(async move {
             let _permit = permit;
-            converse(router, stream, source.await, shutdown).await;
+            serve_http(router, stream, source.await, shutdown).await;
         });
     }
 }
 
 /// Serves the requests of a connection until it closes.
-async fn converse<S>(router: Router, stream: S, source: Source, shutdown: CancellationToken)
+async fn serve_http<S>(router: Router, stream: S, source: Source, shutdown: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -357,7 +367,7 @@ where
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIME_MAX)
+        .header_read_timeout(HEADER_TIMEOUT)
         // Marathon's replies write `Location` and `Content-Type` in this form.
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service)
@@ -377,17 +387,17 @@ where
 }
 
 /// Identifies a client that connected over loopback.
-async fn near(locals: Locals, from: SocketAddr) -> Peer {
-    match tokio::task::spawn_blocking(move || locals.look(from)).await {
-        Ok(Local::Trusted) => Peer::Tcp(from),
-        Ok(stranger) => Peer::Stranger(from, stranger),
-        Err(_) => Peer::Stranger(from, Local::Unknown),
+async fn identify_local_peer(locals: LocalAccess, from: SocketAddr) -> Peer {
+    match tokio::task::spawn_blocking(move || locals.identify(from)).await {
+        Ok(LocalClient::Trusted) => Peer::Tcp(from),
+        Ok(stranger) => Peer::UntrustedLocal(from, stranger),
+        Err(_) => Peer::UntrustedLocal(from, LocalClient::Unknown),
     }
 }
 
 /// Set the options that every connection needs; ignore errors, because a closed connection fails at
 /// the next read.
-fn tune(stream: &TcpStream) {
+fn set_socket_options(stream: &TcpStream) {
     // Small responses must not wait for earlier ones to be acknowledged.
     let _ = stream.set_nodelay(true);
     // Otherwise a followed log would never end if its client lost power.
@@ -404,8 +414,8 @@ mod tests {
             http,
             socket: directory.join("bramble.sock"),
             open_api: false,
-            open_to_far: false,
-            locals: Locals { owner: None, tasks: "/none".into() },
+            open_to_external: false,
+            locals: LocalAccess { owner: None, tasks: "/none".into() },
             hostname: "node".into(),
             default_network_name: None,
             allow_origins: Vec::new(),
@@ -416,19 +426,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_taken_port_is_named_and_leaves_no_socket() {
+    async fn a_port_in_use_is_reported_and_leaves_no_socket() {
         let directory = tempfile::tempdir().unwrap();
         let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = taken.local_addr().unwrap();
         let config = config(directory.path(), address);
         let error = bind(&config).await.unwrap_err();
-        assert!(matches!(error, BindError::AddressTaken { address: a } if a == address));
+        assert!(matches!(error, BindError::AddressInUse { address: a } if a == address));
         assert!(error.to_string().contains(&address.to_string()), "{error}");
         assert!(!config.socket.exists());
     }
 
     #[tokio::test]
-    async fn any_address_is_one_of_ipv4_and_ipv6() {
+    async fn the_wildcard_address_accepts_ipv4_and_ipv6() {
         let directory = tempfile::tempdir().unwrap();
         let bound = bind(&config(directory.path(), "[::]:0".parse().unwrap())).await.unwrap();
         let port = bound.http().port();
@@ -450,11 +460,11 @@ mod tests {
         assert_eq!(mode & 0o777, SOCKET_MODE);
         let left: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
         assert_eq!(left.len(), 1, "only the socket is left");
-        assert!(matches!(bind(&config).await, Err(BindError::SocketTaken { .. })));
+        assert!(matches!(bind(&config).await, Err(BindError::SocketInUse { .. })));
     }
 
     #[tokio::test]
-    async fn a_missing_run_directory_is_named() {
+    async fn a_missing_run_directory_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let config = config(&directory.path().join("gone"), "127.0.0.1:0".parse().unwrap());
         let error = bind(&config).await.unwrap_err();

@@ -11,11 +11,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 /// Maximum number of attempts to find a socket.
-const LOOKS_MAX: usize = 3;
+const LOOKUP_ATTEMPTS_MAX: usize = 3;
 
 /// Defines which local clients may use this node's API.
 #[derive(Clone, Debug)]
-pub struct Locals {
+pub struct LocalAccess {
     /// The user that started the node, besides root.
     pub owner: Option<u32>,
     /// The cgroup that holds all tasks of this node.
@@ -24,7 +24,7 @@ pub struct Locals {
 
 /// The kind of a local client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Local {
+pub(crate) enum LocalClient {
     Trusted,
     Task,
     User(u32),
@@ -39,28 +39,28 @@ struct Entry {
     inode: u64,
 }
 
-impl Locals {
+impl LocalAccess {
     /// Identifies the process that connected from the local address `client`. Blocks on file reads.
-    pub(crate) fn look(&self, client: SocketAddr) -> Local {
-        let Some(entry) = listed(client) else { return Local::Unknown };
+    pub(crate) fn identify(&self, client: SocketAddr) -> LocalClient {
+        let Some(entry) = find_socket(client) else { return LocalClient::Unknown };
         if entry.uid != 0 && entry.uid != geteuid().as_raw() && Some(entry.uid) != self.owner {
-            return Local::User(entry.uid);
+            return LocalClient::User(entry.uid);
         }
-        match self.is_of_task(entry.inode) {
-            Ok(true) => Local::Task,
+        match self.is_task_socket(entry.inode) {
+            Ok(true) => LocalClient::Task,
             // If the socket has disappeared, the client may have been a task that did not wait for
             // the response.
-            Ok(false) if listed(client) == Some(entry) => Local::Trusted,
-            _ => Local::Unknown,
+            Ok(false) if find_socket(client) == Some(entry) => LocalClient::Trusted,
+            _ => LocalClient::Unknown,
         }
     }
 
-    fn is_of_task(&self, inode: u64) -> io::Result<bool> {
+    fn is_task_socket(&self, inode: u64) -> io::Result<bool> {
         let socket = format!("socket:[{inode}]");
         for process in fs::read_dir("/proc")?.flatten() {
             let path = process.path();
             let is_process = process.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
-            if is_process && self.holds(&path) && has_open(&path, &socket) {
+            if is_process && self.is_in_task_cgroup(&path) && has_open(&path, &socket) {
                 return Ok(true);
             }
         }
@@ -68,7 +68,7 @@ impl Locals {
     }
 
     /// Whether a process is in the tasks' cgroup, in any hierarchy.
-    fn holds(&self, process: &Path) -> bool {
+    fn is_in_task_cgroup(&self, process: &Path) -> bool {
         let cgroups = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
         cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
             path.strip_prefix(&self.tasks)
@@ -84,16 +84,16 @@ fn has_open(process: &Path, name: &str) -> bool {
 }
 
 /// Looks up the client's socket for a connection within this host.
-fn listed(client: SocketAddr) -> Option<Entry> {
+fn find_socket(client: SocketAddr) -> Option<Entry> {
     // The table is read in chunks, so concurrent changes can hide an existing socket.
-    (0..LOOKS_MAX).find_map(|_| listed_once(client))
+    (0..LOOKUP_ATTEMPTS_MAX).find_map(|_| find_socket_once(client))
 }
 
-fn listed_once(client: SocketAddr) -> Option<Entry> {
+fn find_socket_once(client: SocketAddr) -> Option<Entry> {
     let sought = [
-        ("/proc/self/net/tcp", written(client)),
+        ("/proc/self/net/tcp", proc_format(client)),
         // A socket for both families lists an IPv4 address as a mapped one.
-        ("/proc/self/net/tcp6", written(mapped(client))),
+        ("/proc/self/net/tcp6", proc_format(mapped(client))),
     ];
     sought.iter().find_map(|(path, address)| {
         let list = fs::read_to_string(path).unwrap_or_default();
@@ -109,7 +109,7 @@ fn mapped(address: SocketAddr) -> SocketAddr {
 }
 
 /// Formats an address as in `/proc/net/tcp`: hexadecimal words in native byte order.
-fn written(address: SocketAddr) -> String {
+fn proc_format(address: SocketAddr) -> String {
     let octets = match address.ip() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
@@ -143,8 +143,8 @@ mod tests {
                     1000        0 48213 1 0000000000000000 20 4 30 10 -1";
         let address: SocketAddr = "127.0.0.1:45812".parse().unwrap();
         if cfg!(target_endian = "little") {
-            assert_eq!(written(address), "0100007F:B2F4");
-            assert_eq!(written(mapped(address)), "0000000000000000FFFF00000100007F:B2F4");
+            assert_eq!(proc_format(address), "0100007F:B2F4");
+            assert_eq!(proc_format(mapped(address)), "0000000000000000FFFF00000100007F:B2F4");
         }
         assert_eq!(entry(line, "0100007F:B2F4"), Some(Entry { uid: 1000, inode: 48_213 }));
         assert_eq!(entry(line, "0100007F:1F90"), None, "the other end is no client");
@@ -152,18 +152,18 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_known_by_its_user_and_its_cgroup() {
+    fn a_client_is_identified_by_its_user_and_cgroup() {
         for server in ["127.0.0.1:0", "[::1]:0"] {
             let listener = TcpListener::bind(server).unwrap();
             let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let client = stream.local_addr().unwrap();
-            let locals = Locals { owner: None, tasks: "/no such cgroup".into() };
-            assert_eq!(locals.look(client), Local::Trusted);
+            let locals = LocalAccess { owner: None, tasks: "/no such cgroup".into() };
+            assert_eq!(locals.identify(client), LocalClient::Trusted);
             let own = fs::read_to_string("/proc/self/cgroup").unwrap();
             let tasks = own.lines().next().unwrap().splitn(3, ':').nth(2).unwrap().to_string();
-            assert_eq!(Locals { owner: None, tasks }.look(client), Local::Task);
+            assert_eq!(LocalAccess { owner: None, tasks }.identify(client), LocalClient::Task);
             drop(stream);
-            assert_eq!(locals.look(client), Local::Unknown);
+            assert_eq!(locals.identify(client), LocalClient::Unknown);
         }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn set(call: &Call, body: Body) -> Result<Reply, ApiError> {
         .map_err(|error| ApiError::Argument(error.to_string()))?;
     tracing::info!(logger = change.logger, level = change.level, "log level changed");
     let mut answer = reply::json(StatusCode::OK, &change);
-    let most = levels.most();
+    let most = levels.max_level();
     let rank = |level| LogLevel::ALL.iter().position(|l| *l == level);
     if rank(level) < rank(most) {
         let most = most.as_str();
@@ -105,7 +105,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_asked_for_is_read_or_named() {
+    fn requests_are_parsed_or_report_the_invalid_field() {
         let rows = [
             (json!({ "logger": "ROOT", "level": "DEBUG" }), "ROOT debug None"),
             (json!({ "logger": " a::b ", "level": "off" }), "a::b off None"),

@@ -2,14 +2,14 @@
 //! tasks (dcos, mesos-dns clients, dashboards). bramble reports one framework, Marathon.
 
 use super::call::Call;
-use super::native::Live;
+use super::native::LiveAgents;
 use super::reply::{self, Reply};
 use crate::api::error::ApiError;
 use bramble_core::model::{
     Agent, App, AppRecord, BYTES_PER_MIB, Instance, NodeId, NodeRole, Offer, PortRange, Resources,
-    State, Task, TaskEnd, TaskState, Time,
+    State, Task, TaskExit, TaskState, Time,
 };
-use bramble_core::services::{self, Names, NodeAddress, ServiceTable};
+use bramble_core::services::{self, DnsRecords, NodeAddress, ServiceTable};
 use http::StatusCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ const ROLE: &str = "*";
 
 /// The kinds of requests to a Mesos master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum MasterEndpoint {
     State,
     Summary,
     Slaves,
@@ -29,7 +29,7 @@ enum Asked {
     Tasks,
 }
 
-impl Asked {
+impl MasterEndpoint {
     /// The last part of a path, to which old tools add `.json`.
     fn of(name: &str) -> Option<Self> {
         match name.trim_end_matches(".json") {
@@ -45,32 +45,32 @@ impl Asked {
 
 /// A master's name and address.
 struct Master {
-    leads: bool,
+    is_leader: bool,
     ip: String,
 }
 
 /// Serves a Mesos master endpoint.
 pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
-    let asked = Asked::of(name).ok_or(ApiError::NoRoute)?;
-    let live = Live::of(call);
-    let (masters, address) = (masters(call), call.shared.reached_at());
+    let asked = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
+    let live = LiveAgents::of(call);
+    let (masters, address) = (masters(call), call.shared.advertised_address());
     let body = call.api().store.read(|state| {
         let view = View { call, state, offers: &live.offers, address: &address };
         match asked {
-            Asked::State => view.state(&masters),
-            Asked::Summary => json!({
+            MasterEndpoint::State => view.state(&masters),
+            MasterEndpoint::Summary => json!({
                 "hostname": leader(&masters),
                 "cluster": view.cluster(),
                 "slaves": view.slaves(),
                 "frameworks": [view.framework(false)],
             }),
-            Asked::Slaves => json!({ "slaves": view.slaves(), "recovered_slaves": [] }),
-            Asked::Frameworks => json!({
+            MasterEndpoint::Slaves => json!({ "slaves": view.slaves(), "recovered_slaves": [] }),
+            MasterEndpoint::Frameworks => json!({
                 "frameworks": [view.framework(true)],
                 "completed_frameworks": [],
                 "unregistered_frameworks": [],
             }),
-            Asked::Tasks => {
+            MasterEndpoint::Tasks => {
                 let mut all = view.tasks();
                 all.extend(view.ended());
                 json!({ "tasks": all })
@@ -134,7 +134,7 @@ fn addresses(call: &Call, name: &str) -> Vec<String> {
 }
 
 /// Returns the DNS names as the nodes' gateways resolve them.
-fn names(call: &Call) -> Names {
+fn names(call: &Call) -> DnsRecords {
     let now = call.api().store.now();
     call.api().store.read(|state| {
         let agents = state.agents.values().filter_map(|agent| {
@@ -142,7 +142,7 @@ fn names(call: &Call) -> Names {
             Some(NodeAddress { name, ip, agent: true, master: false, leads: false })
         });
         let nodes = Arc::new(agents.collect());
-        Names::of(ServiceTable {
+        DnsRecords::of(ServiceTable {
             services: services::services(state, &BTreeMap::new(), now).0,
             nodes,
             proof: None,
@@ -150,7 +150,7 @@ fn names(call: &Call) -> Names {
     })
 }
 
-fn enumerate(names: &Names) -> Value {
+fn enumerate(names: &DnsRecords) -> Value {
     let tasks = names.all().flat_map(|(id, name, tasks)| {
         let label = services::label_of(id);
         tasks.into_iter().map(move |(backend, own)| {
@@ -162,7 +162,7 @@ fn enumerate(names: &Names) -> Value {
 }
 
 fn leader(masters: &[Master]) -> &str {
-    masters.iter().find(|master| master.leads).map_or("", |master| &master.ip)
+    masters.iter().find(|master| master.is_leader).map_or("", |master| &master.ip)
 }
 
 /// Masters with their addresses: the agent's address if the node is also an agent, else the one
@@ -176,7 +176,7 @@ fn masters(call: &Call) -> Vec<Master> {
         views.iter().filter_map(|view| Some((view.id.as_str(), view.addresses.first()?))).collect();
     call.api().store.read(|state| {
         let known = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
-        let leads = call.shared.leads();
+        let leads = call.shared.is_leader();
         let all: BTreeSet<&NodeId> =
             known.map(|node| &node.id).chain(Some(own).filter(|_| leads)).collect();
         let master = |id: &NodeId| {
@@ -188,7 +188,7 @@ fn masters(call: &Call) -> Vec<Master> {
                 }
             };
             let ip = reached.filter(|ip| !ip.is_empty()).unwrap_or_else(|| host_of(&address));
-            Master { leads: leads && id == own, ip }
+            Master { is_leader: leads && id == own, ip }
         };
         all.into_iter().map(master).filter(|master| !master.ip.is_empty()).collect()
     })
@@ -278,7 +278,7 @@ impl View<'_> {
             "resources": total,
             "unreserved_resources": total,
             "reserved_resources": {},
-            "used_resources": resources(&used.resources, &each(used.ports.iter().copied())),
+            "used_resources": resources(&used.resources, &single_port_ranges(used.ports.iter().copied())),
             "offered_resources":
                 resources(&offer.map(|offer| offer.free).unwrap_or_default(), ""),
             "attributes": attributes,
@@ -300,7 +300,7 @@ impl View<'_> {
         let tasks = || self.state.instances.values().filter_map(|i| i.task.as_ref());
         let running = || tasks().filter(|task| !task.state.is_terminal());
         let used = running().fold(Resources::default(), |sum, task| sum.plus(&task.resources));
-        let ports = each(running().flat_map(|task| task.ports.iter().copied()));
+        let ports = single_port_ranges(running().flat_map(|task| task.ports.iter().copied()));
         let mut framework = json!({
             "id": self.cluster(),
             "name": "marathon",
@@ -366,7 +366,7 @@ impl View<'_> {
             "slave_id": task.agent_id.as_str(),
             "state": self.state.state_name(task),
             "role": ROLE,
-            "resources": resources(&task.resources, &each(task.ports.iter().copied())),
+            "resources": resources(&task.resources, &single_port_ranges(task.ports.iter().copied())),
             "labels": labels,
             "discovery": {
                 "visibility": "FRAMEWORK",
@@ -386,7 +386,7 @@ impl View<'_> {
         all.map(|(record, end)| self.end(record, end)).collect()
     }
 
-    fn end(&self, record: &AppRecord, end: &TaskEnd) -> Value {
+    fn end(&self, record: &AppRecord, end: &TaskExit) -> Value {
         json!({
             "id": end.task_id.as_str(),
             "name": record.app.id.task_name(),
@@ -461,7 +461,7 @@ fn ranges(ranges: &[PortRange]) -> String {
     if texts.is_empty() { String::new() } else { format!("[{}]", texts.join(", ")) }
 }
 
-fn each(ports: impl Iterator<Item = u16>) -> String {
+fn single_port_ranges(ports: impl Iterator<Item = u16>) -> String {
     ranges(&ports.map(|port| PortRange { begin: port, end: port }).collect::<Vec<_>>())
 }
 
@@ -480,7 +480,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_stand_without_their_port() {
+    fn host_of_strips_the_port() {
         let rows = [
             ("10.0.0.1:8080", "10.0.0.1"),
             ("[fd00::1]:8080", "fd00::1"),
@@ -494,7 +494,7 @@ mod tests {
 
     #[test]
     fn ports_are_ranges_in_text() {
-        assert_eq!(each([31000, 31005].into_iter()), "[31000-31000, 31005-31005]");
+        assert_eq!(single_port_ranges([31000, 31005].into_iter()), "[31000-31000, 31005-31005]");
         assert_eq!(ranges(&[]), "");
     }
 }

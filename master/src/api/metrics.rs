@@ -3,11 +3,11 @@
 use super::accept::TEXT;
 use super::call::Call;
 use super::reply::{self, Reply};
-use crate::masters::Lead;
-use bramble_core::attention::{Concern, attention};
-use bramble_core::model::{AgentId, AppId, State, TaskState, Trouble};
+use crate::masters::LeaderRoute;
+use bramble_core::attention::{AlertKind, active_alerts};
+use bramble_core::model::{AgentId, AppId, Occurrence, State, TaskState};
 use bramble_protocol::gateway::AppTraffic;
-use bramble_protocol::usage::Measured;
+use bramble_protocol::usage::UsageReport;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,26 +22,26 @@ const TICK_MS: u64 = 10;
 /// JSON in Dropwizard's format, or text in Prometheus' format for a scraper and at
 /// `/metrics/prometheus`.
 pub(crate) async fn metrics(call: &Call, text: bool) -> Reply {
-    let classic = Classic::read(call);
-    if !text && !scrapes(&call.headers) {
+    let classic = MarathonMetrics::read(call);
+    if !text && !is_scraper(&call.headers) {
         return reply::json(StatusCode::OK, &classic.dropwizard());
     }
-    let mut out = Out(classic.text());
-    own_process(&mut out, call);
-    of_node(&mut out, &(call.shared.measured)().await);
-    of_master(&mut out, call);
+    let mut out = PrometheusText(classic.text());
+    process_metrics(&mut out, call);
+    node_metrics(&mut out, &(call.shared.measured)().await);
+    master_metrics(&mut out, call);
     reply::typed(StatusCode::OK, "text/plain; version=0.0.4", out.0)
 }
 
-fn scrapes(headers: &HeaderMap) -> bool {
+fn is_scraper(headers: &HeaderMap) -> bool {
     let named = |value: &str| value.contains(TEXT) || value.contains("openmetrics-text");
     headers.get_all(header::ACCEPT).iter().filter_map(|v| v.to_str().ok()).any(named)
 }
 
 /// Text in Prometheus' format.
-struct Out(String);
+struct PrometheusText(String);
 
-impl Out {
+impl PrometheusText {
     fn head(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a String cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
@@ -57,12 +57,12 @@ impl Out {
         let _ = writeln!(self.0, "{name}{labels} {value}");
     }
 
-    fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
-        self.some(name, kind, help, Some(value));
+    fn metric(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
+        self.optional_metric(name, kind, help, Some(value));
     }
 
     /// Writes a metric that is not available on every host.
-    fn some(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
+    fn optional_metric(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
         self.head(name, kind, help);
         if let Some(value) = value {
             self.value(name, &[], value);
@@ -79,7 +79,7 @@ fn seconds(ms: u64) -> f64 {
 }
 
 /// Writes the metrics of the bramble process, with the standard `process_*` names.
-fn own_process(out: &mut Out, call: &Call) {
+fn process_metrics(out: &mut PrometheusText, call: &Call) {
     let read =
         |file: &str| std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
     out.head("bramble_build_info", "gauge", "The version of bramble.");
@@ -90,13 +90,18 @@ fn own_process(out: &mut Out, call: &Call) {
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |place: usize| fields.get(place).and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
     let busy = seconds((ticks(11) + ticks(12)) * TICK_MS);
-    out.one("process_cpu_seconds_total", "counter", "CPU time used by the bramble process.", busy);
+    out.metric(
+        "process_cpu_seconds_total",
+        "counter",
+        "CPU time used by the bramble process.",
+        busy,
+    );
     let of = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0)
     };
     let memory = of(&read("status"), "VmRSS:") << 10;
-    out.one(
+    out.metric(
         "process_resident_memory_bytes",
         "gauge",
         "Resident memory of the bramble process.",
@@ -104,14 +109,14 @@ fn own_process(out: &mut Out, call: &Call) {
     );
     let now = call.shared.api.store.now().0 / 1000;
     let start = now.saturating_sub(call.shared.started.elapsed().as_secs());
-    out.one(
+    out.metric(
         "process_start_time_seconds",
         "gauge",
         "Start time of the bramble process, in Unix seconds.",
         start,
     );
     let written = of(&read("io"), "write_bytes:");
-    out.one(
+    out.metric(
         "bramble_written_bytes_total",
         "counter",
         "Bytes written to disk by the bramble process.",
@@ -120,9 +125,9 @@ fn own_process(out: &mut Out, call: &Call) {
 }
 
 /// Writes the metrics of this host and its apps.
-fn of_node(out: &mut Out, measured: &Measured) {
+fn node_metrics(out: &mut PrometheusText, measured: &UsageReport) {
     let machine = &measured.machine;
-    out.one("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", machine.cpus);
+    out.metric("bramble_machine_cpus", "gauge", "Number of CPU cores on this host.", machine.cpus);
     for (name, help, value) in [
         ("memory_bytes", "Total memory of this host.", machine.memory_bytes),
         (
@@ -137,26 +142,31 @@ fn of_node(out: &mut Out, measured: &Measured) {
             machine.disk_free_bytes,
         ),
     ] {
-        out.one(&format!("bramble_machine_{name}"), "gauge", help, value);
+        out.metric(&format!("bramble_machine_{name}"), "gauge", help, value);
     }
     let busy = seconds(machine.busy_ms);
-    out.one(
+    out.metric(
         "bramble_machine_cpu_seconds_total",
         "counter",
         "Busy CPU time, summed over all cores.",
         busy,
     );
     let help = "Bytes written to all disks since boot.";
-    out.some("bramble_machine_disk_written_bytes_total", "counter", help, machine.written_bytes);
+    out.optional_metric(
+        "bramble_machine_disk_written_bytes_total",
+        "counter",
+        help,
+        machine.written_bytes,
+    );
     let vitals = &measured.vitals;
     let help = "Highest temperature sensor reading on this host.";
-    out.some("bramble_machine_temperature_celsius", "gauge", help, vitals.temperature_c);
+    out.optional_metric("bramble_machine_temperature_celsius", "gauge", help, vitals.temperature_c);
     for (name, help, trouble) in [
         ("undervoltage", "1 while the power supply voltage is too low.", vitals.undervoltage),
         ("throttled", "1 while the CPU is throttled by heat or undervoltage.", vitals.throttled),
     ] {
-        let now = trouble.map(|trouble| u8::from(trouble == Trouble::Now));
-        out.some(&format!("bramble_machine_{name}"), "gauge", help, now);
+        let now = trouble.map(|trouble| u8::from(trouble == Occurrence::Now));
+        out.optional_metric(&format!("bramble_machine_{name}"), "gauge", help, now);
     }
     let mut apps: BTreeMap<&AppId, (u64, u64, u64)> = BTreeMap::new();
     for task in &measured.tasks {
@@ -183,10 +193,10 @@ fn of_node(out: &mut Out, measured: &Measured) {
         "Memory used by the app's tasks on this node.",
         &|used| used.2 as f64,
     );
-    of_traffic(out, &measured.traffic);
+    traffic_metrics(out, &measured.traffic);
 }
 
-fn of_traffic(out: &mut Out, traffic: &BTreeMap<AppId, AppTraffic>) {
+fn traffic_metrics(out: &mut PrometheusText, traffic: &BTreeMap<AppId, AppTraffic>) {
     let apps = || traffic.iter().take(APPS_MAX);
     const REQUESTS: &str = "bramble_http_requests_total";
     out.head(REQUESTS, "counter", "Requests that this node proxied to the app.");
@@ -214,14 +224,14 @@ fn of_traffic(out: &mut Out, traffic: &BTreeMap<AppId, AppTraffic>) {
 
 /// Writes the metrics of a master. Only the leader reports cluster-wide metrics, so that they are
 /// counted once.
-fn of_master(out: &mut Out, call: &Call) {
-    let (api, leads) = (&call.shared.api, call.shared.leads());
+fn master_metrics(out: &mut PrometheusText, call: &Call) {
+    let (api, leads) = (&call.shared.api, call.shared.is_leader());
     if !api.has_state {
         return;
     }
-    out.one("bramble_raft_leader", "gauge", "1 on the leader.", u8::from(leads));
+    out.metric("bramble_raft_leader", "gauge", "1 on the leader.", u8::from(leads));
     let applied = api.store.read(|state| state.applied_index);
-    out.one(
+    out.metric(
         "bramble_raft_applied_index",
         "gauge",
         "Index of the last applied Raft log entry.",
@@ -230,18 +240,18 @@ fn of_master(out: &mut Out, call: &Call) {
     if !leads {
         return;
     }
-    if let Lead::Here { term } = *api.masters.lead().borrow() {
-        out.one("bramble_raft_term", "gauge", "Current Raft term.", term);
+    if let LeaderRoute::Local { term } = *api.masters.leader_route().borrow() {
+        out.metric("bramble_raft_term", "gauge", "Current Raft term.", term);
     }
     let offers = api.offers.current();
     let vitals: BTreeMap<_, _> =
         offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
     let now = api.store.now();
     api.store.read(|state| {
-        of_cluster(out, state);
-        let problems = attention(state, &vitals, now);
+        cluster_metrics(out, state);
+        let problems = active_alerts(state, &vitals, now);
         out.head("bramble_problems", "gauge", "Number of active alerts by kind.");
-        for kind in Concern::KINDS {
+        for kind in AlertKind::KINDS {
             let count = problems.iter().filter(|one| one.concern.kind() == kind).count();
             out.value("bramble_problems", &[("kind", kind)], count);
         }
@@ -257,7 +267,7 @@ fn of_master(out: &mut Out, call: &Call) {
     });
 }
 
-fn of_cluster(out: &mut Out, state: &State) {
+fn cluster_metrics(out: &mut PrometheusText, state: &State) {
     out.head("bramble_machines", "gauge", "Number of nodes by state.");
     let drained = |agent: &AgentId| state.draining.contains_key(agent);
     let away = state.agents.values().filter(|agent| !agent.reachable).count();
@@ -266,7 +276,7 @@ fn of_cluster(out: &mut Out, state: &State) {
     for (name, count) in [("connected", connected), ("away", away), ("drained", closed)] {
         out.value("bramble_machines", &[("state", name)], count);
     }
-    out.one(
+    out.metric(
         "bramble_deployments",
         "gauge",
         "Number of deployments in progress.",
@@ -297,13 +307,13 @@ fn of_cluster(out: &mut Out, state: &State) {
 }
 
 /// Metrics with the names of Marathon 1.8, and their present values.
-struct Classic {
+struct MarathonMetrics {
     gauges: Vec<(&'static str, f64)>,
     counters: Vec<(&'static str, u64)>,
 }
 
-impl Classic {
-    fn read(call: &Call) -> Classic {
+impl MarathonMetrics {
+    fn read(call: &Call) -> MarathonMetrics {
         let shared = &call.shared;
         let mut gauges = call.api().store.read(|state| {
             let in_state = |wanted: fn(TaskState) -> bool| {
@@ -334,7 +344,7 @@ impl Classic {
             ("marathon.http.responses.4xx.counter", count(&shared.counts.refused)),
             ("marathon.http.responses.5xx.counter", count(&shared.counts.failed)),
         ];
-        Classic { gauges, counters }
+        MarathonMetrics { gauges, counters }
     }
 
     fn dropwizard(&self) -> Value {

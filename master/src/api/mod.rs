@@ -50,15 +50,15 @@ mod waiting;
 
 pub use limits::RELAYED_WAITING_MAX;
 pub use listen::{BindError, Listeners, bind};
-pub use locals::Locals;
-pub use relay::answers;
+pub use locals::LocalAccess;
+pub use relay::is_responsive;
 pub use waiting::while_waiting;
 
 use crate::artifacts::Artifacts;
 use crate::backup::BackupError;
 use crate::callers::Callers;
 use crate::events::Hub;
-use crate::findings::Findings;
+use crate::findings::AppDiagnostics;
 use crate::log_levels::LogLevels;
 use crate::masters::{Masters, Relayed};
 use crate::membership::administration::Administration;
@@ -72,7 +72,7 @@ use crate::vault::Vault;
 use bramble_core::model::{NodeId, State};
 use bramble_net::Dismissal;
 use bramble_protocol::native::HostCertificate;
-use bramble_protocol::usage::Measured;
+use bramble_protocol::usage::UsageReport;
 use rustls::ServerConfig;
 use std::future::Future;
 use std::io;
@@ -97,9 +97,9 @@ pub struct ApiConfig {
     pub open_api: bool,
     /// Also accept IPv6 clients from other networks. Behind a NAT router, such clients are on the
     /// internet, and a user who set no address did not intend to expose the API to them.
-    pub open_to_far: bool,
+    pub open_to_external: bool,
     /// The local users that may use the API without `open_api`.
-    pub locals: Locals,
+    pub locals: LocalAccess,
     /// The node's name, as shown in the leader's address.
     pub hostname: String,
     /// Name of container networks whose definition gives none (`--default-network-name`).
@@ -116,7 +116,7 @@ pub struct ApiConfig {
 
 /// See [`ApiConfig::measured`].
 pub type MeasureSource = Arc<dyn Fn() -> MeasureFuture + Send + Sync>;
-pub type MeasureFuture = Pin<Box<dyn Future<Output = Measured> + Send>>;
+pub type MeasureFuture = Pin<Box<dyn Future<Output = UsageReport> + Send>>;
 
 #[derive(Debug, Error)]
 pub enum ServeError {
@@ -131,8 +131,8 @@ pub enum ServeError {
 /// Returns the join token of this cluster, if this node has it.
 pub type TokenSource = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// Returns the node's local view: a state with only its own tasks.
-pub type OwnState = Arc<dyn Fn() -> OwnFuture + Send + Sync>;
-pub type OwnFuture = Pin<Box<dyn Future<Output = State> + Send>>;
+pub type LocalStateSource = Arc<dyn Fn() -> LocalStateFuture + Send + Sync>;
+pub type LocalStateFuture = Pin<Box<dyn Future<Output = State> + Send>>;
 /// Creates an unencrypted backup of the cluster.
 pub type BackupSource = Arc<dyn Fn() -> Result<Vec<u8>, BackupError> + Send + Sync>;
 
@@ -143,7 +143,7 @@ pub type CertificateSource = Arc<dyn Fn() -> Vec<HostCertificate> + Send + Sync>
 pub type TlsSource = Arc<dyn Fn() -> Option<Arc<ServerConfig>> + Send + Sync>;
 
 /// Makes this master step down as leader shortly.
-pub type Abdicate = Arc<dyn Fn() + Send + Sync>;
+pub type StepDown = Arc<dyn Fn() + Send + Sync>;
 
 /// The modules that the API reads and calls.
 #[derive(Clone)]
@@ -153,7 +153,7 @@ pub struct Api {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub streams: Arc<dyn OpenStream>,
-    pub queue: Arc<dyn Findings>,
+    pub queue: Arc<dyn AppDiagnostics>,
     pub offers: Arc<OfferBook>,
     pub events: Arc<Hub>,
     pub vault: Arc<Vault>,
@@ -164,11 +164,11 @@ pub struct Api {
     pub masters: Arc<dyn Masters>,
     pub gate: Arc<dyn ReadGate>,
     /// The tasks as this node's agent reports them, shown while no master is reachable.
-    pub own: Option<OwnState>,
+    pub local_state: Option<LocalStateSource>,
     /// Whether `store` has the cluster's state, which is true on masters.
     pub has_state: bool,
     pub backup: BackupSource,
-    pub abdicate: Abdicate,
+    pub step_down: StepDown,
     pub levels: Arc<dyn LogLevels>,
     /// Only on a master.
     pub administration: Option<Arc<Administration>>,
@@ -181,8 +181,10 @@ pub struct Api {
 
 impl Api {
     /// Explains why no leader is available.
-    pub(crate) async fn absence(&self) -> String {
-        let Some(damage) = self.log_damage() else { return self.masters.absence().await };
+    pub(crate) async fn no_leader_reason(&self) -> String {
+        let Some(damage) = self.log_damage() else {
+            return self.masters.unavailable_reason().await;
+        };
         format!(
             "this master's Raft log is damaged: {damage}. It rejoins by itself once the other \
              masters have a quorum. If there are no others, run `bramble restore` on this node to \

@@ -1,30 +1,32 @@
 //! Generates the OpenAPI description of `/v1/bramble` from the endpoint table.
 
-use super::endpoint::{Endpoint, Form, Right};
+use super::endpoint::{Endpoint, Requirement, ResponseFormat};
 use super::endpoints::RESOURCES;
 use serde_json::{Map, Value, json};
 
 fn permission(endpoint: &Endpoint) -> &'static str {
-    match endpoint.right {
-        Right::View => "Requires the view role. The response is filtered to the user's groups.",
-        Right::ViewAll => "Requires the view role for the whole cluster.",
-        Right::Own => "Available to every user.",
-        Right::Change => "Requires the operate role for everything that the request changes.",
-        Right::Operate => {
+    match endpoint.requirement {
+        Requirement::View => {
+            "Requires the view role. The response is filtered to the user's groups."
+        }
+        Requirement::ViewAll => "Requires the view role for the whole cluster.",
+        Requirement::Own => "Available to every user.",
+        Requirement::Change => "Requires the operate role for everything that the request changes.",
+        Requirement::Operate => {
             "Requires the operate role for the resource's group, or for the whole cluster if it has none."
         }
-        Right::Admin => "Requires the admin role.",
-        Right::Trusted | Right::Proven => {
+        Requirement::Admin => "Requires the admin role.",
+        Requirement::Trusted | Requirement::Proven => {
             "Requires the admin role or a local client, even with --open-api."
         }
-        Right::Machine => "Available only to clients on the node.",
-        Right::Root => "Available only through the node's Unix socket.",
+        Requirement::Machine => "Available only to clients on the node.",
+        Requirement::Root => "Available only through the node's Unix socket.",
     }
 }
 
 fn operation(endpoint: &Endpoint) -> (String, Value) {
     let mut success = json!({"description": "Success"});
-    if endpoint.form == Form::Json {
+    if endpoint.form == ResponseFormat::Json {
         success["content"] = json!({"application/json": {}});
     }
     let operation = json!({

@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn the_schema_names_only_what_is_read() {
+    fn the_schema_lists_only_parsed_fields() {
         let schema: Value = serde_json::from_str(APP_SCHEMA).unwrap();
         assert!(schema["properties"].as_object().is_some_and(|fields| fields.len() > 30));
         assert_eq!(unread_keys(Kind::App, &sample(&schema)), [""; 0]);

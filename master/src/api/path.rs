@@ -10,13 +10,13 @@
 use bramble_core::model::{AppId, GroupId};
 
 /// The beginning of the suffix segment for pods.
-const ASKED_OF_POD: &str = "::";
+const POD_SUFFIX_SEPARATOR: &str = "::";
 
 /// The variable parts of a path, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct At(Vec<String>);
+pub(crate) struct PathParams(Vec<String>);
 
-impl At {
+impl PathParams {
     /// A part as it is written; several segments with the slashes between them.
     pub(crate) fn text(&self, number: usize) -> &str {
         self.0.get(number).map(String::as_str).unwrap_or_default()
@@ -33,7 +33,7 @@ impl At {
     }
 
     /// The first part as a group, with a trailing slash: the beginning of its members' ids.
-    pub(crate) fn below(&self) -> String {
+    pub(crate) fn group_prefix(&self) -> String {
         match self.text(0) {
             "" => "/".into(),
             group => format!("/{group}/"),
@@ -48,29 +48,29 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
     };
     let path = decode(path);
     let plain = cut(&path);
-    match is_of_pods(&plain) {
-        true => cut(&path.replace(ASKED_OF_POD, &format!("/{ASKED_OF_POD}"))),
+    match is_pod_path(&plain) {
+        true => cut(&path.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"))),
         false => plain,
     }
 }
 
 /// Whether two colons have a meaning in a path; elsewhere they are part of a name.
-fn is_of_pods<S: AsRef<str>>(path: &[S]) -> bool {
+fn is_pod_path<S: AsRef<str>>(path: &[S]) -> bool {
     let begins =
-        |segment: &S, with: &str| segment.as_ref().split(ASKED_OF_POD).next() == Some(with);
+        |segment: &S, with: &str| segment.as_ref().split(POD_SUFFIX_SEPARATOR).next() == Some(with);
     matches!(path, [first, second, ..] if begins(first, "v2") && begins(second, "pods"))
 }
 
 /// Match a path against a pattern; `None` if it does not match.
-pub(crate) fn read(pattern: &str, path: &[String]) -> Option<At> {
-    let pattern = pattern.replace(ASKED_OF_POD, &format!("/{ASKED_OF_POD}"));
+pub(crate) fn match_pattern(pattern: &str, path: &[String]) -> Option<PathParams> {
+    let pattern = pattern.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"));
     let pattern: Vec<&str> = pattern.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut parts = Vec::new();
-    let fits = fits(&pattern, path, &mut parts, is_of_pods(&pattern));
-    fits.then(|| At(parts.into_iter().map(|part| part.join("/")).collect()))
+    let fits = match_segments(&pattern, path, &mut parts, is_pod_path(&pattern));
+    fits.then(|| PathParams(parts.into_iter().map(|part| part.join("/")).collect()))
 }
 
-fn fits<'a>(
+fn match_segments<'a>(
     pattern: &[&str],
     path: &'a [String],
     parts: &mut Vec<&'a [String]>,
@@ -79,9 +79,9 @@ fn fits<'a>(
     let Some((first, rest)) = pattern.split_first() else { return path.is_empty() };
     let Some(name) = first.strip_prefix('{').and_then(|name| name.strip_suffix('}')) else {
         return path.first().is_some_and(|segment| segment == first)
-            && fits(rest, &path[1..], parts, pods);
+            && match_segments(rest, &path[1..], parts, pods);
     };
-    let open = |segment: &String| !pods || !segment.starts_with(ASKED_OF_POD);
+    let open = |segment: &String| !pods || !segment.starts_with(POD_SUFFIX_SEPARATOR);
     let most = path.iter().take_while(|segment| open(segment)).count();
     let counts = match name.as_bytes().last() {
         Some(b'*') => 0..=most,
@@ -91,7 +91,7 @@ fn fits<'a>(
     // Try the longest id first: an id may itself contain words like `tasks`.
     for count in counts.rev() {
         parts.push(&path[..count]);
-        if fits(rest, &path[count..], parts, pods) {
+        if match_segments(rest, &path[count..], parts, pods) {
             return true;
         }
         parts.pop();
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_take_ids_with_slashes() {
+    fn patterns_match_ids_with_slashes() {
         for (pattern, path, parts) in [
             ("/ping", "/ping/", Some(vec![])),
             ("/v2/apps/{app+}", "/v2/apps//a/b/", Some(vec!["a/b"])),
@@ -149,8 +149,9 @@ mod tests {
             ("/v2/artifacts/{path+}", "/v2/artifacts/::x", Some(vec!["::x"])),
             ("/v2/pods/{pod+}::versions", "/v2/pods/::versions", None),
         ] {
-            let parts = parts.map(|parts| At(parts.into_iter().map(str::to_string).collect()));
-            assert_eq!(read(pattern, &segments(path)), parts, "{pattern} {path}");
+            let parts =
+                parts.map(|parts| PathParams(parts.into_iter().map(str::to_string).collect()));
+            assert_eq!(match_pattern(pattern, &segments(path)), parts, "{pattern} {path}");
         }
     }
 }

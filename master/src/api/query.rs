@@ -14,7 +14,7 @@ impl Query {
     }
 
     /// Parses a URL-encoded form body.
-    pub(crate) fn of_text(text: &str) -> Query {
+    pub(crate) fn from_form(text: &str) -> Query {
         format!("/?{text}").parse().map(|uri| Query::of(&uri)).unwrap_or_default()
     }
 
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn switches_lists_and_numbers() {
+    fn flags_lists_and_numbers_are_parsed() {
         let uri = "/x?force=True&scale=False&embed=a&embed=b%2Cc&n=7&m=x&s&arg=a+b"
             .parse::<Uri>()
             .unwrap();

@@ -4,10 +4,10 @@ use super::call::Call;
 use super::change;
 use super::error::ApiError;
 use super::reply::{self, Reply};
-use crate::findings::{Findings, QueueEntry};
+use crate::findings::{AppDiagnostics, QueueEntry};
 use bramble_core::command::Command;
 use bramble_core::model::{
-    AppId, AppRecord, BYTES_PER_MIB, Offer, REACHED_AS, ROLE_ANY, State, Time,
+    ADVERTISED_HOST_ATTRIBUTE, AppId, AppRecord, BYTES_PER_MIB, Offer, ROLE_ANY, State, Time,
 };
 use bramble_core::place::Reason;
 use bramble_protocol::rest::queue::{self as rest, Waiting};
@@ -29,7 +29,7 @@ pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
 fn waiting<'a>(
     state: &State,
     record: &'a AppRecord,
-    view: &dyn Findings,
+    view: &dyn AppDiagnostics,
     now: Time,
     offers: bool,
 ) -> Option<Waiting<'a>> {
@@ -76,7 +76,7 @@ fn offer_json(offer: &Offer) -> Value {
     let attributes: Vec<Value> = offer
         .attributes
         .iter()
-        .filter(|(name, _)| *name != REACHED_AS)
+        .filter(|(name, _)| *name != ADVERTISED_HOST_ATTRIBUTE)
         .map(|(k, v)| json!({ "name": k, "text": v }))
         .collect();
     json!({

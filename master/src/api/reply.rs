@@ -41,7 +41,7 @@ pub(crate) fn empty(status: StatusCode) -> Reply {
 }
 
 /// Adds the headers that every response has. `leader` is this node's URL while it is the leader.
-pub(crate) fn decorate(headers: &mut HeaderMap, leader: Option<&str>) {
+pub(crate) fn add_common_headers(headers: &mut HeaderMap, leader: Option<&str>) {
     for (name, value) in [
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),

@@ -4,31 +4,32 @@
 //! Writes are authorized by their command, which identifies every app that it affects.
 
 use super::call::Call;
-use super::endpoint::{Matched, Right};
+use super::endpoint::{Requirement, RouteMatch};
 use super::error::ApiError;
 use super::login::{self, Login};
 use bramble_core::command::{AppChange, Command, GroupChange, UserChange};
 use bramble_core::labels::LABEL_CERTIFICATE;
 use bramble_core::model::{
-    App, AppId, DeploymentId, Grade, GroupId, InstanceId, JobName, Rights, State, TaskId, grade_at,
+    App, AppId, DeploymentId, GroupId, InstanceId, JobName, Permissions, Role, State, TaskId,
+    role_at,
 };
 use bramble_protocol::is_cluster_secret;
 
 /// The scope of resources that belong to no group.
-const WHOLE: &str = "/";
+const CLUSTER_SCOPE: &str = "/";
 
 /// A user's access to an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Verdict {
-    Whole,
+enum Decision {
+    Allowed,
     /// Allowed, with the state filtered to the user's groups.
-    Part,
+    Filtered,
     /// The command has to be checked, too.
     ByCommand,
     /// Allowed once the serving node has verified the user's token.
-    Proven,
-    Lacks(Grade, String),
-    MachineOnly,
+    NeedsToken,
+    Denied(Role, String),
+    LocalOnly,
     RootOnly,
 }
 
@@ -37,53 +38,60 @@ enum Verdict {
 ///
 /// # Errors
 /// The client lacks the permission.
-pub(super) fn check(right: Right, target: &Matched, call: &Call) -> Result<Option<Call>, ApiError> {
+pub(super) fn check(
+    right: Requirement,
+    target: &RouteMatch,
+    call: &Call,
+) -> Result<Option<Call>, ApiError> {
     let Some(login) = call.who.user() else { return right.check(call).map(|()| None) };
-    match judge(right, target, &login.rights) {
-        Verdict::Whole | Verdict::ByCommand => Ok(None),
-        Verdict::Part => {
-            let seen = call.api().store.read(|state| state.seen_by(&login.name, &login.rights));
-            Ok(Some(call.answered_from(seen)))
+    match decide(right, target, &login.rights) {
+        Decision::Allowed | Decision::ByCommand => Ok(None),
+        Decision::Filtered => {
+            let seen =
+                call.api().store.read(|state| state.filtered_for_user(&login.name, &login.rights));
+            Ok(Some(call.with_state(seen)))
         }
-        Verdict::Proven if login::proves(call, &login.name) => Ok(None),
-        Verdict::Proven => Err(ApiError::SocketOnly),
-        Verdict::Lacks(grade, path) => Err(refusal(login, grade, &path)),
-        Verdict::MachineOnly => Err(ApiError::NodeOnly),
-        Verdict::RootOnly => Err(ApiError::SocketOnly),
+        Decision::NeedsToken if login::has_token_of(call, &login.name) => Ok(None),
+        Decision::NeedsToken => Err(ApiError::SocketOnly),
+        Decision::Denied(grade, path) => Err(permission_denied(login, grade, &path)),
+        Decision::LocalOnly => Err(ApiError::NodeOnly),
+        Decision::RootOnly => Err(ApiError::SocketOnly),
     }
 }
 
-fn judge(right: Right, target: &Matched, rights: &Rights) -> Verdict {
-    let need = |grade, path: String| match grade_at(rights, &path) >= Some(grade) {
-        true => Verdict::Whole,
-        false => Verdict::Lacks(grade, path),
+fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
+    let need = |grade, path: String| match role_at(rights, &path) >= Some(grade) {
+        true => Decision::Allowed,
+        false => Decision::Denied(grade, path),
     };
     match right {
-        Right::View if rights.is_empty() => Verdict::Lacks(Grade::View, WHOLE.into()),
-        Right::View if rights.contains_key(&GroupId::root()) => Verdict::Whole,
+        Requirement::View if rights.is_empty() => {
+            Decision::Denied(Role::View, CLUSTER_SCOPE.into())
+        }
+        Requirement::View if rights.contains_key(&GroupId::root()) => Decision::Allowed,
         // Logs of exited tasks are stored on their nodes, where they cannot be filtered.
-        Right::View if names_task(target) => need(Grade::View, place(target)),
-        Right::View => Verdict::Part,
-        Right::ViewAll => need(Grade::View, WHOLE.into()),
-        Right::Own => Verdict::Whole,
-        Right::Change if rights.values().max() >= Some(&Grade::Operate) => Verdict::ByCommand,
-        Right::Change => Verdict::Lacks(Grade::Operate, WHOLE.into()),
+        Requirement::View if names_task(target) => need(Role::View, target_path(target)),
+        Requirement::View => Decision::Filtered,
+        Requirement::ViewAll => need(Role::View, CLUSTER_SCOPE.into()),
+        Requirement::Own => Decision::Allowed,
+        Requirement::Change if rights.values().max() >= Some(&Role::Operate) => Decision::ByCommand,
+        Requirement::Change => Decision::Denied(Role::Operate, CLUSTER_SCOPE.into()),
         // Task names can be abbreviated, and must not match other groups' tasks.
-        Right::Operate if target.resource.path.contains("{task+}") => {
-            match need(Grade::Operate, place(target)) {
-                Verdict::Whole if !rights.contains_key(&GroupId::root()) => Verdict::Part,
+        Requirement::Operate if target.resource.path.contains("{task+}") => {
+            match need(Role::Operate, target_path(target)) {
+                Decision::Allowed if !rights.contains_key(&GroupId::root()) => Decision::Filtered,
                 verdict => verdict,
             }
         }
-        Right::Operate => need(Grade::Operate, place(target)),
-        Right::Admin | Right::Trusted => need(Grade::Admin, WHOLE.into()),
-        Right::Proven => match need(Grade::Admin, WHOLE.into()) {
-            Verdict::Whole => Verdict::Proven,
+        Requirement::Operate => need(Role::Operate, target_path(target)),
+        Requirement::Admin | Requirement::Trusted => need(Role::Admin, CLUSTER_SCOPE.into()),
+        Requirement::Proven => match need(Role::Admin, CLUSTER_SCOPE.into()) {
+            Decision::Allowed => Decision::NeedsToken,
             verdict => verdict,
         },
         // A user's password does not prove that the request is local.
-        Right::Machine => Verdict::MachineOnly,
-        Right::Root => Verdict::RootOnly,
+        Requirement::Machine => Decision::LocalOnly,
+        Requirement::Root => Decision::RootOnly,
     }
 }
 
@@ -101,13 +109,13 @@ pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
         };
         return match *name == login.name && own {
             true => Ok(()),
-            false => need(login, Grade::Admin, WHOLE),
+            false => require_role(login, Role::Admin, CLUSTER_SCOPE),
         };
     }
-    if grade_at(&login.rights, WHOLE) >= Some(Grade::Admin) {
+    if role_at(&login.rights, CLUSTER_SCOPE) >= Some(Role::Admin) {
         return Ok(());
     }
-    let touched = call.api().store.read(|state| touched(state, command));
+    let touched = call.api().store.read(|state| affected_paths(state, command));
     touched.iter().try_for_each(|path| permit_path(login, path))
 }
 
@@ -122,8 +130,8 @@ pub(super) fn permit_secret(call: &Call, name: &str) -> Result<(), ApiError> {
 /// `path` is an app's or group's id, which begins with a slash, or the name of a secret.
 fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
     match is_cluster_secret(path) {
-        true => need(login, Grade::Admin, WHOLE),
-        false => need(login, Grade::Operate, path),
+        true => require_role(login, Role::Admin, CLUSTER_SCOPE),
+        false => require_role(login, Role::Operate, path),
     }
 }
 
@@ -133,7 +141,7 @@ fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
 /// The user lacks the permission.
 pub(super) fn permit_task(call: &Call, task: &TaskId) -> Result<(), ApiError> {
     let Some(login) = call.who.user() else { return Ok(()) };
-    need(login, Grade::Operate, &app_of(task.as_str()))
+    require_role(login, Role::Operate, &app_of(task.as_str()))
 }
 
 /// Returns the path of the app that a task id belongs to.
@@ -142,32 +150,32 @@ fn app_of(task: &str) -> String {
     format!("/{}", app.as_deref().unwrap_or(task))
 }
 
-fn need(login: &Login, grade: Grade, path: &str) -> Result<(), ApiError> {
-    match grade_at(&login.rights, path) >= Some(grade) {
+fn require_role(login: &Login, grade: Role, path: &str) -> Result<(), ApiError> {
+    match role_at(&login.rights, path) >= Some(grade) {
         true => Ok(()),
-        false => Err(refusal(login, grade, path)),
+        false => Err(permission_denied(login, grade, path)),
     }
 }
 
-fn refusal(login: &Login, grade: Grade, path: &str) -> ApiError {
+fn permission_denied(login: &Login, grade: Role, path: &str) -> ApiError {
     let needed = match grade {
-        Grade::View => "view",
-        Grade::Operate => "operate",
-        Grade::Admin => "admin",
+        Role::View => "view",
+        Role::Operate => "operate",
+        Role::Admin => "admin",
     };
     // Jobs belong to no group, so only a permission for the whole cluster covers them.
-    let place = if AppId::new(path).is_job() { WHOLE } else { path };
-    ApiError::NoRight { user: login.name.clone(), needed, place: place.to_string() }
+    let place = if AppId::new(path).is_job() { CLUSTER_SCOPE } else { path };
+    ApiError::PermissionDenied { user: login.name.clone(), needed, place: place.to_string() }
 }
 
 /// Whether a request names a task by its whole id.
-fn names_task(target: &Matched) -> bool {
-    target.resource.path.contains("{task+}") && target.at.text(0).contains(".instance-")
+fn names_task(target: &RouteMatch) -> bool {
+    target.resource.path.contains("{task+}") && target.params.text(0).contains(".instance-")
 }
 
 /// Returns the path of the resource that a request targets.
-fn place(target: &Matched) -> String {
-    let text = target.at.text(0);
+fn target_path(target: &RouteMatch) -> String {
+    let text = target.params.text(0);
     let named = |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
     if named(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
         return format!("/{text}");
@@ -178,11 +186,11 @@ fn place(target: &Matched) -> String {
     if named(&["{task+}"]) {
         return app_of(text);
     }
-    WHOLE.into()
+    CLUSTER_SCOPE.into()
 }
 
 /// The paths of everything that a command changes or reads.
-fn touched(state: &State, command: &Command) -> Vec<String> {
+fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     let of_deployment = |id: &DeploymentId| match state.deployments.get(id) {
         Some(deployment) => deployment.affected().into_iter().map(|id| id.0).collect(),
         // The state machine rejects the command anyway.
@@ -198,8 +206,8 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
     };
     match command {
         Command::ChangeApps { changes, force, .. } => {
-            let apps = changes.iter().flat_map(|change| of_change(state, change));
-            apps.chain(broken(state, changes, *force)).collect()
+            let apps = changes.iter().flat_map(|change| paths_of_change(state, change));
+            apps.chain(cancelled_deployment_apps(state, changes, *force)).collect()
         }
         Command::ChangeGroup { groups, apps, force, .. } => {
             let changed = groups.iter().filter_map(|change| match change {
@@ -210,8 +218,8 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
                 }
                 GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.0.clone()),
             });
-            let apps_of = apps.iter().flat_map(|change| of_change(state, change));
-            changed.chain(apps_of).chain(broken(state, apps, *force)).collect()
+            let apps_of = apps.iter().flat_map(|change| paths_of_change(state, change));
+            changed.chain(apps_of).chain(cancelled_deployment_apps(state, apps, *force)).collect()
         }
         Command::EnforceRole { group, .. } => vec![group.0.clone()],
         Command::ResetDelay { app_id: AppId(id) }
@@ -236,12 +244,12 @@ fn touched(state: &State, command: &Command) -> Vec<String> {
         | Command::RunJob { name, .. }
         | Command::ReportRun { name, .. }
         | Command::SucceedJob { name } => vec![name.path().0],
-        _ => vec![WHOLE.into()],
+        _ => vec![CLUSTER_SCOPE.into()],
     }
 }
 
 /// Returns the apps of the deployments that a forced change cancels.
-fn broken(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
+fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
     let touched = changes.iter().filter(|_| force).map(AppChange::app_id);
     let deployments = touched.flat_map(|id| state.deployments_touching(id));
     deployments.flat_map(|one| one.affected()).map(|id| id.0).collect()
@@ -249,7 +257,7 @@ fn broken(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
 
 /// Returns the app's path and the secrets that the change newly references, for its tasks or as its
 /// certificate.
-fn of_change(state: &State, change: &AppChange) -> Vec<String> {
+fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
     let definition = match change {
         AppChange::Create(app) | AppChange::Update(app) => Some(app),
         AppChange::Reuse { id, version, .. } => state.definition(id, *version),
@@ -275,19 +283,19 @@ mod tests {
     /// The expected access of each test user to each endpoint. A new endpoint needs a line there.
     const TABLE: &str = include_str!("rights.txt");
 
-    fn rights(all: &[(&str, Grade)]) -> Rights {
+    fn rights(all: &[(&str, Role)]) -> Permissions {
         all.iter().map(|(group, grade)| (GroupId::new(*group), *grade)).collect()
     }
 
     #[test]
-    fn each_endpoint_answers_those_who_have_its_right() {
+    fn each_endpoint_enforces_its_requirement() {
         let users = [
             rights(&[]),
-            rights(&[("/shop", Grade::View)]),
-            rights(&[("/shop", Grade::Operate)]),
-            rights(&[("/", Grade::View)]),
-            rights(&[("/", Grade::Operate)]),
-            rights(&[("/", Grade::Admin)]),
+            rights(&[("/shop", Role::View)]),
+            rights(&[("/shop", Role::Operate)]),
+            rights(&[("/", Role::View)]),
+            rights(&[("/", Role::Operate)]),
+            rights(&[("/", Role::Admin)]),
         ];
         let mut table = String::new();
         for resource in RESOURCES {
@@ -301,13 +309,14 @@ mod tests {
             let path = path.replace('!', "");
             for endpoint in resource.endpoints {
                 let target = endpoint::find(&endpoint.method, &path).expect("its own path");
-                let got =
-                    users.each_ref().map(|rights| match judge(endpoint.right, &target, rights) {
-                        Verdict::Whole | Verdict::Proven => "yes",
-                        Verdict::Part => "part",
-                        Verdict::ByCommand => "own",
+                let got = users.each_ref().map(|rights| {
+                    match decide(endpoint.requirement, &target, rights) {
+                        Decision::Allowed | Decision::NeedsToken => "yes",
+                        Decision::Filtered => "part",
+                        Decision::ByCommand => "own",
                         _ => "-",
-                    });
+                    }
+                });
                 table += &format!("{} {} {}\n", endpoint.method, resource.path, got.join(" "));
             }
         }

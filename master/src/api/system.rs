@@ -12,7 +12,7 @@ use serde_json::json;
 
 /// `pong` in the format that the client accepts; a client that accepts none of them gets no body.
 pub(crate) fn ping(call: &Call) -> Reply {
-    match accept::choose(&call.headers, &[TEXT, JSON, HTML]) {
+    match accept::negotiate(&call.headers, &[TEXT, JSON, HTML]) {
         Some(JSON) => reply::typed(StatusCode::OK, JSON, "\"pong\""),
         Some(form) => reply::typed(StatusCode::OK, if form == HTML { HTML } else { TEXT }, "pong"),
         None => reply::empty(StatusCode::NO_CONTENT),
@@ -20,15 +20,15 @@ pub(crate) fn ping(call: &Call) -> Reply {
 }
 
 pub(crate) fn leader(call: &Call) -> Result<Reply, ApiError> {
-    if !call.shared.leads() {
+    if !call.shared.is_leader() {
         return Err(ApiError::NoLeader);
     }
-    Ok(reply::json(StatusCode::OK, &LeaderJson { leader: call.shared.reached_at() }))
+    Ok(reply::json(StatusCode::OK, &LeaderJson { leader: call.shared.advertised_address() }))
 }
 
 /// Steps down as leader shortly after responding.
-pub(crate) fn abdicate(call: &Call) -> Result<Reply, ApiError> {
-    if !call.shared.leads() {
+pub(crate) fn step_down(call: &Call) -> Result<Reply, ApiError> {
+    if !call.shared.is_leader() {
         return Err(ApiError::NoLeader);
     }
     // In Marathon these options write the store to a backup, or restore it, while there is no
@@ -38,7 +38,7 @@ pub(crate) fn abdicate(call: &Call) -> Result<Reply, ApiError> {
             format!("{key} is not supported: the log is stored on the masters' local disks");
         return Err(ApiError::Argument(message));
     }
-    (call.api().abdicate)();
+    (call.api().step_down)();
     Ok(reply::json(StatusCode::OK, &json!({ "message": "Leadership abdicated" })))
 }
 
@@ -59,8 +59,8 @@ pub(crate) fn plugin(id: &str) -> Result<Reply, ApiError> {
 
 pub(crate) fn info(call: &Call) -> Result<Reply, ApiError> {
     let shared = &call.shared;
-    let elected = shared.leads();
-    let address = shared.reached_at();
+    let elected = shared.is_leader();
+    let address = shared.advertised_address();
     let (cluster, masters) = call.api().store.read(|state| {
         let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent).count();
         (state.cluster.as_ref().map(|cluster| cluster.id.clone()), masters as u32)

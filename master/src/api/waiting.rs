@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Timeout for one client's request and response.
-const CLIENT_MAX: Duration = Duration::from_secs(5);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of request bytes to read. The response does not depend on them.
 const REQUEST_BYTES_MAX: usize = 8192;
 
@@ -22,18 +22,18 @@ pub async fn while_waiting<T>(
 }
 
 async fn refuse(listeners: &Listeners, why: &str) -> std::convert::Infallible {
-    let answer = answer(why);
+    let answer = unavailable_response(why);
     loop {
         // A client that could not be accepted tries again.
         tokio::select! {
-            Ok((stream, _)) = listeners.tcp.accept() => tell(stream, answer.clone()),
-            Ok((stream, _)) = listeners.unix.accept() => tell(stream, answer.clone()),
+            Ok((stream, _)) = listeners.tcp.accept() => respond(stream, answer.clone()),
+            Ok((stream, _)) = listeners.unix.accept() => respond(stream, answer.clone()),
             else => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-fn answer(why: &str) -> Vec<u8> {
+fn unavailable_response(why: &str) -> Vec<u8> {
     let body = serde_json::json!({ "message": why }).to_string();
     let length = body.len();
     format!(
@@ -43,8 +43,8 @@ fn answer(why: &str) -> Vec<u8> {
     .into_bytes()
 }
 
-fn tell(mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, answer: Vec<u8>) {
-    tokio::spawn(tokio::time::timeout(CLIENT_MAX, async move {
+fn respond(mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, answer: Vec<u8>) {
+    tokio::spawn(tokio::time::timeout(CLIENT_TIMEOUT, async move {
         let mut request = vec![0; REQUEST_BYTES_MAX];
         // Closing with unread data would reset the connection, and the response could be lost.
         let _ = stream.read(&mut request).await;

@@ -3,7 +3,7 @@
 //! They are encrypted with a key derived from the node key, so other nodes cannot use them.
 
 use super::{Backup, BackupError, Backups, file};
-use crate::consensus::Image;
+use crate::consensus::StateSnapshot;
 use crate::store::Store;
 use bramble_core::model::Sealed;
 use bramble_net::{NodeKey, SealingKey, write_private};
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 const DIRECTORY: &str = "master/backups";
 const EXTENSION: &str = "backup";
 const KEY_PURPOSE: &str = "automatic backups";
-const BACKUPS_KEPT: usize = 3;
+const BACKUPS_RETAINED: usize = 3;
 /// A backup is written once the state has not changed for `QUIET`, or after `DELAY_MAX`.
 const QUIET: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(60);
@@ -83,7 +83,7 @@ impl AutomaticBackups {
         let Sealed(sealed) = self.key.seal(&[], backup).map_err(BackupError::Seal)?;
         write_private(&path, &sealed).map_err(BackupError::Write)?;
         self.read(&path).inspect_err(|_| drop(fs::remove_file(&path)))?;
-        for old in self.files().iter().rev().skip(BACKUPS_KEPT) {
+        for old in self.files().iter().rev().skip(BACKUPS_RETAINED) {
             let _removed_next_time = fs::remove_file(old);
         }
         Ok(())
@@ -93,7 +93,7 @@ impl AutomaticBackups {
         let sealed = Sealed(read_from_disk(path).map_err(BackupError::Read)?);
         let bytes = self.key.open(&[], &sealed).map_err(|_| BackupError::Damaged)?;
         let backup = file::open(bytes.expose(), None)?;
-        Image::decode(&backup.snapshot)?;
+        StateSnapshot::decode(&backup.snapshot)?;
         Ok(backup)
     }
 

@@ -35,7 +35,7 @@ struct File {
     format: u32,
     header: Header,
     #[serde(default)]
-    sealing: Option<Sealing>,
+    sealing: Option<KdfParams>,
     #[serde(with = "octets")]
     sha256: Vec<u8>,
     #[serde(with = "octets")]
@@ -44,14 +44,14 @@ struct File {
 
 /// How the key is derived from the passphrase.
 #[derive(Serialize, Deserialize)]
-struct Sealing {
+struct KdfParams {
     #[serde(with = "octets")]
     salt: Vec<u8>,
     rounds: u32,
 }
 
 impl File {
-    fn new(header: Header, sealing: Option<Sealing>, body: Vec<u8>) -> Self {
+    fn new(header: Header, sealing: Option<KdfParams>, body: Vec<u8>) -> Self {
         let sha256 = Sha256::digest(&body).to_vec();
         Self { magic: MAGIC.into(), format: FORMAT, header, sealing, sha256, body }
     }
@@ -118,12 +118,12 @@ fn seal_in_rounds(
     if file.sealing.is_some() {
         return Err(BackupError::Sealed);
     }
-    let salt = SealingKey::draw().map_err(BackupError::Seal)?.expose().to_vec();
-    let key = SealingKey::of_passphrase(passphrase, &salt, rounds);
+    let salt = SealingKey::generate().map_err(BackupError::Seal)?.expose().to_vec();
+    let key = SealingKey::from_passphrase(passphrase, &salt, rounds);
     let context = context(&file.header);
     let parts = context.each_ref().map(String::as_str);
     let Sealed(body) = key.seal(&parts, &file.body).map_err(BackupError::Seal)?;
-    File::new(file.header, Some(Sealing { salt, rounds: rounds.get() }), body).encode()
+    File::new(file.header, Some(KdfParams { salt, rounds: rounds.get() }), body).encode()
 }
 
 /// Whether a file needs a passphrase to be opened.
@@ -146,7 +146,7 @@ pub fn open(file: &[u8], passphrase: Option<&Secret>) -> Result<Backup, BackupEr
     let passphrase = passphrase.ok_or(BackupError::Sealed)?;
     let rounds = NonZeroU32::new(sealing.rounds).filter(|rounds| rounds.get() <= ROUNDS_MAX);
     let key =
-        SealingKey::of_passphrase(passphrase, &sealing.salt, rounds.ok_or(BackupError::Damaged)?);
+        SealingKey::from_passphrase(passphrase, &sealing.salt, rounds.ok_or(BackupError::Damaged)?);
     let context = context(&file.header);
     let parts = context.each_ref().map(String::as_str);
     let body = key.open(&parts, &Sealed(file.body)).map_err(BackupError::Passphrase)?;
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn sealed_files_tell_nothing_and_open_with_their_passphrase_only() {
+    fn encrypted_files_leak_nothing_and_need_their_passphrase() {
         let plain = write(&backup()).expect("writes");
         assert!(holds(&plain, b"open sesame") && !is_sealed(&plain).expect("reads").1);
         let sealed = seal_in_rounds(&plain, &word("p"), FEW).expect("seals");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_of_another_backup_does_not_fit() {
+    fn a_modified_header_fails_decryption() {
         let sealed = seal_in_rounds(&write(&backup()).expect("writes"), &word("p"), FEW);
         let mut file = File::read(&sealed.expect("seals")).expect("reads");
         file.header.index += 1;
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_backup_or_damaged_or_later_is_named() {
+    fn invalid_damaged_and_newer_files_have_distinct_errors() {
         let plain = write(&backup()).expect("writes");
         assert!(matches!(open(b"junk", None), Err(BackupError::NotABackup)));
         assert!(matches!(open(&[], None), Err(BackupError::NotABackup)));

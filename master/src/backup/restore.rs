@@ -2,7 +2,7 @@
 //! identity; a master whose log is lost keeps its identity, and with it its tasks and volumes.
 
 use super::{Backup, BackupError};
-use crate::consensus::{ConsensusConfig, Image, plant};
+use crate::consensus::{ConsensusConfig, StateSnapshot, restore_snapshot};
 use crate::membership::founding::{Keys, identity_dir};
 use crate::vault::copy_for;
 use bramble_core::model::{Node, NodeId, NodeRole, Sealed, State, Time};
@@ -39,17 +39,17 @@ pub async fn restore(
     backup: Backup,
     clock: Time,
 ) -> Result<Restored, BackupError> {
-    let authority_key = backup.authority_key.ok_or(BackupError::Lacks("CA key"))?;
+    let authority_key = backup.authority_key.ok_or(BackupError::Missing("CA key"))?;
     let ca = ClusterCa::from_parts(&authority_key, backup.authority_certificate)?;
-    let token = backup.join_token.ok_or(BackupError::Lacks("join token"))?;
+    let token = backup.join_token.ok_or(BackupError::Missing("join token"))?;
     let token: JoinToken = String::from_utf8_lossy(token.expose()).parse()?;
-    let image = Image::decode(&backup.snapshot)?;
+    let image = StateSnapshot::decode(&backup.snapshot)?;
     let state = image.state();
     if state.cluster.is_none() {
-        return Err(BackupError::Lacks("cluster state"));
+        return Err(BackupError::Missing("cluster state"));
     }
     if state.data_key.is_some() && backup.data_key.is_none() {
-        return Err(BackupError::Lacks("data key"));
+        return Err(BackupError::Missing("data key"));
     }
     let (apps, secrets) = (state.apps.len(), state.secrets.len());
     let agents = state.nodes.values().filter(|node| node.role == NodeRole::Agent);
@@ -74,7 +74,7 @@ pub async fn restore(
     let log = ConsensusConfig::of_node(data_dir, node_id.clone());
     let (name, role) = (node.name.clone(), node.role);
     let enter = |state: &mut State| enter(state, node, copy);
-    let removed = plant(&log, image, clock, enter).await?;
+    let removed = restore_snapshot(&log, image, clock, enter).await?;
     let keys = Keys::restore(data_dir, key, ca, token, role)?;
     Ok(Restored {
         cluster_id: keys.cluster_id,
@@ -110,7 +110,7 @@ mod tests {
     use std::time::Duration;
     use tokio_util::sync::CancellationToken;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A master without its API.
     struct Master {
@@ -124,20 +124,20 @@ mod tests {
 
     impl Master {
         async fn start(dir: &Path) -> Master {
-            let Keys { identity, founding, cluster_id } =
-                Keys::load_or_make(dir, NodeRole::Full).expect("keys");
+            let Keys { identity, bootstrap: founding, cluster_id } =
+                Keys::load_or_create(dir, NodeRole::Full).expect("keys");
             let mut config = ConsensusConfig::new(dir.join("master/raft"), identity.key.node_id());
             config.disk_reserve_bytes = 0;
             let (consensus, store) =
                 Consensus::open(config, Arc::new(NoPeers)).await.expect("opens");
-            consensus.found().await.expect("founds");
-            consensus.wait_for_leader(PATIENCE).await.expect("leads");
+            consensus.bootstrap().await.expect("founds");
+            consensus.wait_for_leader(TIMEOUT).await.expect("leads");
             let vault = Arc::new(Vault::new(&identity.key, store.clone(), consensus.clone()));
             let authority = Authority {
                 store: store.clone(),
                 propose: consensus.clone(),
                 vault: vault.clone(),
-                founding,
+                bootstrap_keys: founding,
                 peers: None,
             };
             let authority = Arc::new(authority);
@@ -145,8 +145,8 @@ mod tests {
         }
 
         async fn found(&self) {
-            let founding = self.authority.founding.as_ref().expect("a founder");
-            let founder = founding.founder(&self.identity, "pi-1", NodeRole::Full);
+            let founding = self.authority.bootstrap_keys.as_ref().expect("a founder");
+            let founder = founding.bootstrap_node(&self.identity, "pi-1", NodeRole::Full);
             let cluster = founding.cluster(&self.cluster_id);
             self.consensus.propose(Command::Found { cluster, founder }).await.expect("commits");
         }
@@ -162,7 +162,7 @@ mod tests {
                 }
             };
             tokio::select! {
-                () = self.authority.provide(CancellationToken::new()) => {}
+                () = self.authority.maintain_keys(CancellationToken::new()) => {}
                 () = provided => {}
             }
         }
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_that_lacks_something_writes_nothing() {
+    async fn an_incomplete_backup_writes_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         let old = Master::start(&dir.path().join("old")).await;
         old.found().await;
@@ -239,7 +239,7 @@ mod tests {
         let mut backup = open(&plain, None).expect("opens");
         backup.data_key = None;
         let lacks = restore(&at, "b", backup, Time(0)).await;
-        assert!(matches!(lacks, Err(BackupError::Lacks("data key"))));
+        assert!(matches!(lacks, Err(BackupError::Missing("data key"))));
         assert!(!at.exists());
     }
 }

@@ -14,15 +14,15 @@ use thiserror::Error;
 const STEP_DOWN_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Error)]
-pub enum AbdicateError {
+pub enum StepDownError {
     #[error("this master is not the leader")]
-    NotLeading,
+    NotLeader,
     #[error("Raft rejected the step-down request")]
     Refused(#[source] Box<RaftError<RaftId>>),
     #[error("Raft has stopped")]
     Stopped(#[source] Box<Fatal<RaftId>>),
     #[error("this master is still the leader after {STEP_DOWN_MAX:?}")]
-    StillLeading,
+    StillLeader,
 }
 
 /// Turns the leader into a follower in a higher term. A single voter is re-elected in the term
@@ -32,10 +32,10 @@ pub enum AbdicateError {
 /// so this sends an empty append request, with no entries and no commit index, from a leader that
 /// does not exist. That leader gets the lowest id that no member uses, so that real candidates of
 /// the term take precedence.
-pub(super) async fn abdicate(raft: &Raft, id: RaftId) -> Result<(), AbdicateError> {
+pub(super) async fn step_down(raft: &Raft, id: RaftId) -> Result<(), StepDownError> {
     let seen = raft.metrics().borrow().clone();
     if seen.state != ServerState::Leader {
-        return Err(AbdicateError::NotLeading);
+        return Err(StepDownError::NotLeader);
     }
     let nobody = (0..).find(|free| seen.membership_config.nodes().all(|(node, _)| node != free));
     let nobody = nobody.expect("a membership does not hold every number");
@@ -45,17 +45,17 @@ pub(super) async fn abdicate(raft: &Raft, id: RaftId) -> Result<(), AbdicateErro
         entries: Vec::new(),
         leader_commit: None,
     };
-    raft.append_entries(word).await.map_err(|error| AbdicateError::Refused(Box::new(error)))?;
+    raft.append_entries(word).await.map_err(|error| StepDownError::Refused(Box::new(error)))?;
     let mut metrics = raft.metrics();
     let down = metrics.wait_for(|now| now.state != ServerState::Leader);
     match tokio::time::timeout(STEP_DOWN_MAX, down).await {
         Ok(Ok(_)) => {}
-        _ => return Err(AbdicateError::StillLeading),
+        _ => return Err(StepDownError::StillLeader),
     }
     let mut voters = seen.membership_config.voter_ids();
     if voters.all(|voter| voter == id) {
         // There is no other voter. Raft's own timer would start the election a few seconds later.
-        raft.trigger().elect().await.map_err(|e| AbdicateError::Stopped(Box::new(e)))?;
+        raft.trigger().elect().await.map_err(|e| StepDownError::Stopped(Box::new(e)))?;
     }
     Ok(())
 }

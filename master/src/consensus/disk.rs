@@ -108,17 +108,17 @@ impl Changes {
     }
 }
 
-type Synced = Box<dyn FnOnce(Result<(), Arc<DiskError>>) + Send>;
+type SyncCallback = Box<dyn FnOnce(Result<(), Arc<DiskError>>) + Send>;
 
 /// The callbacks that wait for the next sync, and whether a sync is running.
 #[derive(Default)]
-struct Waiting {
-    calls: Vec<Synced>,
+struct SyncQueue {
+    calls: Vec<SyncCallback>,
     syncing: bool,
 }
 
 /// The storage of the map.
-enum Medium {
+enum DiskBackend {
     Sled {
         db: sled::Db,
         /// Second descriptor of sled's file.
@@ -126,12 +126,12 @@ enum Medium {
         reserve: Option<Reserve>,
     },
     #[cfg(feature = "simulation")]
-    Memory(Arc<super::simulated::Platter>),
+    Memory(Arc<super::simulated::FakeDisk>),
 }
 
 pub(super) struct Disk {
-    medium: Medium,
-    waiting: Mutex<Waiting>,
+    medium: DiskBackend,
+    waiting: Mutex<SyncQueue>,
     failed: OnceLock<Arc<DiskError>>,
     /// Describes everything that was written, synced or not.
     watermark: Mutex<Watermark>,
@@ -147,8 +147,8 @@ impl Disk {
     /// Open or create the store in `dir`.
     pub fn open(dir: &Path, reserve: Option<Reserve>) -> Result<Self, DiskError> {
         #[cfg(feature = "simulation")]
-        if let Some(platter) = super::simulated::platter(dir) {
-            return Ok(Self::on(Medium::Memory(platter)));
+        if let Some(platter) = super::simulated::fake_disk(dir) {
+            return Ok(Self::on(DiskBackend::Memory(platter)));
         }
         let settings = sled::Config::new()
             .path(dir)
@@ -170,10 +170,10 @@ impl Disk {
             opened(path)?.sync_all().map_err(DiskError::Sync)?;
         }
         file.sync_data().map_err(DiskError::Sync)?;
-        Ok(Self::on(Medium::Sled { db, file, reserve }))
+        Ok(Self::on(DiskBackend::Sled { db, file, reserve }))
     }
 
-    fn on(medium: Medium) -> Self {
+    fn on(medium: DiskBackend) -> Self {
         Self {
             medium,
             waiting: Mutex::default(),
@@ -218,9 +218,9 @@ impl Disk {
 
     fn sync_watermark(&self, file: &WatermarkFile) -> io::Result<()> {
         match &self.medium {
-            Medium::Sled { .. } => file.sync(),
+            DiskBackend::Sled { .. } => file.sync(),
             #[cfg(feature = "simulation")]
-            Medium::Memory(_) => Ok(()),
+            DiskBackend::Memory(_) => Ok(()),
         }
     }
 
@@ -231,12 +231,12 @@ impl Disk {
             return Err(DiskError::ValueTooLarge { bytes });
         }
         match &self.medium {
-            Medium::Sled { db, .. } => db.apply_batch(changes.into_batch()).map_err(|e| {
+            DiskBackend::Sled { db, .. } => db.apply_batch(changes.into_batch()).map_err(|e| {
                 let error = Arc::new(DiskError::Write(e));
                 DiskError::FailedEarlier(self.failed.get_or_init(|| error).clone())
             }),
             #[cfg(feature = "simulation")]
-            Medium::Memory(platter) => {
+            DiskBackend::Memory(platter) => {
                 platter.write(changes.changes);
                 Ok(())
             }
@@ -247,11 +247,11 @@ impl Disk {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         self.check()?;
         match &self.medium {
-            Medium::Sled { db, .. } => {
+            DiskBackend::Sled { db, .. } => {
                 Ok(db.get(key).map_err(DiskError::Read)?.map(|v| v.to_vec()))
             }
             #[cfg(feature = "simulation")]
-            Medium::Memory(platter) => Ok(platter.get(key)),
+            DiskBackend::Memory(platter) => Ok(platter.get(key)),
         }
     }
 
@@ -262,7 +262,7 @@ impl Disk {
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Vec<u8>, Vec<u8>), DiskError>> + use<> {
         match &self.medium {
-            Medium::Sled { db, .. } => {
+            DiskBackend::Sled { db, .. } => {
                 let pairs = db
                     .range(from..to)
                     .map(|kv| kv.map(|(k, v)| (k.to_vec(), v.to_vec())).map_err(DiskError::Read));
@@ -271,7 +271,7 @@ impl Disk {
                 pairs
             }
             #[cfg(feature = "simulation")]
-            Medium::Memory(platter) => super::simulated::Pairs::Memory(platter.scan(from, to)),
+            DiskBackend::Memory(platter) => super::simulated::Pairs::Memory(platter.scan(from, to)),
         }
     }
 
@@ -283,7 +283,7 @@ impl Disk {
         done: impl FnOnce(Result<(), Arc<DiskError>>) + Send + 'static,
     ) {
         #[cfg(feature = "simulation")]
-        if let Medium::Memory(platter) = &self.medium {
+        if let DiskBackend::Memory(platter) = &self.medium {
             let (disk, watermark) = (self.clone(), self.watermark());
             let synced = move || done(disk.record(watermark).map_err(Arc::new));
             return platter.sync_then(Box::new(synced));
@@ -341,7 +341,7 @@ impl Disk {
             }
         }
         match &self.medium {
-            Medium::Sled { db, file, reserve } => {
+            DiskBackend::Sled { db, file, reserve } => {
                 // Read before the flush, so that it describes nothing that the flush misses.
                 let watermark = self.watermark();
                 db.flush().map_err(DiskError::Flush)?;
@@ -350,7 +350,7 @@ impl Disk {
                 self.record(watermark)
             }
             #[cfg(feature = "simulation")]
-            Medium::Memory(_) => Ok(()),
+            DiskBackend::Memory(_) => Ok(()),
         }
     }
 
@@ -367,9 +367,9 @@ impl Drop for Disk {
         if self.failed.get().is_some() {
             // sled's own drop would fsync once more and panic if that fails: leak it instead.
             match &self.medium {
-                Medium::Sled { db, .. } => std::mem::forget(db.clone()),
+                DiskBackend::Sled { db, .. } => std::mem::forget(db.clone()),
                 #[cfg(feature = "simulation")]
-                Medium::Memory(_) => {}
+                DiskBackend::Memory(_) => {}
             }
         }
     }

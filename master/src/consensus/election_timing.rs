@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// This many new terms within [`STORM_WITHIN`] count as a storm. The loss of a leader takes one
+/// This many new terms within [`STORM_WINDOW`] count as a storm. The loss of a leader takes one
 /// term, a split vote another one.
 const STORM_TERMS: u64 = 6;
-const STORM_WITHIN: Duration = Duration::from_secs(12);
+const STORM_WINDOW: Duration = Duration::from_secs(12);
 /// The normal timing is restored after the leader has been stable for this long.
-const CALM_AFTER: Duration = Duration::from_secs(600);
+const STABLE_AFTER: Duration = Duration::from_secs(600);
 
 /// The observed terms and leaders.
 #[derive(Clone, Copy, Debug)]
@@ -28,10 +28,10 @@ struct ElectionTiming {
 
 /// The assessment of the observed terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Fair,
+enum Stability {
+    Normal,
     Storm,
-    Calm,
+    Stable,
 }
 
 impl ElectionTiming {
@@ -39,7 +39,7 @@ impl ElectionTiming {
         Self { counted_from: (now, term), steady_from: (now, term) }
     }
 
-    fn see(&mut self, now: Instant, term: u64, led: bool) -> Verdict {
+    fn observe(&mut self, now: Instant, term: u64, led: bool) -> Stability {
         if !led || term != self.steady_from.1 {
             self.steady_from = (now, term);
         }
@@ -49,18 +49,18 @@ impl ElectionTiming {
             self.counted_from = (now, term);
         }
         let (since, first) = self.counted_from;
-        if term.saturating_sub(first) >= STORM_TERMS && now - since <= STORM_WITHIN {
+        if term.saturating_sub(first) >= STORM_TERMS && now - since <= STORM_WINDOW {
             *self = Self::new(now, term);
-            return Verdict::Storm;
+            return Stability::Storm;
         }
-        if now - since > STORM_WITHIN {
+        if now - since > STORM_WINDOW {
             self.counted_from = (now, term);
         }
-        if now - self.steady_from.0 >= CALM_AFTER {
+        if now - self.steady_from.0 >= STABLE_AFTER {
             self.steady_from = (now, term);
-            return Verdict::Calm;
+            return Stability::Stable;
         }
-        Verdict::Fair
+        Stability::Normal
     }
 }
 
@@ -75,8 +75,8 @@ impl Consensus {
                 (seen.term, seen.leader.is_some())
             };
             let profile = self.profile();
-            let outcome = match weather.see(Instant::now(), term, led) {
-                Verdict::Storm if profile == Some(Profile::Fast) => {
+            let outcome = match weather.observe(Instant::now(), term, led) {
+                Stability::Storm if profile == Some(Profile::Fast) => {
                     tracing::warn!(
                         term,
                         "repeated elections without a stable leader, increasing election \
@@ -84,8 +84,8 @@ impl Consensus {
                     );
                     self.set_profile(Profile::Slow).await
                 }
-                Verdict::Calm if profile == Some(Profile::Slow) => {
-                    self.set_profile(Profile::several()).await
+                Stability::Stable if profile == Some(Profile::Slow) => {
+                    self.set_profile(Profile::multi_voter()).await
                 }
                 _ => Ok(()),
             };
@@ -97,7 +97,7 @@ impl Consensus {
                 );
                 return;
             }
-            let calm = weather.steady_from.0 + CALM_AFTER;
+            let calm = weather.steady_from.0 + STABLE_AFTER;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = leadership.changed() => if changed.is_err() { return },
@@ -112,51 +112,57 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_terms_at_once_are_a_storm_and_one_leader_for_long_is_calm() {
+    fn detects_election_storms_and_stable_leaders() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        type Seen<'a> = &'a [(u64, u64, bool, Verdict)];
-        let cases: [(&str, Seen); 5] = [
-            ("a leader dies", &[(0, 1, true, Verdict::Fair), (900, 2, true, Verdict::Fair)]),
-            ("votes are split", &[(0, 1, true, Verdict::Fair), (2_000, 6, true, Verdict::Fair)]),
+        type Observations<'a> = &'a [(u64, u64, bool, Stability)];
+        let cases: [(&str, Observations); 5] = [
+            (
+                "a leader dies",
+                &[(0, 1, true, Stability::Normal), (900, 2, true, Stability::Normal)],
+            ),
+            (
+                "votes are split",
+                &[(0, 1, true, Stability::Normal), (2_000, 6, true, Stability::Normal)],
+            ),
             (
                 "a storm, and none for a while after it was seen",
                 &[
-                    (0, 1, true, Verdict::Fair),
-                    (2_000, 7, false, Verdict::Storm),
-                    (2_500, 12, false, Verdict::Fair),
-                    (3_000, 13, false, Verdict::Storm),
+                    (0, 1, true, Stability::Normal),
+                    (2_000, 7, false, Stability::Storm),
+                    (2_500, 12, false, Stability::Normal),
+                    (3_000, 13, false, Stability::Storm),
                 ],
             ),
             (
                 "an election now and then",
                 &[
-                    (0, 1, true, Verdict::Fair),
-                    (13_000, 4, true, Verdict::Fair),
-                    (26_000, 7, true, Verdict::Fair),
-                    (39_000, 10, true, Verdict::Fair),
+                    (0, 1, true, Stability::Normal),
+                    (13_000, 4, true, Stability::Normal),
+                    (26_000, 7, true, Stability::Normal),
+                    (39_000, 10, true, Stability::Normal),
                 ],
             ),
             (
                 "calm",
                 &[
-                    (0, 1, true, Verdict::Fair),
-                    (300_000, 2, true, Verdict::Fair),
-                    (600_000, 2, true, Verdict::Fair),
-                    (900_000, 2, true, Verdict::Calm),
-                    (900_001, 2, true, Verdict::Fair),
+                    (0, 1, true, Stability::Normal),
+                    (300_000, 2, true, Stability::Normal),
+                    (600_000, 2, true, Stability::Normal),
+                    (900_000, 2, true, Stability::Stable),
+                    (900_001, 2, true, Stability::Normal),
                 ],
             ),
         ];
         for (name, seen) in cases {
             let mut weather = ElectionTiming::new(start, 1);
             for (ms, term, led, expected) in seen {
-                assert_eq!(weather.see(at(*ms), *term, *led), *expected, "{name} at {ms}");
+                assert_eq!(weather.observe(at(*ms), *term, *led), *expected, "{name} at {ms}");
             }
         }
         let mut restarted = ElectionTiming::new(start, 0);
-        assert_eq!(restarted.see(at(300), 40, false), Verdict::Fair, "its past");
-        assert_eq!(restarted.see(at(900), 41, true), Verdict::Fair);
-        assert_eq!(restarted.see(at(5_000), 46, false), Verdict::Storm);
+        assert_eq!(restarted.observe(at(300), 40, false), Stability::Normal, "its past");
+        assert_eq!(restarted.observe(at(900), 41, true), Stability::Normal);
+        assert_eq!(restarted.observe(at(5_000), 46, false), Stability::Storm);
     }
 }

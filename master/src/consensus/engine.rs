@@ -7,12 +7,12 @@ use super::disk::Disk;
 use super::error::ConsensusError;
 use super::log_store::LogStore;
 use super::network::Network;
-use super::pre_vote::{Candidacy, Elector, Standing};
+use super::pre_vote::{Candidacy, ElectionState, RequestHandler};
 use super::profile::Profile;
 use super::proposer::Proposer;
 use super::rejoin::WatchedLink;
 use super::snapshot::Snapshots;
-use super::space::Space;
+use super::space::DiskSpace;
 use super::state_machine::StateMachine;
 use super::supervise::{Leadership, Supervisor};
 use super::types::{Raft, RaftId};
@@ -26,20 +26,20 @@ use tokio::task::JoinHandle;
 /// How long a stopping engine waits until openraft's tasks have released the log.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long queued proposals may delay a timing change.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_POLL: Duration = Duration::from_millis(2);
 
 /// The components that successive engines of a voter share.
-pub(super) struct Parts {
+pub(super) struct EngineParts {
     pub id: RaftId,
-    pub founds: bool,
-    pub space: Space,
+    pub bootstraps: bool,
+    pub space: DiskSpace,
     pub disk: Arc<Disk>,
     pub snapshots: Arc<Snapshots>,
     pub store: Arc<Store>,
     pub machine: StateMachine,
     pub peers: Arc<WatchedLink>,
-    pub standing: Arc<Standing>,
+    pub election_state: Arc<ElectionState>,
     pub leadership: watch::Sender<Leadership>,
     pub failure: watch::Sender<Option<String>>,
     pub snapshot_every: u64,
@@ -49,13 +49,13 @@ pub(super) struct Engine {
     pub raft: Raft,
     pub proposer: Arc<Proposer>,
     pub profile: Profile,
-    pub elector: Elector,
-    standing: Option<JoinHandle<()>>,
+    pub elector: RequestHandler,
+    campaigning: Option<JoinHandle<()>>,
     batching: JoinHandle<()>,
     supervising: JoinHandle<()>,
 }
 
-impl Parts {
+impl EngineParts {
     /// Start raft; without a `profile`, use the one for the stored membership.
     pub async fn start(&self, profile: Option<Profile>) -> Result<Engine, ConsensusError> {
         let mut log = LogStore::new(self.disk.clone());
@@ -68,8 +68,9 @@ impl Parts {
         // During replay, the log may contain an old membership in which this master is the only
         // voter.
         let recovering = self.disk.watermark().is_recovering();
-        let profile = profile.or(recovering.then(Profile::several));
-        let profile = profile.unwrap_or_else(|| Profile::fitting(membership, self.id, self.founds));
+        let profile = profile.or(recovering.then(Profile::multi_voter));
+        let profile = profile
+            .unwrap_or_else(|| Profile::for_membership(membership, self.id, self.bootstraps));
         let config = profile.config(self.snapshot_every)?;
         let appended_bytes = log.appended_bytes();
         let network = Network::new(self.peers.clone());
@@ -93,8 +94,8 @@ impl Parts {
             space: self.space.clone(),
         };
         let timing = profile.candidacy();
-        let (peers, standing) = (self.peers.clone(), self.standing.clone());
-        let elector = Elector {
+        let (peers, standing) = (self.peers.clone(), self.election_state.clone());
+        let elector = RequestHandler {
             raft: raft.clone(),
             log: log.clone(),
             standing: standing.clone(),
@@ -114,7 +115,15 @@ impl Parts {
             Proposer::new(raft.clone(), self.store.clone(), self.space.clone());
         let (supervising, batching) = (tokio::spawn(supervisor.run()), tokio::spawn(batcher.run()));
         let proposer = Arc::new(proposer);
-        Ok(Engine { raft, proposer, profile, elector, standing, batching, supervising })
+        Ok(Engine {
+            raft,
+            proposer,
+            profile,
+            elector,
+            campaigning: standing,
+            batching,
+            supervising,
+        })
     }
 
     /// Wait until only the voter itself uses the log; returns whether that happened in time.
@@ -133,7 +142,15 @@ impl Engine {
     /// Stop the engine. Work that has begun is finished; waiting proposals fail, unless `drain` is
     /// set: then they are handled first, within a time limit.
     pub async fn stop(self, drain: bool) {
-        let Engine { raft, proposer, elector, standing, mut batching, supervising, .. } = self;
+        let Engine {
+            raft,
+            proposer,
+            elector,
+            campaigning: standing,
+            mut batching,
+            supervising,
+            ..
+        } = self;
         drop(elector);
         if let Some(standing) = standing {
             standing.abort();
@@ -142,7 +159,7 @@ impl Engine {
         }
         // Without the proposer, the batcher ends after the proposals that it already has.
         drop(proposer);
-        let most = if drain { DRAIN_MAX } else { Duration::ZERO };
+        let most = if drain { DRAIN_TIMEOUT } else { Duration::ZERO };
         let drained = tokio::time::timeout(most, &mut batching).await.is_ok();
         if let Err(error) = raft.shutdown().await {
             tracing::warn!(

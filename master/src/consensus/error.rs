@@ -60,7 +60,7 @@ pub enum ConsensusError {
     #[error("failed to start Raft")]
     Start(#[source] Box<Fatal<RaftId>>),
     #[error("failed to bootstrap the cluster")]
-    Found(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Bootstrap(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("failed to encode or decode the cluster state")]
     Image(#[source] SnapshotError),
     #[error("{dir} already contains a Raft log")]
@@ -73,7 +73,7 @@ pub enum ConsensusError {
     )]
     NotAMaster(NodeId),
     #[error("this node is already the only master. Start it with `bramble up`")]
-    AloneAlready,
+    AlreadyOnlyMaster,
     #[error("failed to read or write the Raft log")]
     Storage(#[source] Box<StorageError>),
     #[error("failed to write the Raft snapshot")]

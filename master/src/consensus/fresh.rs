@@ -15,31 +15,31 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Timeout for a quorum to acknowledge a round of heartbeats.
-const ROUND_TIME_MAX: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs one round of heartbeats at a time.
 #[derive(Default)]
-pub(super) struct Rounds {
+pub(super) struct HeartbeatRounds {
     /// Logical clock that orders read requests and the starts of rounds.
-    moment: AtomicU64,
+    sequence: AtomicU64,
     /// When the last round began, and its result.
     last: Mutex<Option<(u64, Result<(), ReadError>)>>,
 }
 
-impl Rounds {
+impl HeartbeatRounds {
     /// Wait for a round that began after this call, or begin one.
     async fn join<F>(&self, round: impl FnOnce() -> F) -> Result<(), ReadError>
     where
         F: Future<Output = Result<(), ReadError>>,
     {
-        let arrived = self.moment.fetch_add(1, Ordering::SeqCst);
+        let arrived = self.sequence.fetch_add(1, Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if let Some((begun, found)) = &*last
             && *begun > arrived
         {
             return found.clone();
         }
-        let begun = self.moment.fetch_add(1, Ordering::SeqCst);
+        let begun = self.sequence.fetch_add(1, Ordering::SeqCst);
         let found = round().await;
         *last = Some((begun, found.clone()));
         found
@@ -47,30 +47,30 @@ impl Rounds {
 }
 
 impl ReadGate for Consensus {
-    fn fresh(&self) -> ReadFuture<'_> {
+    fn read_barrier(&self) -> ReadFuture<'_> {
         Box::pin(async move {
             if !self.is_leader() {
                 return Err(ReadError::NotLeader);
             }
             let Ok(raft) = self.raft() else { return Err(ReadError::NotLeader) };
-            if is_alone(&raft, self.id) {
+            if is_only_voter(&raft, self.id) {
                 return Ok(());
             }
-            self.rounds.join(|| ask_quorum(raft)).await
+            self.rounds.join(|| confirm_leadership(raft)).await
         })
     }
 }
 
 /// Whether this is the only voter: then no other master can lead, and no heartbeats are needed.
-fn is_alone(raft: &Raft, id: RaftId) -> bool {
+fn is_only_voter(raft: &Raft, id: RaftId) -> bool {
     let metrics = raft.metrics();
     let seen = metrics.borrow();
     let mut voters = seen.membership_config.voter_ids();
     seen.state == ServerState::Leader && voters.all(|voter| voter == id)
 }
 
-async fn ask_quorum(raft: Raft) -> Result<(), ReadError> {
-    match tokio::time::timeout(ROUND_TIME_MAX, raft.ensure_linearizable()).await {
+async fn confirm_leadership(raft: Raft) -> Result<(), ReadError> {
+    match tokio::time::timeout(ROUND_TIMEOUT, raft.ensure_linearizable()).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_)))) => {
             Err(ReadError::NotLeader)
@@ -89,7 +89,7 @@ mod tests {
 
     #[tokio::test]
     async fn readers_that_wait_together_share_a_round_that_began_after_them() {
-        let rounds = Arc::new(Rounds::default());
+        let rounds = Arc::new(HeartbeatRounds::default());
         let (begun, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
         let read = || {
             let (rounds, begun, gate) = (rounds.clone(), begun.clone(), gate.clone());
@@ -122,8 +122,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_leaves_takes_its_round_along() {
-        let rounds = Rounds::default();
+    async fn a_cancelled_reader_cancels_its_round() {
+        let rounds = HeartbeatRounds::default();
         let endless = rounds.join(std::future::pending);
         let left = tokio::time::timeout(Duration::from_millis(1), endless).await;
         assert!(left.is_err());

@@ -55,7 +55,7 @@ impl DirLock {
     /// # Errors
     /// [`LockError::Held`] with the holder's pid when another process (or another voter of this
     /// one) has it.
-    pub fn take(dir: &Path) -> Result<Self, LockError> {
+    pub fn acquire(dir: &Path) -> Result<Self, LockError> {
         let path = dir.join(LOCK_FILE);
         let file = OpenOptions::new()
             .read(true)
@@ -87,14 +87,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_taker_learns_the_first_ones_pid() {
+    fn a_held_lock_reports_the_holders_pid() {
         let dir = tempfile::tempdir().expect("a directory");
-        let first = DirLock::take(dir.path()).expect("free");
-        let error = DirLock::take(dir.path()).expect_err("held");
+        let first = DirLock::acquire(dir.path()).expect("free");
+        let error = DirLock::acquire(dir.path()).expect_err("held");
         let pid = std::process::id();
         assert!(matches!(error, LockError::Held { pid: Some(p), .. } if p == pid), "{error}");
         assert!(error.to_string().ends_with(&format!("in use by process {pid}")), "{error}");
         drop(first);
-        DirLock::take(dir.path()).expect("free again");
+        DirLock::acquire(dir.path()).expect("free again");
     }
 }

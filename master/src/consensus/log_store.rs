@@ -56,14 +56,14 @@ pub(super) struct LogStore {
     committed: Arc<Mutex<Option<LogId>>>,
     /// Bytes appended since the log was opened.
     appended_bytes: Arc<AtomicU64>,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<EntryCache>>,
 }
 
 /// The last entries of the log with their stored bytes, in order and without a gap.
 #[derive(Default)]
-struct Recent(VecDeque<(Entry, usize)>);
+struct EntryCache(VecDeque<(Entry, usize)>);
 
-impl Recent {
+impl EntryCache {
     /// Adds an entry with its stored size. An entry that is too large or not contiguous clears the
     /// cache.
     fn add(&mut self, entry: Entry, bytes: usize) {
@@ -244,7 +244,7 @@ impl LogStore {
         Ok(())
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, EntryCache> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -306,11 +306,11 @@ fn put_marker<T: Serialize>(changes: &mut Changes, key: &[u8], value: &T) -> Res
     Ok(())
 }
 
-fn reading(error: LogError) -> StorageError {
+fn read_error(error: LogError) -> StorageError {
     StorageIoError::read_logs(AnyError::new(&error)).into()
 }
 
-fn writing(error: LogError) -> StorageError {
+fn write_error(error: LogError) -> StorageError {
     StorageIoError::write_logs(AnyError::new(&error)).into()
 }
 
@@ -324,7 +324,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(start) => start.saturating_add(1),
             Bound::Unbounded => 0,
         };
-        self.read(start, range.end_bound().cloned(), usize::MAX).map_err(reading)
+        self.read(start, range.end_bound().cloned(), usize::MAX).map_err(read_error)
     }
 
     async fn limited_get_log_entries(
@@ -332,7 +332,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, StorageError> {
-        self.read(start, Bound::Excluded(end), READ_BYTES_MAX).map_err(reading)
+        self.read(start, Bound::Excluded(end), READ_BYTES_MAX).map_err(read_error)
     }
 }
 
@@ -340,7 +340,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        self.state().map_err(reading)
+        self.state().map_err(read_error)
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
@@ -366,7 +366,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let pending = *self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         match pending {
             Some(committed) => Ok(Some(committed)),
-            None => self.marker(COMMITTED_KEY).map_err(reading),
+            None => self.marker(COMMITTED_KEY).map_err(read_error),
         }
     }
 
@@ -380,16 +380,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         // openraft stops after this error, so the callback may be dropped.
-        self.write_entries(entries.into_iter()).map_err(writing)?;
+        self.write_entries(entries.into_iter()).map_err(write_error)?;
         self.disk.sync_then(|result| callback.log_io_completed(result.map_err(DiskError::into_io)));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.remove_from(log_id.index).await.map_err(writing)
+        self.remove_from(log_id.index).await.map_err(write_error)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.remove_upto(log_id).await.map_err(writing)
+        self.remove_upto(log_id).await.map_err(write_error)
     }
 }

@@ -3,8 +3,8 @@
 use super::Consensus;
 use super::profile::Profile;
 use super::types::{Metrics, Peer, Raft, raft_id};
-use crate::raft_members::{ChangeFuture, HandOver, Member, Membership, MembershipError};
-use bramble_core::autopilot::{Change, Standing};
+use crate::raft_members::{ChangeFuture, Member, Membership, MembershipError, TransferFuture};
+use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::model::NodeId;
 use openraft::{ChangeMembers, ServerState};
 use std::collections::BTreeSet;
@@ -13,18 +13,18 @@ use std::time::Duration;
 
 /// Timeout for a change. It covers two log entries on a quorum of slow disks, plus the time for a
 /// new member to catch up.
-const CHANGE_MAX: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The membership of a running voter.
 pub struct Members(pub Arc<Consensus>);
 
 impl Membership for Members {
     fn members(&self) -> Vec<Member> {
-        self.0.metrics().filter(leads).map(|seen| listed(&seen)).unwrap_or_default()
+        self.0.metrics().filter(is_leader).map(|seen| list_members(&seen)).unwrap_or_default()
     }
 
     fn known(&self) -> Vec<Member> {
-        self.0.metrics().map(|seen| listed(&seen)).unwrap_or_default()
+        self.0.metrics().map(|seen| list_members(&seen)).unwrap_or_default()
     }
 
     fn lost_logs(&self) -> BTreeSet<NodeId> {
@@ -35,21 +35,21 @@ impl Membership for Members {
         self.0.log_damage()
     }
 
-    fn hand_over(&self, most: Duration) -> HandOver<'_> {
-        Box::pin(self.0.leave(most))
+    fn transfer_leadership(&self, most: Duration) -> TransferFuture<'_> {
+        Box::pin(self.0.transfer_leadership(most))
     }
 
-    fn stand_again(&self) {
+    fn resume_campaigning(&self) {
         self.0.abstain(false);
     }
 
-    fn change(&self, change: Change) -> ChangeFuture<'_> {
+    fn change(&self, change: MembershipChange) -> ChangeFuture<'_> {
         let consensus = self.0.clone();
         // Runs in a separate task: if the caller stops waiting, a change of timing must still be
         // completed.
-        let changing = tokio::spawn(async move { make(&consensus, change).await });
+        let changing = tokio::spawn(async move { apply_change(&consensus, change).await });
         Box::pin(async move {
-            match tokio::time::timeout(CHANGE_MAX, changing).await {
+            match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
                 Ok(Ok(changed)) => changed,
                 Ok(Err(panic)) => Err(MembershipError::Refused(panic.to_string())),
                 Err(_) => Err(MembershipError::TimedOut),
@@ -58,47 +58,50 @@ impl Membership for Members {
     }
 }
 
-fn leads(seen: &Metrics) -> bool {
+fn is_leader(seen: &Metrics) -> bool {
     seen.state == ServerState::Leader
 }
 
-fn listed(seen: &Metrics) -> Vec<Member> {
+fn list_members(seen: &Metrics) -> Vec<Member> {
     let last = seen.last_log_index.unwrap_or_default();
     let membership = seen.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let member = |(id, peer): (&u64, &Peer)| {
         let matched = seen.replication.as_ref().and_then(|all| all.get(id).copied());
         let lag = match (*id == seen.id, matched.flatten()) {
-            (true, _) => leads(seen).then_some(0),
+            (true, _) => is_leader(seen).then_some(0),
             (false, matched) => matched.map(|log| last.saturating_sub(log.index)),
         };
         let votes = voters.contains(id);
-        let standing = if votes { Standing::Voter } else { Standing::Learner };
-        Member { id: peer.id.clone(), standing, lag }
+        let standing = if votes { RaftRole::Voter } else { RaftRole::Learner };
+        Member { id: peer.id.clone(), raft_role: standing, lag }
     };
     membership.nodes().map(member).collect()
 }
 
-async fn make(consensus: &Consensus, change: Change) -> Result<(), MembershipError> {
+async fn apply_change(
+    consensus: &Consensus,
+    change: MembershipChange,
+) -> Result<(), MembershipError> {
     let refused = |what: &dyn std::fmt::Display| MembershipError::Refused(what.to_string());
-    if let Change::AddLearner(_) = change
-        && consensus.profile() == Some(Profile::Alone)
+    if let MembershipChange::AddLearner(_) = change
+        && consensus.profile() == Some(Profile::SingleVoter)
     {
         // This restarts Raft. The next leader, most likely this master, then repeats the change.
-        return consensus.set_profile(Profile::several()).await.map_err(|e| refused(&e));
+        return consensus.set_profile(Profile::multi_voter()).await.map_err(|e| refused(&e));
     }
-    let raft: Raft = consensus.raft().map_err(|_| MembershipError::NotLeading)?;
+    let raft: Raft = consensus.raft().map_err(|_| MembershipError::NotLeader)?;
     let id = |node| raft_id(node).map_err(|e| refused(&e));
     match change {
-        Change::AddLearner(node) => {
+        MembershipChange::AddLearner(node) => {
             let peer = Peer { id: node.clone() };
             raft.add_learner(id(&node)?, peer, false).await.map_err(|e| refused(&e))?;
         }
-        Change::SetVoters(nodes) => {
+        MembershipChange::SetVoters(nodes) => {
             let voters = nodes.iter().map(id).collect::<Result<BTreeSet<u64>, _>>()?;
             raft.change_membership(voters, true).await.map_err(|e| refused(&e))?;
         }
-        Change::Remove(node) => {
+        MembershipChange::Remove(node) => {
             let gone = ChangeMembers::RemoveNodes(BTreeSet::from([id(&node)?]));
             let removal = raft.change_membership(gone, true).await.map_err(|e| refused(&e))?;
             if let Some(peers) = consensus.peers() {

@@ -47,14 +47,14 @@ mod watermark;
 #[cfg(test)]
 mod tests;
 
-pub use abdicate::AbdicateError;
+pub use abdicate::StepDownError;
 pub use error::ConsensusError;
 pub use lock::LockError;
 pub use members::Members;
 pub use network::{
     NoPeers, PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest, SnapshotChunk,
 };
-pub use offline::{Image, Recovery, is_log_lost, plant, recover};
+pub use offline::{Recovery, StateSnapshot, is_log_lost, recover, restore_snapshot};
 pub use profile::Profile;
 pub use snapshot::{Octets, SnapshotError};
 pub use supervise::Leadership;
@@ -66,13 +66,13 @@ use crate::store::Store;
 use bramble_core::command::{Command, Requester};
 use bramble_core::model::NodeId;
 use bramble_net::Reserve;
-use engine::{Engine, Parts};
-use fresh::Rounds;
+use engine::{Engine, EngineParts};
+use fresh::HeartbeatRounds;
 use lock::DirLock;
-use pre_vote::Standing;
+use pre_vote::ElectionState;
 use proposer::Proposer;
 use rejoin::WatchedLink;
-use space::Space;
+use space::DiskSpace;
 use state_machine::Apply;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -102,7 +102,7 @@ pub struct ConsensusConfig {
     pub watermark: Option<PathBuf>,
     /// Whether this node bootstraps the cluster if there is no log yet. Otherwise it waits for
     /// other masters.
-    pub founds: bool,
+    pub bootstraps: bool,
     /// `None`: the profile for the stored membership.
     pub profile: Option<Profile>,
     pub snapshot_every: u64,
@@ -118,7 +118,7 @@ impl ConsensusConfig {
             dir: dir.into(),
             node,
             watermark: None,
-            founds: true,
+            bootstraps: true,
             profile: None,
             snapshot_every: SNAPSHOT_EVERY,
             disk_reserve_bytes: DISK_RESERVE_BYTES,
@@ -132,10 +132,10 @@ impl ConsensusConfig {
         Self { watermark, ..Self::new(data_dir.join("master/raft"), node) }
     }
 
-    fn space(&self) -> Space {
+    fn space(&self) -> DiskSpace {
         let (store, ballast) = (self.dir.join("log/db"), self.dir.join("ballast"));
         let reserve = Reserve::new(store, ballast, self.disk_reserve_bytes.saturating_mul(2));
-        Space { dir: self.dir.clone(), free_bytes_min: self.disk_reserve_bytes, reserve }
+        DiskSpace { dir: self.dir.clone(), free_bytes_min: self.disk_reserve_bytes, reserve }
     }
 
     fn reserve(&self) -> Option<Reserve> {
@@ -147,12 +147,12 @@ impl ConsensusConfig {
 pub struct Consensus {
     id: RaftId,
     node: NodeId,
-    parts: RwLock<Option<Arc<Parts>>>,
+    parts: RwLock<Option<Arc<EngineParts>>>,
     engine: RwLock<Option<Engine>>,
     /// Locked while one engine replaces another.
     switching: tokio::sync::Mutex<()>,
-    rounds: Rounds,
-    standing: Arc<Standing>,
+    rounds: HeartbeatRounds,
+    election_state: Arc<ElectionState>,
     leadership: watch::Receiver<Leadership>,
     failure: watch::Receiver<Option<String>>,
     /// Released last, at shutdown.
@@ -183,21 +183,21 @@ impl Consensus {
         let id = raft_id(&config.node)?;
         disk::create_dir(&config.dir)
             .map_err(|source| ConsensusError::CreateDir { path: config.dir.clone(), source })?;
-        let lock = DirLock::take(&config.dir)?;
+        let lock = DirLock::acquire(&config.dir)?;
         let (leadership, leadership_seen) = watch::channel(Leadership::default());
         let (failure, failure_seen) = watch::channel(None);
-        let standing = Arc::new(Standing::default());
+        let standing = Arc::new(ElectionState::default());
         let Stores { disk, snapshots, store, machine } = stores::open(&config, apply)?;
-        let parts = Arc::new(Parts {
+        let parts = Arc::new(EngineParts {
             id,
-            founds: config.founds,
+            bootstraps: config.bootstraps,
             space: config.space(),
             disk,
             snapshots,
             store: store.clone(),
             machine,
             peers: Arc::new(WatchedLink::new(peers)),
-            standing: standing.clone(),
+            election_state: standing.clone(),
             leadership,
             failure,
             snapshot_every: config.snapshot_every,
@@ -209,8 +209,8 @@ impl Consensus {
             parts: RwLock::new(Some(parts)),
             engine: RwLock::new(Some(engine)),
             switching: tokio::sync::Mutex::default(),
-            rounds: Rounds::default(),
-            standing,
+            rounds: HeartbeatRounds::default(),
+            election_state: standing,
             leadership: leadership_seen,
             failure: failure_seen,
             lock: Mutex::new(Some(lock)),
@@ -221,18 +221,18 @@ impl Consensus {
     /// Makes this node the only voter of a new log. Returns `false` if a log already exists.
     ///
     /// # Errors
-    /// [`ConsensusError::Found`] if Raft rejects the initialization.
-    pub async fn found(&self) -> Result<bool, ConsensusError> {
+    /// [`ConsensusError::Bootstrap`] if Raft rejects the initialization.
+    pub async fn bootstrap(&self) -> Result<bool, ConsensusError> {
         let raft = self.raft()?;
         let initialized =
-            raft.is_initialized().await.map_err(|e| ConsensusError::Found(Box::new(e)))?;
+            raft.is_initialized().await.map_err(|e| ConsensusError::Bootstrap(Box::new(e)))?;
         if initialized || self.is_recovering() {
             return Ok(false);
         }
         let members = BTreeMap::from([(self.id, Peer { id: self.node.clone() })]);
         match raft.initialize(members).await {
             Ok(()) => Ok(true),
-            Err(error) => Err(ConsensusError::Found(Box::new(error))),
+            Err(error) => Err(ConsensusError::Bootstrap(Box::new(error))),
         }
     }
 
@@ -248,16 +248,16 @@ impl Consensus {
 
     /// Returns whether this master is the leader and its store is up to date.
     pub fn is_leader(&self) -> bool {
-        self.leadership.borrow().here
+        self.leadership.borrow().is_leader
     }
 
     /// Steps down as the leader. A single voter is re-elected in a later term.
     ///
     /// # Errors
     /// This master is not the leader, or Raft did not step down.
-    pub async fn abdicate(&self) -> Result<(), AbdicateError> {
-        let raft = self.raft().map_err(|_| AbdicateError::NotLeading)?;
-        abdicate::abdicate(&raft, self.id).await
+    pub async fn step_down(&self) -> Result<(), StepDownError> {
+        let raft = self.raft().map_err(|_| StepDownError::NotLeader)?;
+        abdicate::step_down(&raft, self.id).await
     }
 
     /// Subscribes to leadership changes.
@@ -268,11 +268,11 @@ impl Consensus {
     /// Wait until a leader is known; if it is this master, also until its store is up to date.
     ///
     /// # Errors
-    /// [`ConsensusError::NoLeader`] after `timeout`, [`ConsensusError::Failed`] when raft stopped.
+    /// [`ConsensusError::NoLeader`] after `timeout`, [`ConsensusError::Failures`] when raft stopped.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<NodeId, ConsensusError> {
         let mut leadership = self.leadership();
         let ready = |seen: &Leadership| {
-            seen.leader.as_ref().is_some_and(|leader| seen.here || *leader != self.node)
+            seen.leader.as_ref().is_some_and(|leader| seen.is_leader || *leader != self.node)
         };
         let known = async {
             let seen = leadership.wait_for(ready).await.ok()?;
@@ -313,13 +313,13 @@ impl Consensus {
     pub async fn handle(&self, request: RaftRequest) -> RaftReply {
         let elector = read(&self.engine).as_ref().map(|engine| engine.elector.clone());
         match elector {
-            Some(elector) => elector.answer(request).await,
+            Some(elector) => elector.handle(request).await,
             None => RaftReply::Stopped(openraft::error::Fatal::Stopped),
         }
     }
 
     /// Start an election now, at the request of another master that is about to leave.
-    pub async fn stand(&self) {
+    pub async fn campaign(&self) {
         if let Some(raft) = self.raft().ok().filter(|_| !self.is_recovering()) {
             // This only fails if raft has stopped, which the supervisor reports.
             let _ = raft.trigger().elect().await;
@@ -328,19 +328,19 @@ impl Consensus {
 
     /// Stops (`true`) or resumes (`false`) campaigning in elections. The master still votes.
     pub fn abstain(&self, on: bool) {
-        self.standing.abstain(on);
+        self.election_state.abstain(on);
     }
 
     /// Transfers leadership before this master stops: disables campaigning and steps down. Returns
     /// whether another master became the leader within `most`.
-    pub async fn leave(&self, most: Duration) -> bool {
+    pub async fn transfer_leadership(&self, most: Duration) -> bool {
         let Some(seen) = self.metrics() else { return false };
         let mut voters = seen.membership_config.voter_ids();
         if !self.is_leader() || voters.all(|voter| voter == self.id) {
             return false;
         }
         self.abstain(true);
-        if let Err(error) = self.abdicate().await {
+        if let Err(error) = self.step_down().await {
             tracing::info!(%error, "failed to step down for leadership transfer");
             return false;
         }
@@ -391,7 +391,7 @@ impl Consensus {
     ///
     /// # Errors
     /// The voter was shut down, or encoding failed.
-    pub fn image(&self) -> Result<Vec<u8>, ConsensusError> {
+    pub fn export_snapshot(&self) -> Result<Vec<u8>, ConsensusError> {
         let Some(parts) = read(&self.parts).clone() else { return Err(shut_down()) };
         parts.machine.contents().encode().map_err(ConsensusError::Image)
     }
@@ -427,8 +427,8 @@ impl Consensus {
     }
 
     /// Whether this voter runs as the only one.
-    pub fn is_alone(&self) -> bool {
-        self.profile() == Some(Profile::Alone)
+    pub fn is_single_voter(&self) -> bool {
+        self.profile() == Some(Profile::SingleVoter)
     }
 
     fn profile(&self) -> Option<Profile> {

@@ -3,7 +3,7 @@
 //! Peers are identified by their keys; the link finds and authenticates them. The link keeps its
 //! connections open, because openraft creates a new client for every vote and every leader check.
 
-use super::portion::Portion;
+use super::portion::BatchLimit;
 use super::snapshot::Octets;
 use super::types::{LogId, Peer, Raft, RaftId, SnapshotMeta, TypeConfig, Vote};
 use bramble_core::model::NodeId;
@@ -25,7 +25,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 /// Delay before an unreachable peer is retried.
-const UNREACHABLE_PAUSE: Duration = Duration::from_millis(200);
+const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A request from one master to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ impl PeerLink for NoPeers {
 }
 
 /// Handles a peer's request. `grants` decides a pre-vote from the candidate's last log id.
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     raft: &Raft,
     request: RaftRequest,
     grants: impl FnOnce(Option<LogId>) -> bool,
@@ -156,7 +156,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: RaftId, node: &Peer) -> PeerNetwork {
         let (link, peer) = (self.link.clone(), node.id.clone());
-        PeerNetwork { link, target, peer, portion: Portion::default() }
+        PeerNetwork { link, target, peer, batch_limit: BatchLimit::default() }
     }
 }
 
@@ -165,7 +165,7 @@ pub(super) struct PeerNetwork {
     link: Arc<dyn PeerLink>,
     target: RaftId,
     peer: NodeId,
-    portion: Portion,
+    batch_limit: BatchLimit,
 }
 
 type CallError<E> = RPCError<RaftId, Peer, RaftError<RaftId, E>>;
@@ -199,13 +199,13 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftId>, CallError<openraft::error::Infallible>> {
         let asked = rpc.entries.len();
-        rpc.entries.truncate(self.portion.of(asked));
+        rpc.entries.truncate(self.batch_limit.next_batch(asked));
         let sent = rpc.entries.len();
         let last = rpc.entries.last().map(|entry| entry.log_id);
         let begun = Instant::now();
         // If this takes too long, openraft drops the future here.
         let reply = self.call(RaftRequest::Append(rpc)).await?;
-        self.portion.answered(begun.elapsed(), option.hard_ttl());
+        self.batch_limit.record_response(begun.elapsed(), option.hard_ttl());
         match reply {
             RaftReply::Append(AppendEntriesResponse::Success) if sent < asked => {
                 Ok(AppendEntriesResponse::PartialSuccess(last))
@@ -244,7 +244,7 @@ impl RaftNetwork<TypeConfig> for PeerNetwork {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+        Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF))
     }
 }
 

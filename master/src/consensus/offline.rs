@@ -17,7 +17,7 @@ use super::types::{LogId, Peer, RaftId, StorageError, StoredMembership, Vote, ra
 use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
 use bramble_core::machine;
-use bramble_core::model::{AgentId, Node, NodeId, NodeRole, Removed, State, Time};
+use bramble_core::model::{AgentId, Node, NodeId, NodeRole, NodeTombstone, State, Time};
 use bramble_net::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, Membership, RaftLogReader};
@@ -25,21 +25,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The smallest jump of the index: more entries than a master ever writes.
-const LEAP: u64 = 1_000_000_000_000;
+const INDEX_JUMP_MIN: u64 = 1_000_000_000_000;
 /// Indexes for each millisecond of the clock: no log grows as fast. So a backup that is restored a
 /// second time begins after all entries that followed the first restore.
 const INDEXES_PER_MS: u64 = 1000;
 /// Log entries applied at once.
-const ENTRIES_AT_ONCE: u64 = 64;
+const APPLY_BATCH_SIZE: u64 = 64;
 
 /// The cluster's state from a backup.
-pub struct Image(Contents);
+pub struct StateSnapshot(Contents);
 
-impl Image {
+impl StateSnapshot {
     /// Decode the result of [`super::Consensus::image`].
     ///
     /// # Errors
-    /// [`ConsensusError::Image`]: the data is damaged, or has a later version.
+    /// [`ConsensusError::StateSnapshot`]: the data is damaged, or has a later version.
     pub fn decode(bytes: &[u8]) -> Result<Self, ConsensusError> {
         Contents::decode(bytes).map(Self).map_err(ConsensusError::Image)
     }
@@ -72,9 +72,9 @@ pub fn is_log_lost(config: &ConsensusConfig) -> bool {
 ///
 /// # Errors
 /// [`ConsensusError::NotEmpty`] if there is a log that is not lost; else the error from writing.
-pub async fn plant(
+pub async fn restore_snapshot(
     config: &ConsensusConfig,
-    image: Image,
+    image: StateSnapshot,
     clock: Time,
     edit: impl FnOnce(&mut State),
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
@@ -82,7 +82,7 @@ pub async fn plant(
     let id = raft_id(node)?;
     disk::create_dir(dir)
         .map_err(|source| ConsensusError::CreateDir { path: dir.to_path_buf(), source })?;
-    let _lock = DirLock::take(dir)?;
+    let _lock = DirLock::acquire(dir)?;
     for path in [LOG_DIR, SNAPSHOTS_DIR].map(|name| dir.join(name)).iter().filter(|p| p.exists()) {
         if !is_log_lost(config) {
             return Err(ConsensusError::NotEmpty { dir: dir.to_path_buf() });
@@ -96,7 +96,8 @@ pub async fn plant(
     let Contents { last_applied, mut state, .. } = image.0;
     edit(&mut state);
     let term = last_applied.map_or(0, |id| id.leader_id.term) + 1;
-    let removed = settle(log, &snapshots, state, (id, node), term, clock).await?;
+    let removed =
+        write_single_voter_snapshot(log, &snapshots, state, (id, node), term, clock).await?;
     // Until this step the log still counts as lost, so an interrupted restore can be repeated.
     if let Some(path) = config.watermark.as_deref().filter(|path| path.exists()) {
         std::fs::remove_file(path).map_err(io_error(path))?;
@@ -116,7 +117,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     if !dir.join("log").exists() {
         return Err(ConsensusError::Empty { dir: dir.clone() });
     }
-    let _lock = DirLock::take(dir)?;
+    let _lock = DirLock::acquire(dir)?;
     let Stores { disk, snapshots, mut machine, .. } = stores::open(config, machine::apply)?;
     if disk.watermark().is_recovering() {
         return Err(ConsensusError::LogLost);
@@ -127,7 +128,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
     let (applied, _) = machine.applied_state().await.map_err(failed)?;
     let mut next = applied.map_or(0, |id| id.index + 1);
     while next <= last.map_or(0, |id| id.index) {
-        let entries = log.try_get_log_entries(next..next + ENTRIES_AT_ONCE).await;
+        let entries = log.try_get_log_entries(next..next + APPLY_BATCH_SIZE).await;
         let entries = entries.map_err(failed)?;
         let Some(reached) = entries.last().map(|entry| entry.log_id.index) else { break };
         machine.apply(entries).await.map_err(failed)?;
@@ -142,18 +143,19 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::NotAMaster(node.clone()));
     }
     if membership.nodes().count() == 1 {
-        return Err(ConsensusError::AloneAlready);
+        return Err(ConsensusError::AlreadyOnlyMaster);
     }
     let vote = log.read_vote().await.map_err(failed)?;
     let voted = vote.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last_applied.leader_id.term) + 1;
     let (last_index, last_change) = (last_applied.index, state.now);
-    let removed = settle(log, &snapshots, state, (id, node), term, clock).await?;
+    let removed =
+        write_single_voter_snapshot(log, &snapshots, state, (id, node), term, clock).await?;
     Ok(Recovery { removed, last_index, last_change })
 }
 
 /// Write `state` as the new starting point of this node as the only voter.
-async fn settle(
+async fn write_single_voter_snapshot(
     mut log: LogStore,
     snapshots: &Snapshots,
     mut state: State,
@@ -161,8 +163,8 @@ async fn settle(
     term: u64,
     clock: Time,
 ) -> Result<Vec<(NodeId, String)>, ConsensusError> {
-    let index = leap(state.applied_index, clock);
-    let removed = only_master(&mut state, node, index);
+    let index = jump_index(state.applied_index, clock);
+    let removed = remove_other_masters(&mut state, node, index);
     let log_id = LogId::new(CommittedLeaderId::new(term, id), index);
     let peers = BTreeMap::from([(id, Peer { id: node.clone() })]);
     let membership = Membership::new(vec![BTreeSet::from([id])], peers);
@@ -179,13 +181,13 @@ async fn settle(
 }
 
 /// The index from which the log continues.
-fn leap(applied: u64, clock: Time) -> u64 {
-    applied.saturating_add(LEAP).max(clock.0.saturating_mul(INDEXES_PER_MS))
+fn jump_index(applied: u64, clock: Time) -> u64 {
+    applied.saturating_add(INDEX_JUMP_MIN).max(clock.0.saturating_mul(INDEXES_PER_MS))
 }
 
 /// Removes every master except `keep`. Tasks on the removed nodes become unreachable, and are
 /// replaced according to their app's strategy.
-fn only_master(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, String)> {
+fn remove_other_masters(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, String)> {
     let lost = |node: &Node| node.role != NodeRole::Agent && node.id != *keep;
     let removed: Vec<(NodeId, String)> = state
         .nodes
@@ -196,7 +198,7 @@ fn only_master(state: &mut State, keep: &NodeId, index: u64) -> Vec<(NodeId, Str
     for (node, name) in &removed {
         state.nodes.remove(node);
         // Its messages are rejected if it is switched on again.
-        let record = Removed { name: name.clone(), master: true, at: state.now };
+        let record = NodeTombstone { name: name.clone(), master: true, at: state.now };
         state.removed.insert(node.clone(), record);
         let agent_id: AgentId = node.agent();
         let command = Command::SetReachable { agent_id, reachable: false };
@@ -219,15 +221,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indexes_leap_over_all_that_agents_may_have_seen() {
+    fn indexes_jump_past_all_that_agents_may_have_seen() {
         let year = |n: u64| Time(n * 365 * 24 * 3600 * 1000);
-        let first = leap(500, year(56));
+        let first = jump_index(500, year(56));
         assert_eq!(first, year(56).0 * INDEXES_PER_MS);
         // After the first restore the cluster ran for a day with a thousand entries per second.
         let seen = first + 24 * 3600 * 1000;
-        let second = leap(500, year(56).plus_ms(24 * 3600 * 1000));
+        let second = jump_index(500, year(56).plus_ms(24 * 3600 * 1000));
         assert!(second > seen);
-        assert!(leap(seen, year(0)) > seen, "also where no clock is set");
-        assert!(leap(u64::MAX - 1, year(56)) == u64::MAX);
+        assert!(jump_index(seen, year(0)) > seen, "also where no clock is set");
+        assert!(jump_index(u64::MAX - 1, year(56)) == u64::MAX);
     }
 }

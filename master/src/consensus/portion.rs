@@ -8,42 +8,42 @@
 use std::time::Duration;
 
 /// Initial batch size in entries.
-const FIRST: usize = 64;
+const INITIAL_LIMIT: usize = 64;
 /// The limit doubles if a full batch completes within the timeout divided by this number.
-const QUICK: u32 = 4;
+const FAST_RESPONSE_DIVISOR: u32 = 4;
 
 /// The largest number of entries for one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Portion {
-    most: usize,
+pub(super) struct BatchLimit {
+    max: usize,
     /// Unacknowledged entries; 0 for a heartbeat.
-    on_the_way: usize,
+    in_flight: usize,
 }
 
-impl Default for Portion {
+impl Default for BatchLimit {
     fn default() -> Self {
-        Self { most: FIRST, on_the_way: 0 }
+        Self { max: INITIAL_LIMIT, in_flight: 0 }
     }
 }
 
-impl Portion {
+impl BatchLimit {
     /// Returns how many of `entries` to send now. Halves the limit if the last request got no
     /// response.
-    pub fn of(&mut self, entries: usize) -> usize {
-        if self.on_the_way > 0 {
-            self.most = (self.on_the_way / 2).max(1);
+    pub fn next_batch(&mut self, entries: usize) -> usize {
+        if self.in_flight > 0 {
+            self.max = (self.in_flight / 2).max(1);
         }
-        let sent = entries.min(self.most);
-        self.on_the_way = sent;
+        let sent = entries.min(self.max);
+        self.in_flight = sent;
         sent
     }
 
     /// Records that the last request completed after `took`, with a timeout of `allowed`.
-    pub fn answered(&mut self, took: Duration, allowed: Duration) {
-        if self.on_the_way == self.most && took <= allowed / QUICK {
-            self.most = self.most.saturating_mul(2);
+    pub fn record_response(&mut self, took: Duration, allowed: Duration) {
+        if self.in_flight == self.max && took <= allowed / FAST_RESPONSE_DIVISOR {
+            self.max = self.max.saturating_mul(2);
         }
-        self.on_the_way = 0;
+        self.in_flight = 0;
     }
 }
 
@@ -54,25 +54,25 @@ mod tests {
     const ALLOWED: Duration = Duration::from_millis(50);
 
     #[test]
-    fn portions_follow_what_is_answered_in_time() {
-        let mut portion = Portion::default();
+    fn batch_size_adapts_to_response_time() {
+        let mut portion = BatchLimit::default();
         let quick = Duration::from_millis(5);
-        assert_eq!(portion.of(1000), 64);
-        portion.answered(quick, ALLOWED);
-        assert_eq!(portion.of(1000), 128);
+        assert_eq!(portion.next_batch(1000), 64);
+        portion.record_response(quick, ALLOWED);
+        assert_eq!(portion.next_batch(1000), 128);
         // A response just within the timeout does not raise the limit.
-        portion.answered(Duration::from_millis(40), ALLOWED);
-        assert_eq!(portion.of(1000), 128);
+        portion.record_response(Duration::from_millis(40), ALLOWED);
+        assert_eq!(portion.next_batch(1000), 128);
         // Each missing response halves the limit.
-        assert_eq!((portion.of(1000), portion.of(1000)), (64, 32));
-        portion.answered(quick, ALLOWED);
+        assert_eq!((portion.next_batch(1000), portion.next_batch(1000)), (64, 32));
+        portion.record_response(quick, ALLOWED);
         // A heartbeat changes nothing, with or without a response.
-        assert_eq!((portion.of(0), portion.of(0)), (0, 0));
-        portion.answered(quick, ALLOWED);
-        assert_eq!(portion.of(1000), 64);
+        assert_eq!((portion.next_batch(0), portion.next_batch(0)), (0, 0));
+        portion.record_response(quick, ALLOWED);
+        assert_eq!(portion.next_batch(1000), 64);
         for _ in 0..20 {
-            portion.of(1000);
+            portion.next_batch(1000);
         }
-        assert_eq!(portion.of(1000), 1);
+        assert_eq!(portion.next_batch(1000), 1);
     }
 }

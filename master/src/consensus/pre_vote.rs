@@ -9,7 +9,7 @@
 use super::log_store::LogStore;
 use super::network::{self, PeerLink, RaftReply, RaftRequest};
 use super::rejoin;
-use super::space::Space;
+use super::space::DiskSpace;
 use super::types::{LogId, Metrics, Raft, RaftId};
 use bramble_core::command::DiskPriority;
 use bramble_core::model::NodeId;
@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 /// The randomized delay before an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Timing {
+pub(super) struct CampaignTiming {
     /// For this time after a leader's last message, openraft grants no votes.
     pub lease: Duration,
     /// Maximum additional delay. The minimum delay between two attempts is a quarter of this.
@@ -36,29 +36,30 @@ pub(super) struct Timing {
 
 /// When this master last heard from a leader and last voted, and whether it may campaign.
 #[derive(Default)]
-pub(super) struct Standing {
-    heard: Mutex<Option<Instant>>,
-    voted: Mutex<Option<Instant>>,
+pub(super) struct ElectionState {
+    leader_contact_at: Mutex<Option<Instant>>,
+    voted_at: Mutex<Option<Instant>>,
     abstains: AtomicBool,
 }
 
-impl Standing {
+impl ElectionState {
     /// Records that a message from the leader was accepted.
-    pub fn heard(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    pub fn record_leader_contact(&self) {
+        *self.leader_contact_at.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Instant::now());
     }
 
-    fn last_heard(&self) -> Option<Instant> {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_leader_contact(&self) -> Option<Instant> {
+        *self.leader_contact_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a vote for another candidate, which gets time to win the election.
-    pub fn voted(&self) {
-        *self.voted.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    pub fn record_vote(&self) {
+        *self.voted_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
     fn last_voted(&self) -> Option<Instant> {
-        *self.voted.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.voted_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops (`true`) or resumes (`false`) campaigning.
@@ -73,8 +74,8 @@ pub(super) struct Candidacy {
     pub raft: Raft,
     pub log: LogStore,
     pub peers: Arc<dyn PeerLink>,
-    pub standing: Arc<Standing>,
-    pub timing: Timing,
+    pub standing: Arc<ElectionState>,
+    pub timing: CampaignTiming,
 }
 
 impl Candidacy {
@@ -82,9 +83,10 @@ impl Candidacy {
     pub async fn run(self) {
         let metrics = self.raft.metrics();
         let mut from = Instant::now() + self.timing.lease;
-        let mut wait = self.timing.draw(Duration::ZERO);
+        let mut wait = self.timing.random_delay(Duration::ZERO);
         loop {
-            let led_until = self.standing.last_heard().map(|heard| heard + self.timing.lease);
+            let led_until =
+                self.standing.last_leader_contact().map(|heard| heard + self.timing.lease);
             let since = [Some(from), led_until, self.standing.last_voted()];
             let due = since.into_iter().flatten().max().unwrap_or(from) + wait;
             if due > Instant::now() {
@@ -95,16 +97,16 @@ impl Candidacy {
             if seen.running_state.is_err() {
                 return;
             }
-            if self.may_stand(&seen) && self.canvass(&seen).await {
+            if self.may_campaign(&seen) && self.run_pre_vote(&seen).await {
                 // This only fails if raft has stopped.
                 let _ = self.raft.trigger().elect().await;
             }
             from = Instant::now();
-            wait = self.timing.draw(self.timing.spread / 4);
+            wait = self.timing.random_delay(self.timing.spread / 4);
         }
     }
 
-    fn may_stand(&self, seen: &Metrics) -> bool {
+    fn may_campaign(&self, seen: &Metrics) -> bool {
         let votes = seen.membership_config.voter_ids().any(|voter| voter == self.own);
         votes
             && seen.state != ServerState::Leader
@@ -113,7 +115,7 @@ impl Candidacy {
     }
 
     /// Requests a pre-vote from every other voter, and returns whether a quorum granted it.
-    async fn canvass(&self, seen: &Metrics) -> bool {
+    async fn run_pre_vote(&self, seen: &Metrics) -> bool {
         let quorums = seen.membership_config.membership().get_joint_config();
         let mut granted = BTreeSet::from([self.own]);
         if is_quorum(&granted, quorums) {
@@ -131,7 +133,7 @@ impl Candidacy {
         let others = seen.membership_config.nodes().filter(|(id, _)| **id != self.own);
         let asked = others.filter(|(id, _)| voters.contains(*id));
         let mut asked: FuturesUnordered<_> =
-            asked.map(|(id, peer)| self.ask(*id, peer.id.clone(), last)).collect();
+            asked.map(|(id, peer)| self.request_pre_vote(*id, peer.id.clone(), last)).collect();
         while let Some((id, grants)) = asked.next().await {
             if grants {
                 granted.insert(id);
@@ -143,7 +145,12 @@ impl Candidacy {
         false
     }
 
-    async fn ask(&self, id: RaftId, peer: NodeId, last: Option<LogId>) -> (RaftId, bool) {
+    async fn request_pre_vote(
+        &self,
+        id: RaftId,
+        peer: NodeId,
+        last: Option<LogId>,
+    ) -> (RaftId, bool) {
         let asked = self.peers.call(&peer, RaftRequest::PreVote(last));
         let answer = tokio::time::timeout(self.timing.lease / 2, asked).await;
         (id, matches!(answer, Ok(Ok(RaftReply::PreVote(true)))))
@@ -152,18 +159,18 @@ impl Candidacy {
 
 /// Handles Raft requests from other masters, including pre-votes.
 #[derive(Clone)]
-pub(super) struct Elector {
+pub(super) struct RequestHandler {
     pub raft: Raft,
     pub log: LogStore,
-    pub standing: Arc<Standing>,
-    /// As [`Timing::lease`]; `None` without other voters.
+    pub standing: Arc<ElectionState>,
+    /// As [`CampaignTiming::lease`]; `None` without other voters.
     pub lease: Option<Duration>,
-    pub space: Space,
+    pub space: DiskSpace,
 }
 
-impl Elector {
+impl RequestHandler {
     /// Handles a request.
-    pub async fn answer(&self, request: RaftRequest) -> RaftReply {
+    pub async fn handle(&self, request: RaftRequest) -> RaftReply {
         if let Some(reply) = rejoin::intercept(self.log.disk(), &request).await {
             return reply;
         }
@@ -178,12 +185,15 @@ impl Elector {
         if write.is_some_and(|priority| self.space.check(priority).is_err()) {
             return RaftReply::Stopped(Fatal::Stopped);
         }
-        let reply = network::answer(&self.raft, request, |log| self.grants(log)).await;
+        let reply =
+            network::handle_request(&self.raft, request, |log| self.grants_pre_vote(log)).await;
         match &reply {
             RaftReply::Append(AppendEntriesResponse::HigherVote(_)) => {}
-            RaftReply::Append(_) => self.standing.heard(),
-            RaftReply::Snapshot(taken) if Some(taken.vote) == sender => self.standing.heard(),
-            RaftReply::Vote(vote) if vote.vote_granted => self.standing.voted(),
+            RaftReply::Append(_) => self.standing.record_leader_contact(),
+            RaftReply::Snapshot(taken) if Some(taken.vote) == sender => {
+                self.standing.record_leader_contact()
+            }
+            RaftReply::Vote(vote) if vote.vote_granted => self.standing.record_vote(),
             _ => {}
         }
         reply
@@ -191,7 +201,7 @@ impl Elector {
 
     /// Returns whether to grant a pre-vote: this master has no live leader, and the candidate's log
     /// is at least as up to date as its own.
-    fn grants(&self, candidates: Option<LogId>) -> bool {
+    fn grants_pre_vote(&self, candidates: Option<LogId>) -> bool {
         let Some(lease) = self.lease else { return false };
         let (state, acknowledged) = {
             let metrics = self.raft.metrics();
@@ -200,7 +210,7 @@ impl Elector {
         };
         let led = match state {
             ServerState::Leader => acknowledged.is_some_and(|ago| ago <= lease),
-            _ => self.standing.last_heard().is_some_and(|heard| heard.elapsed() <= lease),
+            _ => self.standing.last_leader_contact().is_some_and(|heard| heard.elapsed() <= lease),
         };
         !led && self.log.last_log_id().is_ok_and(|own| candidates >= own)
     }
@@ -213,8 +223,8 @@ fn is_quorum(granted: &BTreeSet<RaftId>, configurations: &[BTreeSet<RaftId>]) ->
     configurations.iter().all(is_majority)
 }
 
-impl Timing {
-    fn draw(&self, least: Duration) -> Duration {
+impl CampaignTiming {
+    fn random_delay(&self, least: Duration) -> Duration {
         rand::rng().random_range(least..=self.spread)
     }
 }

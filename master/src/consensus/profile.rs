@@ -1,7 +1,7 @@
 //! Raft's timing, and every number with which openraft is configured.
 
 use super::error::ConsensusError;
-use super::pre_vote::Timing;
+use super::pre_vote::CampaignTiming;
 use super::types::{Peer, RaftId};
 use openraft::{Config, Membership, SnapshotPolicy};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const PAYLOAD_ENTRIES_MAX: u64 = 300;
 pub enum Profile {
     /// A single voter: there are no followers for heartbeats and no other candidates, so a fast
     /// timer would only use the processor.
-    Alone,
+    SingleVoter,
     /// Several voters on a good network and disks.
     Fast,
     /// Several voters on emulated processors, or after elections without a lasting leader: fewer
@@ -34,24 +34,28 @@ pub enum Profile {
 impl Profile {
     /// Returns the initial profile for `membership` as seen by `me`. A node that has no members and
     /// does not bootstrap a cluster waits for a leader to add it.
-    pub(super) fn fitting(membership: &Membership<RaftId, Peer>, me: RaftId, founds: bool) -> Self {
+    pub(super) fn for_membership(
+        membership: &Membership<RaftId, Peer>,
+        me: RaftId,
+        founds: bool,
+    ) -> Self {
         let mut members = membership.nodes().map(|(id, _)| *id);
         match (members.next(), members.next()) {
-            (None, _) if founds => Profile::Alone,
-            (Some(only), None) if only == me => Profile::Alone,
-            _ => Profile::several(),
+            (None, _) if founds => Profile::SingleVoter,
+            (Some(only), None) if only == me => Profile::SingleVoter,
+            _ => Profile::multi_voter(),
         }
     }
 
     /// Returns the default profile for several voters. A CPU emulated by QEMU stalls too long for
     /// the fast one.
-    pub(super) fn several() -> Self {
+    pub(super) fn multi_voter() -> Self {
         if is_emulated() { Profile::Slow } else { Profile::Fast }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Profile::Alone => "alone",
+            Profile::SingleVoter => "alone",
             Profile::Fast => "fast",
             Profile::Slow => "slow",
         }
@@ -59,13 +63,13 @@ impl Profile {
 
     /// The waits before an election; `None`: openraft's own timer decides, because there are no
     /// other candidates.
-    pub(super) fn candidacy(self) -> Option<Timing> {
+    pub(super) fn candidacy(self) -> Option<CampaignTiming> {
         let (_, least, most) = self.timing_ms();
-        let timing = Timing {
+        let timing = CampaignTiming {
             lease: Duration::from_millis(most),
             spread: Duration::from_millis(most - least),
         };
-        (self != Profile::Alone).then_some(timing)
+        (self != Profile::SingleVoter).then_some(timing)
     }
 
     /// Heartbeat, shortest and longest election timeout, in milliseconds.
@@ -73,7 +77,7 @@ impl Profile {
     /// openraft's timer always runs once every one and a half heartbeats.
     fn timing_ms(self) -> (u64, u64, u64) {
         match self {
-            Profile::Alone => (2_000, 4_000, 8_000),
+            Profile::SingleVoter => (2_000, 4_000, 8_000),
             Profile::Fast => (120, 350, 500),
             Profile::Slow => (250, 1_000, 2_000),
         }
@@ -134,25 +138,25 @@ mod tests {
 
     #[test]
     fn every_profile_is_one_openraft_accepts() {
-        for profile in [Profile::Alone, Profile::Fast, Profile::Slow] {
+        for profile in [Profile::SingleVoter, Profile::Fast, Profile::Slow] {
             profile.config(5_000).expect("valid");
         }
     }
 
     #[test]
-    fn others_decide_the_profile() {
+    fn the_profile_depends_on_the_membership() {
         let cases: [(&[u64], &[u64], bool, Profile); 5] = [
-            (&[], &[], true, Profile::Alone),
-            (&[], &[], false, Profile::several()),
-            (&[1], &[1], false, Profile::Alone),
-            (&[1], &[1, 2], true, Profile::several()),
-            (&[1, 2, 3], &[1, 2, 3], true, Profile::several()),
+            (&[], &[], true, Profile::SingleVoter),
+            (&[], &[], false, Profile::multi_voter()),
+            (&[1], &[1], false, Profile::SingleVoter),
+            (&[1], &[1, 2], true, Profile::multi_voter()),
+            (&[1, 2, 3], &[1, 2, 3], true, Profile::multi_voter()),
         ];
         for (voters, nodes, founds, expected) in cases {
             let nodes: BTreeMap<u64, Peer> = nodes.iter().map(|n| (*n, Peer::default())).collect();
             let voters: BTreeSet<u64> = voters.iter().copied().collect();
             let membership = Membership::new(vec![voters], nodes);
-            assert_eq!(Profile::fitting(&membership, 1, founds), expected);
+            assert_eq!(Profile::for_membership(&membership, 1, founds), expected);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Only one entry is written at a time. Commands that arrive meanwhile share the next entry, and so
 //! its fsync: a busy cluster has larger entries.
 
-use super::space::Space;
+use super::space::DiskSpace;
 use super::types::{Batch, Outcomes, Proposal, Raft, RaftId, TypeConfig};
 use crate::propose::{Committed, ProposeError};
 use crate::store::Store;
@@ -27,29 +27,29 @@ const COMMAND_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a quorum may take for an entry before its proposers get an error.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Waiting {
+struct QueuedProposal {
     command: Command,
     requester: Option<Requester>,
     bytes: usize,
-    answer: oneshot::Sender<Result<Committed, ProposeError>>,
+    reply: oneshot::Sender<Result<Committed, ProposeError>>,
 }
 
 /// The sending end of the queue.
 pub(super) struct Proposer {
-    queue: mpsc::Sender<Waiting>,
-    space: Space,
+    queue: mpsc::Sender<QueuedProposal>,
+    space: DiskSpace,
 }
 
 /// The receiving end of the queue, run by one task.
 pub(super) struct Batcher {
-    queue: mpsc::Receiver<Waiting>,
+    queue: mpsc::Receiver<QueuedProposal>,
     pub raft: Raft,
     pub store: Arc<Store>,
 }
 
 impl Proposer {
     /// A queue into the log of `raft`; the caller must run the batcher.
-    pub fn new(raft: Raft, store: Arc<Store>, space: Space) -> (Self, Batcher) {
+    pub fn new(raft: Raft, store: Arc<Store>, space: DiskSpace) -> (Self, Batcher) {
         let (sender, queue) = mpsc::channel(COMMANDS_QUEUED_MAX);
         (Self { queue: sender, space }, Batcher { queue, raft, store })
     }
@@ -71,7 +71,7 @@ impl Proposer {
         room.map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         let (answer, outcome) = oneshot::channel();
         self.queue
-            .send(Waiting { command, requester, bytes, answer })
+            .send(QueuedProposal { command, requester, bytes, reply: answer })
             .await
             .map_err(|_| shut_down())?;
         outcome.await.map_err(|_| shut_down())?
@@ -98,10 +98,13 @@ impl Batcher {
 
     /// Collects queued proposals up to the limits of one entry. Also returns the first proposal
     /// that did not fit.
-    fn gather(&mut self, first: Waiting) -> ((Vec<Asked>, Vec<Answer>), Option<Waiting>) {
+    fn gather(
+        &mut self,
+        first: QueuedProposal,
+    ) -> ((Vec<RequestedCommand>, Vec<ReplySender>), Option<QueuedProposal>) {
         let mut bytes = first.bytes;
         let (mut commands, mut answers) =
-            (vec![(first.command, first.requester)], vec![first.answer]);
+            (vec![(first.command, first.requester)], vec![first.reply]);
         while commands.len() < BATCH_COMMANDS_MAX {
             let Ok(next) = self.queue.try_recv() else { break };
             if bytes + next.bytes > BATCH_BYTES_MAX {
@@ -109,12 +112,12 @@ impl Batcher {
             }
             bytes += next.bytes;
             commands.push((next.command, next.requester));
-            answers.push(next.answer);
+            answers.push(next.reply);
         }
         ((commands, answers), None)
     }
 
-    async fn commit(&self, commands: Vec<Asked>, answers: Vec<Answer>) {
+    async fn commit(&self, commands: Vec<RequestedCommand>, answers: Vec<ReplySender>) {
         match self.write(commands).await {
             Ok(response) => {
                 let index = response.log_id.index;
@@ -135,10 +138,10 @@ impl Batcher {
 
     async fn write(
         &self,
-        commands: Vec<Asked>,
+        commands: Vec<RequestedCommand>,
     ) -> Result<ClientWriteResponse<TypeConfig>, Failure> {
         let now = self.store.now();
-        let proposal = |(command, requester): Asked| Proposal {
+        let proposal = |(command, requester): RequestedCommand| Proposal {
             now,
             command: command.into(),
             requester: requester.map(Into::into),
@@ -161,8 +164,8 @@ pub(super) fn shut_down() -> ProposeError {
     ProposeError::Unavailable("this master is shutting down".to_string())
 }
 
-type Asked = (Command, Option<Requester>);
-type Answer = oneshot::Sender<Result<Committed, ProposeError>>;
+type RequestedCommand = (Command, Option<Requester>);
+type ReplySender = oneshot::Sender<Result<Committed, ProposeError>>;
 
 /// A [`ProposeError`] for every proposer of a batch.
 enum Failure {

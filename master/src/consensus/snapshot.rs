@@ -20,7 +20,7 @@ use thiserror::Error;
 /// File format version. bramble reads this version and all earlier ones.
 const SNAPSHOT_FORMAT: u32 = 1;
 /// How many snapshots are kept, including the newest.
-const SNAPSHOTS_KEPT: usize = 2;
+const SNAPSHOTS_RETAINED: usize = 2;
 const SUFFIX: &str = ".cbor";
 const UNFINISHED_SUFFIX: &str = ".unfinished";
 const RECEIVED_FILE: &str = "received.unfinished";
@@ -144,7 +144,7 @@ impl Contents {
 }
 
 #[derive(Default)]
-struct Kept {
+struct RetainedSnapshots {
     newest: Option<SnapshotMeta>,
     /// Oldest first.
     files: Vec<(u64, PathBuf)>,
@@ -153,20 +153,20 @@ struct Kept {
 /// The directory of snapshots.
 pub(super) struct Snapshots {
     dir: PathBuf,
-    kept: Mutex<Kept>,
+    retained: Mutex<RetainedSnapshots>,
 }
 
 impl Snapshots {
     /// Open the directory, remove unfinished files, and read the newest readable snapshot.
     pub fn open(dir: &Path) -> Result<(Self, Option<Contents>), SnapshotError> {
-        create_dir(dir).map_err(at("create", dir))?;
+        create_dir(dir).map_err(file_error("create", dir))?;
         let mut files = Vec::new();
-        for entry in fs::read_dir(dir).map_err(at("list", dir))? {
-            let path = entry.map_err(at("list", dir))?.path();
+        for entry in fs::read_dir(dir).map_err(file_error("list", dir))? {
+            let path = entry.map_err(file_error("list", dir))?.path();
             let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
             let name = name.unwrap_or_default();
             if name.ends_with(UNFINISHED_SUFFIX) {
-                fs::remove_file(&path).map_err(at("remove", &path))?;
+                fs::remove_file(&path).map_err(file_error("remove", &path))?;
             } else if let Some(index) = name.strip_suffix(SUFFIX).and_then(|n| n.parse().ok()) {
                 files.push((index, path));
             }
@@ -191,8 +191,8 @@ impl Snapshots {
             }
         }
         let meta = newest.as_ref().map(Contents::meta);
-        let kept = Mutex::new(Kept { newest: meta, files });
-        Ok((Self { dir: dir.to_path_buf(), kept }, newest))
+        let kept = Mutex::new(RetainedSnapshots { newest: meta, files });
+        Ok((Self { dir: dir.to_path_buf(), retained: kept }, newest))
     }
 
     /// Store `bytes`, the encoded contents for `meta`, as the newest snapshot.
@@ -202,37 +202,37 @@ impl Snapshots {
         let index = meta.last_log_id.map_or(0, |id| id.index);
         // Locked until the end: a snapshot from this master and a received one must not be written
         // at the same time.
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
         if kept.files.last().is_some_and(|(newest, _)| *newest > index) {
             return Ok(());
         }
         let path = self.dir.join(format!("{index:0INDEX_DIGITS$}{SUFFIX}"));
         let unfinished = self.dir.join(format!("{index:0INDEX_DIGITS$}{UNFINISHED_SUFFIX}"));
-        let mut file = File::create(&unfinished).map_err(at("create", &unfinished))?;
-        file.write_all(bytes).map_err(at("write", &unfinished))?;
-        file.sync_all().map_err(at("sync", &unfinished))?;
-        fs::rename(&unfinished, &path).map_err(at("rename the snapshot to", &path))?;
-        sync_dir(&self.dir).map_err(at("sync", &self.dir))?;
+        let mut file = File::create(&unfinished).map_err(file_error("create", &unfinished))?;
+        file.write_all(bytes).map_err(file_error("write", &unfinished))?;
+        file.sync_all().map_err(file_error("sync", &unfinished))?;
+        fs::rename(&unfinished, &path).map_err(file_error("rename the snapshot to", &path))?;
+        sync_dir(&self.dir).map_err(file_error("sync", &self.dir))?;
         kept.files.retain(|(i, _)| *i < index);
         kept.files.push((index, path));
         kept.newest = Some(meta.clone());
-        while kept.files.len() > SNAPSHOTS_KEPT {
+        while kept.files.len() > SNAPSHOTS_RETAINED {
             let (_, old) = kept.files.remove(0);
-            fs::remove_file(&old).map_err(at("remove", &old))?;
+            fs::remove_file(&old).map_err(file_error("remove", &old))?;
         }
         Ok(())
     }
 
     /// The newest snapshot and its file.
     pub fn newest(&self) -> Option<(SnapshotMeta, PathBuf)> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
         Some((kept.newest.clone()?, kept.files.last()?.1.clone()))
     }
 
     /// Returns the index that every retained snapshot covers, once there are enough snapshots.
     pub fn purgeable(&self) -> Option<u64> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        (kept.files.len() == SNAPSHOTS_KEPT).then(|| kept.files[0].0)
+        let kept = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        (kept.files.len() == SNAPSHOTS_RETAINED).then(|| kept.files[0].0)
     }
 
     /// Create the file for a snapshot that is being received.
@@ -243,34 +243,37 @@ impl Snapshots {
         let path = self.dir.join(RECEIVED_FILE);
         match fs::remove_file(&path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(at("remove", &path)(e));
+                return Err(file_error("remove", &path)(e));
             }
             _ => {}
         }
         let mut options = File::options();
         let file = options.read(true).write(true).create_new(true).open(&path);
-        file.map_err(at("create", &path))
+        file.map_err(file_error("create", &path))
     }
 
     /// Remove the file of a snapshot that was received and installed.
     pub fn remove_received(&self) -> Result<(), SnapshotError> {
         let path = self.dir.join(RECEIVED_FILE);
-        fs::remove_file(&path).map_err(at("remove", &path))
+        fs::remove_file(&path).map_err(file_error("remove", &path))
     }
 }
 
 fn load(path: &Path) -> Result<Contents, SnapshotError> {
-    Contents::decode(&fs::read(path).map_err(at("read", path))?)
+    Contents::decode(&fs::read(path).map_err(file_error("read", path))?)
 }
 
 /// Rename an unreadable snapshot, so that the next start ignores it and an operator can examine it.
 fn set_aside(path: &Path) -> Result<(), SnapshotError> {
     let mut aside = path.as_os_str().to_owned();
     aside.push(".unreadable");
-    fs::rename(path, &aside).map_err(at("rename", path))
+    fs::rename(path, &aside).map_err(file_error("rename", path))
 }
 
-fn at(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError + use<> {
+fn file_error(
+    operation: &'static str,
+    path: &Path,
+) -> impl FnOnce(io::Error) -> SnapshotError + use<> {
     let path = path.to_path_buf();
     move |source| SnapshotError::File { operation, path, source }
 }

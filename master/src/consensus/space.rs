@@ -29,14 +29,14 @@ pub(super) enum SpaceError {
 
 /// The disk of one log.
 #[derive(Clone)]
-pub(super) struct Space {
+pub(super) struct DiskSpace {
     pub dir: PathBuf,
     /// The disk counts as full at this many free bytes.
     pub free_bytes_min: u64,
     pub reserve: Reserve,
 }
 
-impl Space {
+impl DiskSpace {
     /// Checks that a write of this priority has room.
     #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
     pub fn check(&self, priority: DiskPriority) -> Result<(), SpaceError> {

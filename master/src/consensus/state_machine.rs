@@ -126,7 +126,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        let file = self.snapshots.create_received().map_err(|e| writing(None, &e))?;
+        let file = self.snapshots.create_received().map_err(|e| write_error(None, &e))?;
         Ok(Box::new(SnapshotFile::from_std(file)))
     }
 
@@ -149,7 +149,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.snapshots
             .write(meta, &bytes)
             .and_then(|()| self.snapshots.remove_received())
-            .map_err(|e| writing(Some(meta), &e))?;
+            .map_err(|e| write_error(Some(meta), &e))?;
         *self.position() =
             Position { last_applied: meta.last_log_id, membership: meta.last_membership.clone() };
         self.store.write(|state| {
@@ -189,7 +189,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             written
                 .await
                 .map_err(|e| StorageIoError::write_snapshot(None, AnyError::new(&e)))?
-                .map_err(|e| writing(Some(&self.meta), &e))?;
+                .map_err(|e| write_error(Some(&self.meta), &e))?;
         }
         let opened = match self.snapshots.newest() {
             Some((_, path)) => SnapshotFile::open(path).await,
@@ -202,6 +202,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-fn writing(meta: Option<&SnapshotMeta>, error: &SnapshotError) -> StorageError {
+fn write_error(meta: Option<&SnapshotMeta>, error: &SnapshotError) -> StorageError {
     StorageIoError::write_snapshot(meta.map(SnapshotMeta::signature), AnyError::new(error)).into()
 }

@@ -88,7 +88,7 @@ fn start_empty(
         set_aside(&path, &aside.join(name)).map_err(io_error(&path))?;
     }
     #[cfg(feature = "simulation")]
-    super::simulated::platter(&config.dir.join(LOG_DIR)).inspect(|platter| platter.erase());
+    super::simulated::fake_disk(&config.dir.join(LOG_DIR)).inspect(|platter| platter.erase());
     open_verified(config, apply, Some(lost))
 }
 

@@ -5,7 +5,7 @@
 //! never changes the state.
 
 use super::snapshot::Snapshots;
-use super::space::Space;
+use super::space::DiskSpace;
 use super::types::{LogId, Metrics, Raft};
 use crate::store::Store;
 use bramble_core::command::DiskPriority;
@@ -21,7 +21,7 @@ const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A leader that gets no acknowledgement from a quorum for this many milliseconds stops acting as
 /// the leader. Raft itself would keep it in that role until it sees another leader.
-const QUORUM_SILENT_MAX_MS: u64 = 2_000;
+const QUORUM_TIMEOUT_MS: u64 = 2_000;
 
 /// The current leader as known to this master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Leadership {
     pub term: u64,
     pub leader: Option<NodeId>,
     /// Whether this master is the leader and has applied everything committed before its term.
-    pub here: bool,
+    pub is_leader: bool,
 }
 
 pub(super) struct Supervisor {
@@ -40,16 +40,16 @@ pub(super) struct Supervisor {
     pub snapshots: Arc<Snapshots>,
     pub appended_bytes: Arc<AtomicU64>,
     pub snapshot_every: u64,
-    pub space: Space,
+    pub space: DiskSpace,
 }
 
 /// State carried between iterations of the supervisor loop.
 #[derive(Default)]
-struct Memory {
+struct SupervisorState {
     /// The term in which this master leads, and the log index that its store must reach first.
     own_term: Option<(u64, Option<u64>)>,
     /// Position and log bytes at the last requested snapshot.
-    asked: Option<LogId>,
+    snapshot_requested: Option<LogId>,
     bytes_before: u64,
     purged: Option<u64>,
 }
@@ -58,7 +58,7 @@ impl Supervisor {
     /// Run until raft stops.
     pub async fn run(self) {
         let mut metrics = self.raft.metrics();
-        let mut memory = Memory::default();
+        let mut memory = SupervisorState::default();
         loop {
             let seen = metrics.borrow_and_update().clone();
             if let Err(fatal) = &seen.running_state {
@@ -86,8 +86,8 @@ impl Supervisor {
     /// master is the leader now.
     fn set_clock(&self, seen: &Metrics, now: &Leadership) {
         let known = self.leadership.borrow().clone();
-        if now.here && !(known.here && known.term == now.term) {
-            self.store.clock().lead();
+        if now.is_leader && !(known.is_leader && known.term == now.term) {
+            self.store.clock().become_leader();
         } else if seen.state != ServerState::Leader
             && seen.current_leader.is_some_and(|leader| leader != seen.id)
         {
@@ -101,7 +101,7 @@ impl Supervisor {
                 return false;
             }
             let leader = now.leader.as_ref().map(NodeId::as_str).unwrap_or_default();
-            tracing::info!(term = now.term, leader, here = now.here, "leadership changed");
+            tracing::info!(term = now.term, leader, here = now.is_leader, "leadership changed");
             *known = now;
             true
         });
@@ -115,7 +115,7 @@ impl Supervisor {
         };
         self.leadership.send_modify(|known| {
             known.leader = None;
-            known.here = false;
+            known.is_leader = false;
         });
         if let Some(reason) = reason {
             tracing::error!(reason, "raft stopped, this master must be restarted");
@@ -123,11 +123,11 @@ impl Supervisor {
         }
     }
 
-    async fn compact(&self, seen: &Metrics, memory: &mut Memory) {
+    async fn compact(&self, seen: &Metrics, memory: &mut SupervisorState) {
         if self.snapshot_is_due(seen, memory) {
             match self.space.check(DiskPriority::Adds) {
                 Ok(()) => {
-                    memory.asked = seen.last_applied;
+                    memory.snapshot_requested = seen.last_applied;
                     memory.bytes_before = self.appended_bytes.load(Ordering::Relaxed);
                     // This only fails if raft has stopped, which the loop notices next.
                     let _ = self.raft.trigger().snapshot().await;
@@ -148,10 +148,10 @@ impl Supervisor {
         }
     }
 
-    fn snapshot_is_due(&self, seen: &Metrics, memory: &Memory) -> bool {
+    fn snapshot_is_due(&self, seen: &Metrics, memory: &SupervisorState) -> bool {
         let Some(applied) = seen.last_applied else { return false };
         // A snapshot is under way, or has just been installed.
-        if memory.asked > seen.snapshot || Some(applied) <= seen.snapshot {
+        if memory.snapshot_requested > seen.snapshot || Some(applied) <= seen.snapshot {
             return false;
         }
         let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
@@ -161,11 +161,11 @@ impl Supervisor {
     }
 }
 
-impl Memory {
+impl SupervisorState {
     fn leadership(&mut self, seen: &Metrics) -> Leadership {
         let term = seen.current_term;
-        if is_deserted(seen) {
-            return Leadership { term, leader: None, here: false };
+        if has_lost_quorum(seen) {
+            return Leadership { term, leader: None, is_leader: false };
         }
         let here = if seen.state == ServerState::Leader {
             let target = match self.own_term {
@@ -181,14 +181,14 @@ impl Memory {
         let leader = seen.current_leader.and_then(|id| {
             seen.membership_config.nodes().find(|(n, _)| **n == id).map(|(_, peer)| peer.id.clone())
         });
-        Leadership { term, leader, here }
+        Leadership { term, leader, is_leader: here }
     }
 }
 
 /// Returns whether Raft still reports this master as the leader although it has lost contact with a
 /// quorum.
-fn is_deserted(seen: &Metrics) -> bool {
-    let silent = seen.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_SILENT_MAX_MS);
+fn has_lost_quorum(seen: &Metrics) -> bool {
+    let silent = seen.millis_since_quorum_ack.is_some_and(|ms| ms > QUORUM_TIMEOUT_MS);
     let others = seen.membership_config.voter_ids().any(|voter| voter != seen.id);
     seen.state == ServerState::Leader && silent && others
 }

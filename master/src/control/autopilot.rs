@@ -3,7 +3,7 @@
 
 use super::Control;
 use crate::raft_members::Member;
-use bramble_core::autopilot::{self, Liveness, Seen, Standing};
+use bramble_core::autopilot::{self, Liveness, MasterStatus, RaftRole};
 use bramble_core::model::{NodeId, NodeRole};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Poll interval while there are other masters. A single master only reacts to state changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A master that has not responded for this long is not promoted to voter.
-const UNSURE_AFTER: Duration = Duration::from_secs(2);
+const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of entries by which a learner may lag to be promoted to voter.
 const LAG_MAX: u64 = 100;
 
@@ -24,8 +24,8 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     loop {
         changes.mark_unchanged();
         let masters = masters(control);
-        let (seen, alone) = (look(control, &masters, since), masters.len() < 2);
-        if let Some(change) = autopilot::next(&control.own, &seen) {
+        let (seen, alone) = (observe_masters(control, &masters, since), masters.len() < 2);
+        if let Some(change) = autopilot::next_change(&control.own, &seen) {
             let changed = tokio::select! {
                 () = stop.cancelled() => return,
                 changed = control.membership.change(change.clone()) => changed,
@@ -42,7 +42,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             }
         }
         let idle = alone && control.membership.members().len() < 2;
-        let pause = super::sleep_or_never((!idle).then_some(LOOK_EVERY));
+        let pause = super::sleep_or_never((!idle).then_some(POLL_INTERVAL));
         tokio::select! {
             () = stop.cancelled() => return,
             changed = changes.changed() => if changed.is_err() { return },
@@ -61,29 +61,38 @@ fn masters(control: &Control) -> BTreeSet<NodeId> {
 
 /// Returns the current status of all masters. `since` is when this master became the leader;
 /// earlier contacts do not count.
-fn look(control: &Control, admitted: &BTreeSet<NodeId>, since: Instant) -> Vec<Seen> {
+fn observe_masters(
+    control: &Control,
+    admitted: &BTreeSet<NodeId>,
+    since: Instant,
+) -> Vec<MasterStatus> {
     let members: BTreeMap<NodeId, Member> =
         control.membership.members().into_iter().map(|m| (m.id.clone(), m)).collect();
     let all: BTreeSet<&NodeId> = admitted.iter().chain(members.keys()).collect();
     let lost_logs = control.membership.lost_logs();
     let seen = |id: &NodeId| {
         let member = members.get(id);
-        let silent = control.heard.of(id).unwrap_or(since).max(since).elapsed();
+        let silent = control.contacts.last_contact(id).unwrap_or(since).max(since).elapsed();
         let near = member.and_then(|m| m.lag).is_some_and(|lag| lag <= LAG_MAX);
         // A leader without the key could neither admit a node nor give a task its secrets.
         let able = near && control.store.read(|state| state.holds_data_key(id));
         let liveness = match () {
             () if *id == control.own => Liveness::Ready,
             () if silent >= control.voter_grace => Liveness::Gone,
-            () if silent < UNSURE_AFTER && able && control.heard.of(id).is_some() => {
+            () if silent < SUSPECT_AFTER && able && control.contacts.last_contact(id).is_some() => {
                 Liveness::Ready
             }
             () => Liveness::Unsure,
         };
-        let standing = member.map_or(Standing::Outside, |m| m.standing);
+        let standing = member.map_or(RaftRole::NonMember, |m| m.raft_role);
         // A master that has lost its log leaves Raft, and is then added as a new one.
         let leaves = member.is_some() && lost_logs.contains(id);
-        Seen { id: id.clone(), standing, liveness, admitted: admitted.contains(id) && !leaves }
+        MasterStatus {
+            id: id.clone(),
+            raft_role: standing,
+            liveness,
+            admitted: admitted.contains(id) && !leaves,
+        }
     };
     all.into_iter().map(seen).collect()
 }

@@ -7,14 +7,16 @@ use bramble_core::command::Command;
 use bramble_core::labels::policy;
 use bramble_core::level;
 use bramble_core::model::{AppId, DeploymentId, State, Time};
-use bramble_core::scaling::{Load, Past, Policy, Scaling, is_held, scaled_itself};
+use bramble_core::scaling::{
+    Load, LoadHistory, Policy, ScaleDecision, has_manual_override, was_autoscaled,
+};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Scale apps until `stop`.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
@@ -25,7 +27,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         let policies = control.store.read(policies);
         if policies.is_empty() {
             (before, pasts) = (Vec::new(), BTreeMap::new());
-            control.view.remember_unread(BTreeMap::new());
+            control.view.record_metric_errors(BTreeMap::new());
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
@@ -51,9 +53,9 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                         unread.insert(app.clone(), why);
                     }
                 }
-                consider(control, app, policy, past, &load).await;
+                evaluate(control, app, policy, past, &load).await;
             }
-            for (app, why) in control.view.remember_unread(unread) {
+            for (app, why) in control.view.record_metric_errors(unread) {
                 tracing::warn!(%app, %why, "failed to read autoscaling metric");
             }
             before = present;
@@ -61,7 +63,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         // Sleep even after a state change, so that a burst of changes causes one measurement.
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -82,16 +84,22 @@ fn all_can_wake(control: &Control) -> bool {
         && control.offers.current().iter().all(|offer| offer.knows_jobs)
 }
 
-async fn consider(control: &Control, app: &AppId, policy: &Policy, past: &mut Past, load: &Load) {
+async fn evaluate(
+    control: &Control,
+    app: &AppId,
+    policy: &Policy,
+    past: &mut LoadHistory,
+    load: &Load,
+) {
     let now = control.store.now();
     let looked = control.store.read(|state| {
         let record = state.apps.get(app)?;
-        let locked = !state.locked_by([app]).is_empty() && !scaled_itself(record);
-        Some((record.app.version, record.app.instances, locked || is_held(record, now)))
+        let locked = !state.locked_by([app]).is_empty() && !was_autoscaled(record);
+        Some((record.app.version, record.app.instances, locked || has_manual_override(record, now)))
     });
     let Some((version, instances, leave)) = looked else { return };
     let next = past.next(policy, now, instances, load);
-    let Some(Scaling { instances: wanted, reason }) = next.filter(|_| !leave) else { return };
+    let Some(ScaleDecision { instances: wanted, reason }) = next.filter(|_| !leave) else { return };
     tracing::info!(app_id = %app, from = instances, to = wanted, %reason, "autoscaling app");
     let command = scale(app, version, wanted, reason);
     if let Err(error) = control.propose.propose(command).await {

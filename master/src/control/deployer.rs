@@ -13,14 +13,14 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 /// Largest number of commands that are proposed at the same time.
-const PROPOSALS_AT_ONCE: usize = 64;
+const CONCURRENT_PROPOSALS_MAX: usize = 64;
 
 /// Milliseconds before a new leader rolls back deployments or stops tasks because of a deadline.
 /// Status updates that agents could not send without a leader must arrive first.
-const JUDGE_AFTER_MS: u64 = 10_000;
+const NEW_LEADER_GRACE_MS: u64 = 10_000;
 
 /// How long this leader must have seen an agent as unreachable before its leases count as expired.
-const LEASES_OVER: Duration = Duration::from_millis(LEASE_MS + LEASE_MARGIN_MS);
+const LEASE_EXPIRY: Duration = Duration::from_millis(LEASE_MS + LEASE_MARGIN_MS);
 
 /// Random ids from the running leader, which `core` gets as a parameter.
 struct RandomIds;
@@ -33,11 +33,11 @@ impl IdSource for RandomIds {
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
-    let judges_from = Instant::now() + Duration::from_millis(JUDGE_AFTER_MS);
-    let mut away = Away::default();
+    let judges_from = Instant::now() + Duration::from_millis(NEW_LEADER_GRACE_MS);
+    let mut away = UnreachableSince::default();
     loop {
         changes.mark_unchanged();
-        let look = look(control, judges_from, &mut away);
+        let look = reconcile(control, judges_from, &mut away);
         if look.commands.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -56,7 +56,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     }
 }
 
-struct Look {
+struct DeployPass {
     commands: Vec<Command>,
     /// Time until the next deadline, which triggers no notification of its own.
     pause: Option<Duration>,
@@ -65,10 +65,10 @@ struct Look {
 /// When this leader first saw each agent as unreachable. Tasks that must not run twice cannot rely
 /// on the replicated time: wall clocks can be changed, but this monotonic clock cannot.
 #[derive(Default)]
-struct Away(BTreeMap<AgentId, Instant>);
+struct UnreachableSince(BTreeMap<AgentId, Instant>);
 
-impl Away {
-    fn follow(&mut self, state: &State) {
+impl UnreachableSince {
+    fn update(&mut self, state: &State) {
         self.0.retain(|id, _| state.away.contains_key(id));
         for id in state.away.keys() {
             if !self.0.contains_key(id) {
@@ -77,31 +77,31 @@ impl Away {
         }
     }
 
-    fn leases_are_over(&self, id: &AgentId, now: Instant) -> bool {
-        self.0.get(id).is_some_and(|since| now >= *since + LEASES_OVER)
+    fn leases_expired(&self, id: &AgentId, now: Instant) -> bool {
+        self.0.get(id).is_some_and(|since| now >= *since + LEASE_EXPIRY)
     }
 
     /// Returns the time from `now` until the next agent's leases expire. Pass the same `now` as to
     /// the expiry check, or a lease that expires between the two would be missed until the next
     /// event.
-    fn pause(&self, now: Instant) -> Option<Duration> {
-        let left = |since: &Instant| (*since + LEASES_OVER).checked_duration_since(now);
+    fn next_expiry(&self, now: Instant) -> Option<Duration> {
+        let left = |since: &Instant| (*since + LEASE_EXPIRY).checked_duration_since(now);
         self.0.values().filter_map(left).filter(|left| !left.is_zero()).min()
     }
 }
 
 /// Computes the commands that are due: first for deployments, then for apps outside any deployment.
-fn look(control: &Control, judges_from: Instant, away: &mut Away) -> Look {
+fn reconcile(control: &Control, judges_from: Instant, away: &mut UnreachableSince) -> DeployPass {
     let until_judging = judges_from.saturating_duration_since(Instant::now());
     control.store.read(|state| {
         // Use the clock, because a deadline may pass while no entry is applied.
         let now = control.store.now();
-        away.follow(state);
+        away.update(state);
         let looked = Instant::now();
-        let mut commands = deploy::absences(state, now, &|id| away.leases_are_over(id, looked));
+        let mut commands = deploy::unreachable_commands(state, now, &|id| away.leases_expired(id, looked));
         for deployment in state.deployments.values() {
             let judged = until_judging.is_zero();
-            let back = judged.then(|| deploy::give_up(deployment, state, now, &mut RandomIds));
+            let back = judged.then(|| deploy::roll_back_overdue(deployment, state, now, &mut RandomIds));
             match back.flatten() {
                 Some(back) => {
                     tracing::info!(deployment_id = %deployment.id, "deployment deadline exceeded, rolling back");
@@ -121,8 +121,8 @@ fn look(control: &Control, judges_from: Instant, away: &mut Away) -> Look {
         if control.rebalance && until_judging.is_zero() {
             commands.extend(deploy::rebalance(state, now));
         }
-        commands.extend(deploy::keep(state, &mut RandomIds));
-        let absence = deploy::next_absence(state, now).map(|at| at.since_ms(now).max(1));
+        commands.extend(deploy::reconcile(state, &mut RandomIds));
+        let absence = deploy::next_unreachable_deadline(state, now).map(|at| at.since_ms(now).max(1));
         let absence = absence.map(Duration::from_millis);
         let even = deploy::next_rebalance(state, now).map(|at| at.since_ms(now).max(1));
         let even = even.map(|ms| Duration::from_millis(ms).max(until_judging));
@@ -139,10 +139,10 @@ fn look(control: &Control, judges_from: Instant, away: &mut Away) -> Look {
             .into_iter()
             .chain(proven)
             .chain(absence)
-            .chain(away.pause(looked))
+            .chain(away.next_expiry(looked))
             .chain(even)
             .min();
-        Look { commands, pause }
+        DeployPass { commands, pause }
     })
 }
 
@@ -156,7 +156,7 @@ async fn propose_all(
         tracing::debug!(?command, "proposing deployment command");
         control.propose.propose(command)
     });
-    let mut proposals = stream::iter(proposals).buffered(PROPOSALS_AT_ONCE);
+    let mut proposals = stream::iter(proposals).buffered(CONCURRENT_PROPOSALS_MAX);
     while let Some(committed) = proposals.next().await {
         committed?;
     }
@@ -168,15 +168,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn at_every_moment_a_lease_is_over_or_waited_for() {
+    fn a_lease_is_always_expired_or_awaited() {
         let (id, since) = (AgentId::new("n"), Instant::now());
-        let away = Away(BTreeMap::from([(id.clone(), since)]));
+        let away = UnreachableSince(BTreeMap::from([(id.clone(), since)]));
         let millisecond = Duration::from_millis(1);
-        let moments = [Duration::ZERO, LEASES_OVER - millisecond, LEASES_OVER, LEASES_OVER * 2];
+        let moments = [Duration::ZERO, LEASE_EXPIRY - millisecond, LEASE_EXPIRY, LEASE_EXPIRY * 2];
         for (moment, over) in moments.into_iter().zip([false, false, true, true]) {
             let now = since + moment;
-            assert_eq!(away.leases_are_over(&id, now), over, "{moment:?}");
-            assert_eq!(away.pause(now), (!over).then(|| LEASES_OVER - moment));
+            assert_eq!(away.leases_expired(&id, now), over, "{moment:?}");
+            assert_eq!(away.next_expiry(now), (!over).then(|| LEASE_EXPIRY - moment));
         }
     }
 }

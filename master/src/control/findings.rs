@@ -1,31 +1,31 @@
 //! Diagnostics that the control loops collect for the API.
 
-use crate::findings::{Findings, QueueEntry};
+use crate::findings::{AppDiagnostics, QueueEntry};
 use bramble_core::model::{AppId, Offer, Time};
 use bramble_core::place::Placement;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 #[derive(Default)]
-pub struct LoopFindings {
+pub struct LoopDiagnostics {
     /// The results of the last placement for apps that still wait; `/v2/queue` reads them.
     refusals: Mutex<BTreeMap<AppId, QueueEntry>>,
-    unread_metrics: Mutex<BTreeMap<AppId, String>>,
+    metric_errors: Mutex<BTreeMap<AppId, String>>,
 }
 
-impl Findings for LoopFindings {
+impl AppDiagnostics for LoopDiagnostics {
     fn refusals(&self, app_id: &AppId) -> Option<QueueEntry> {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
     }
 
-    fn unread_metric(&self, app_id: &AppId) -> Option<String> {
-        self.unread_metrics.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
+    fn metric_error(&self, app_id: &AppId) -> Option<String> {
+        self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner).get(app_id).cloned()
     }
 }
 
-impl LoopFindings {
+impl LoopDiagnostics {
     /// Store the refusals of this pass; apps that no longer wait are removed.
-    pub(super) fn remember(&self, placement: &Placement, offers: &[Offer], now: Time) {
+    pub(super) fn record_placement(&self, placement: &Placement, offers: &[Offer], now: Time) {
         let mut entries = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         let mut fresh: BTreeMap<AppId, QueueEntry> = BTreeMap::new();
         for refused in &placement.refused {
@@ -39,8 +39,11 @@ impl LoopFindings {
     }
 
     /// Stores the metric errors of this pass, and returns those that are new.
-    pub(super) fn remember_unread(&self, fresh: BTreeMap<AppId, String>) -> Vec<(AppId, String)> {
-        let mut unread = self.unread_metrics.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn record_metric_errors(
+        &self,
+        fresh: BTreeMap<AppId, String>,
+    ) -> Vec<(AppId, String)> {
+        let mut unread = self.metric_errors.lock().unwrap_or_else(PoisonError::into_inner);
         let new = fresh.iter().filter(|(app, _)| !unread.contains_key(*app));
         let new = new.map(|(app, why)| (app.clone(), why.clone())).collect();
         *unread = fresh;

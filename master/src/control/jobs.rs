@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Minimum interval between passes, so that a burst of changes does not keep a small host busy.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Maximum interval between passes, so that clock adjustments are noticed.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Start and stop runs until `stop`.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
@@ -41,7 +41,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
                 let next = look.next.map(|at| Duration::from_millis(at.since_ms(now).max(1)));
                 Some(match failed {
                     true => Duration::from_millis(RETRY_MS),
-                    false => next.unwrap_or(PAUSE_MAX).min(PAUSE_MAX),
+                    false => next.unwrap_or(POLL_INTERVAL_MAX).min(POLL_INTERVAL_MAX),
                 })
             }
         };
@@ -49,7 +49,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
             () = stop.cancelled() => return,
             changed = changes.changed() => {
                 if changed.is_err() { return }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL_MIN).await;
             }
             () = sleep_or_never(pause) => {}
         }

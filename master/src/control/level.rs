@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Poll interval while the cluster's level is below this binary's.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls until the cluster has this binary's level, or until `stop`.
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut since = None;
     while control.store.read(|state| state.level) < LEVEL {
-        let able = control.store.read(|state| all_able(control, state));
+        let able = control.store.read(|state| all_support_level(control, state));
         let since = match able {
             true => *since.get_or_insert_with(Instant::now),
             false => {
@@ -34,14 +34,17 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
 /// Returns whether every master has reported at least this binary's level.
-fn all_able(control: &Control, state: &State) -> bool {
+fn all_support_level(control: &Control, state: &State) -> bool {
     let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
     let others: BTreeSet<&NodeId> = masters.map(|node| &node.id).collect();
-    others.into_iter().filter(|id| **id != control.own).all(|id| control.heard.level(id) >= LEVEL)
+    others
+        .into_iter()
+        .filter(|id| **id != control.own)
+        .all(|id| control.contacts.level(id) >= LEVEL)
 }

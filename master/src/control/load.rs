@@ -4,29 +4,29 @@ use super::Control;
 use bramble_core::model::{AgentId, AppId, Goal, State, TaskId, Time};
 use bramble_core::scaling::Load;
 use bramble_protocol::message::StreamRequest;
-use bramble_protocol::usage::{AppTraffic, Measured};
+use bramble_protocol::usage::{AppTraffic, UsageReport};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// An agent that takes longer to respond is skipped in this round.
-const ANSWER_MAX: Duration = Duration::from_millis(800);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(800);
 /// Milliseconds during which a new task's CPU usage is attributed to startup rather than load.
-const STARTS_MS: u64 = 30_000;
+const WARMUP_MS: u64 = 30_000;
 
 /// An agent's counters and when they were read. `None` if the agent did not respond.
-pub(super) type Told = (AgentId, Instant, Option<Measured>);
+pub(super) type AgentSample = (AgentId, Instant, Option<UsageReport>);
 
 /// Collects the counters of all connected agents.
-pub(super) async fn measure(control: &Control) -> Vec<Told> {
+pub(super) async fn measure(control: &Control) -> Vec<AgentSample> {
     let agents = control.streams.connected();
     let ask = async |agent: AgentId| {
         let answer = async {
             let opened = control.streams.open(&agent, StreamRequest::Measure).await;
-            opened.ok()?.answer::<Measured>().await.ok()
+            opened.ok()?.read_response::<UsageReport>().await.ok()
         };
-        let answer = tokio::time::timeout(ANSWER_MAX, answer).await.ok().flatten();
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await.ok().flatten();
         (agent, Instant::now(), answer)
     };
     join_all(agents.into_iter().map(ask)).await
@@ -37,13 +37,13 @@ pub(super) fn load(
     state: &State,
     now: Time,
     app: &AppId,
-    before: &[Told],
-    present: &[Told],
+    before: &[AgentSample],
+    present: &[AgentSample],
 ) -> Load {
     let tasks: BTreeMap<&TaskId, bool> = state
         .instances_of(app)
         .filter_map(|instance| instance.task.as_ref())
-        .filter_map(|task| Some((&task.id, now.since_ms(task.started_at?) >= STARTS_MS)))
+        .filter_map(|task| Some((&task.id, now.since_ms(task.started_at?) >= WARMUP_MS)))
         .collect();
     let running = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
     let was_asked = |agent: &AgentId| present.iter().any(|(id, ..)| id == agent);
@@ -64,7 +64,7 @@ pub(super) fn load(
         };
         let seconds = (*at - *since).as_secs_f64().max(0.001);
         let none = AppTraffic::default();
-        let traffic = |of: &Measured| of.traffic.get(app).cloned();
+        let traffic = |of: &UsageReport| of.traffic.get(app).cloned();
         let (new, old) = (traffic(now).unwrap_or_default(), traffic(then).unwrap_or(none));
         load.busy |= new.open > 0 || new.begun != old.begun;
         let (answered, ms) =
@@ -113,11 +113,11 @@ fn percent(used: f64, given: u64) -> f64 {
 mod tests {
     use super::*;
     use bramble_core::model::{App, AppRecord, Instance, InstanceId, Task, TaskState};
-    use bramble_protocol::usage::TaskUse;
+    use bramble_protocol::usage::TaskUsage;
 
     /// Returns the load, as reported by `agent`, of an app whose CPU-bound task started at time 0
     /// on `pi`.
-    fn told_by(agent: &str, stage: TaskState, now: Time) -> Load {
+    fn reported_by(agent: &str, stage: TaskState, now: Time) -> Load {
         let (app, task_id) = (AppId::new("/a"), TaskId::new("a"));
         let mut state = State::default();
         let record = AppRecord::new(App::with_defaults(app.clone()));
@@ -130,26 +130,26 @@ mod tests {
         let began = Instant::now();
         let after = |ms: u64| {
             let used =
-                TaskUse { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
+                TaskUsage { id: task_id.clone(), app: app.clone(), busy_ms: ms, memory_bytes: 0 };
             let waiting = AppTraffic { under_way_ms: Some(8 * ms), ..AppTraffic::default() };
             let (tasks, traffic) = (vec![used], [(app.clone(), waiting)].into());
-            let measured = Measured { tasks, traffic, ..Measured::default() };
+            let measured = UsageReport { tasks, traffic, ..UsageReport::default() };
             [(AgentId::new(agent), began + Duration::from_millis(ms), Some(measured))]
         };
         load(&state, now, &app, &after(1000), &after(2000))
     }
 
     #[test]
-    fn the_start_of_a_task_ends_also_where_nothing_is_written() {
-        assert_eq!(told_by("pi", TaskState::Running, Time(1)).cpu_percent, 0.0);
-        assert_eq!(told_by("pi", TaskState::Running, Time(STARTS_MS)).cpu_percent, 100.0);
+    fn warmup_ends_without_a_state_change() {
+        assert_eq!(reported_by("pi", TaskState::Running, Time(1)).cpu_percent, 0.0);
+        assert_eq!(reported_by("pi", TaskState::Running, Time(WARMUP_MS)).cpu_percent, 100.0);
     }
 
     #[test]
-    fn requests_without_an_answer_and_machines_that_are_away_count() {
-        let load = told_by("pi", TaskState::Running, Time(1));
+    fn pending_requests_and_unreachable_nodes_count() {
+        let load = reported_by("pi", TaskState::Running, Time(1));
         assert_eq!((load.concurrency, load.complete, load.busy), (8.0, true, false));
-        assert!(!told_by("other", TaskState::Running, Time(1)).complete);
-        assert!(told_by("pi", TaskState::Starting, Time(1)).busy);
+        assert!(!reported_by("other", TaskState::Running, Time(1)).complete);
+        assert!(reported_by("pi", TaskState::Starting, Time(1)).busy);
     }
 }

@@ -12,14 +12,17 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Timeout for one scrape.
-const ANSWER_MAX: Duration = Duration::from_millis(800);
+const SCRAPE_TIMEOUT: Duration = Duration::from_millis(800);
 /// Maximum response size in bytes.
 const BYTES_MAX: usize = 4 << 20;
 
 /// Ignores proxies and redirects, so that requests only reach the tasks.
 static CLIENT: LazyLock<Option<Client>> = LazyLock::new(|| {
-    let client =
-        http_client(Trust::System).redirect(Policy::none()).no_proxy().timeout(ANSWER_MAX).build();
+    let client = http_client(Trust::System)
+        .redirect(Policy::none())
+        .no_proxy()
+        .timeout(SCRAPE_TIMEOUT)
+        .build();
     client
         .inspect_err(
             |error| tracing::error!(%error, "failed to create HTTP client for app metrics"),
@@ -38,7 +41,7 @@ pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Res
                 let host = match address(state, &task.agent_id) {
                     Some(IpAddr::V6(ip)) => format!("[{ip}]"),
                     Some(ip) => ip.to_string(),
-                    None => task.reached_at().to_string(),
+                    None => task.advertised_host().to_string(),
                 };
                 let port = task.ports.first().ok_or("the app has no port to scrape")?;
                 Ok(format!("http://{host}:{port}{}", metric.path))
@@ -61,7 +64,7 @@ pub(super) async fn read(control: &Control, app: &AppId, metric: &Metric) -> Res
 async fn get(url: &str) -> Result<String, String> {
     let why = |error: reqwest::Error| match error.status() {
         Some(status) => format!("status {status}"),
-        None if error.is_timeout() => format!("no response within {ANSWER_MAX:?}"),
+        None if error.is_timeout() => format!("no response within {SCRAPE_TIMEOUT:?}"),
         None => "no response".into(),
     };
     let client = CLIENT.as_ref().ok_or("no HTTP client")?;
@@ -103,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_plain_amount_counts() {
+    fn only_finite_non_negative_values_are_accepted() {
         for (text, expected) in [
             ("# TYPE queue gauge\nqueue 3\n", Some(3.0)),
             ("queue{a=\"} 9\"} 1.5 1700000000\nqueue{a=\"b\"} 2\nqueue_max 7\n", Some(3.5)),

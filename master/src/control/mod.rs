@@ -12,9 +12,9 @@ mod load;
 mod metric;
 mod placer;
 
-pub use findings::LoopFindings;
+pub use findings::LoopDiagnostics;
 
-use crate::last_answers::LastAnswers;
+use crate::last_answers::PeerContacts;
 use crate::offers::OfferBook;
 use crate::propose::Propose;
 use crate::raft_members::Membership;
@@ -31,7 +31,7 @@ pub struct Control {
     pub store: Arc<Store>,
     pub propose: Arc<dyn Propose>,
     pub offers: Arc<OfferBook>,
-    pub view: Arc<LoopFindings>,
+    pub view: Arc<LoopDiagnostics>,
     /// Used to query agents for the resource usage of apps.
     pub streams: Arc<dyn OpenStream>,
     /// Whether tasks move onto agents that arrived recently, only to balance the load.
@@ -39,7 +39,7 @@ pub struct Control {
     /// This master.
     pub own: NodeId,
     pub membership: Arc<dyn Membership>,
-    pub heard: Arc<dyn LastAnswers>,
+    pub contacts: Arc<dyn PeerContacts>,
     /// How long a voter may be unreachable before another master replaces it.
     pub voter_grace: Duration,
     /// How long all masters must run a new version before the cluster enables its features. Until

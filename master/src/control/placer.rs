@@ -2,7 +2,7 @@
 
 use super::{Control, RETRY_MS, sleep_or_never};
 use crate::offers::Pending;
-use bramble_core::command::{Command, Placed};
+use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::Event;
 use bramble_core::model::{InstanceId, Resources};
 use bramble_core::place::{self, Placement, Policy};
@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 /// Milliseconds between passes while an instance waits for resources that may be freed without an
 /// event, such as a port that another process closes.
-const LOOK_AGAIN_MS: u64 = 5_000;
+const POLL_INTERVAL_MS: u64 = 5_000;
 
 /// Milliseconds before the scheduler retries a rejected placement. By then the agent's offer or the
 /// state is up to date.
-const REFUSED_MS: u64 = 50;
+const REJECTED_RETRY_MS: u64 = 50;
 
 pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     let mut changes = control.store.watch();
@@ -26,7 +26,7 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
         changes.mark_unchanged();
         offers.mark_unchanged();
         turn += 1;
-        let look = look(control, turn);
+        let look = schedule(control, turn);
         if let Some(pause) = assign(control, look.placement.decisions, &look.needs).await {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -44,41 +44,41 @@ pub(super) async fn run(control: &Control, stop: &CancellationToken) {
     }
 }
 
-struct Look {
+struct SchedulePass {
     placement: Placement,
     /// Resources of the instances placed, for the offer book.
     needs: BTreeMap<InstanceId, Resources>,
     next_ms: Option<u64>,
 }
 
-fn look(control: &Control, turn: u64) -> Look {
+fn schedule(control: &Control, turn: u64) -> SchedulePass {
     let offers = control.offers.current();
     control.store.read(|state| {
         // Use the clock, because a launch delay may end while no entry is applied.
         let now = control.store.now();
         let demands = state.demands(now);
         let offers = place::without_reserved(state, place::of_reachable_agents(state, offers));
-        let offers = place::with_what_is_known(state, offers, &demands);
+        let offers = place::enrich_offers(state, offers, &demands);
         let placement = place::place(&offers, &demands, &Policy { port_seed: turn });
         let needs = demands
             .iter()
             .map(|demand| (demand.instance_id.clone(), demand.app.resources))
             .collect();
-        control.view.remember(&placement, &offers, now);
+        control.view.record_placement(&placement, &offers, now);
         let delayed = state.next_wake(now).map(|at| at.since_ms(now).max(1));
-        let refused = (!placement.refused.is_empty()).then_some(LOOK_AGAIN_MS);
+        let refused = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
         let next_ms = match (delayed, refused) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
         };
-        Look { placement, needs, next_ms }
+        SchedulePass { placement, needs, next_ms }
     })
 }
 
 /// Commit the decisions. Returns a pause if another pass at once would only repeat a failure.
 async fn assign(
     control: &Control,
-    decisions: Vec<Placed>,
+    decisions: Vec<InstancePlacement>,
     needs: &BTreeMap<InstanceId, Resources>,
 ) -> Option<Duration> {
     if decisions.is_empty() {
@@ -100,7 +100,7 @@ async fn assign(
                 let pending = Pending { index: committed.index, resources, ports, devices };
                 control.offers.spend(&placed.agent_id, pending);
             }
-            refused.then_some(Duration::from_millis(REFUSED_MS))
+            refused.then_some(Duration::from_millis(REJECTED_RETRY_MS))
         }
         Err(error) => {
             tracing::warn!(%error, "failed to commit placements, will retry");

@@ -44,7 +44,7 @@ impl AgentLink {
     }
 
     /// Whether the other side closed the connection intentionally.
-    pub fn was_left(&self) -> bool {
+    pub fn closed_by_peer(&self) -> bool {
         match self {
             AgentLink::Link(connection) => {
                 matches!(connection.close_reason(), Some(ConnectionError::ApplicationClosed(_)))

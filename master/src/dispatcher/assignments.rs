@@ -17,7 +17,7 @@ pub(super) struct SentAssignments {
 
 impl SentAssignments {
     /// Forget everything: the next set is a complete one.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         *self = Self::default();
     }
 

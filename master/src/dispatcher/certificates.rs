@@ -5,9 +5,9 @@ use super::Dispatcher;
 use crate::own_https::{HttpsError, authority, names_of};
 use bramble_core::model::State;
 use bramble_core::services::ServiceTable;
-use bramble_net::WebAuthorityError;
+use bramble_net::HttpsCaError;
 use bramble_protocol::secret::Secret;
-use bramble_protocol::{API_HOST, HTTPS_AUTHORITY, ordered_certificate};
+use bramble_protocol::{API_HOST, HTTPS_CA_SECRET, acme_certificate_secret};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use thiserror::Error;
@@ -21,7 +21,7 @@ enum CertificateError {
     #[error(transparent)]
     Https(#[from] HttpsError),
     #[error(transparent)]
-    Authority(#[from] WebAuthorityError),
+    Authority(#[from] HttpsCaError),
     #[error(transparent)]
     Vault(#[from] crate::vault::VaultError),
     #[error("the secret {0} does not exist")]
@@ -34,7 +34,7 @@ pub enum Origin {
     /// The secret that an app names.
     Secret(String),
     /// An ACME server.
-    Ordered,
+    Acme,
     /// The cluster's HTTPS CA.
     Cluster,
 }
@@ -42,16 +42,16 @@ pub enum Origin {
 /// Resolves and caches the certificate of each host.
 #[derive(Default)]
 pub struct Certificates {
-    known: Mutex<Known>,
+    cache: Mutex<CertificateCache>,
     /// The current certificates by host.
-    present: watch::Sender<Arc<BTreeMap<String, (Origin, Secret)>>>,
+    current: watch::Sender<Arc<BTreeMap<String, (Origin, Secret)>>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct CertificateCache {
     /// The inputs from which the current certificates were built.
     sources: Sources,
-    present: Arc<BTreeMap<String, Secret>>,
+    current: Arc<BTreeMap<String, Secret>>,
     /// Certificates issued by the cluster's HTTPS CA, each with the version of the CA's secret.
     issued: BTreeMap<String, Issued>,
 }
@@ -86,10 +86,10 @@ impl Sources {
         let version = |name: &str| state.secrets.get(name).map(|secret| secret.version);
         let of_host = |(host, own): (&String, &Option<String>)| match own {
             Some(own) => version(own),
-            None => version(&ordered_certificate(host)),
+            None => version(&acme_certificate_secret(host)),
         };
         let mut versions: Vec<Option<u64>> = hosts.iter().map(of_host).collect();
-        versions.push(version(HTTPS_AUTHORITY));
+        versions.push(version(HTTPS_CA_SECRET));
         let names = table.nodes.iter().flat_map(|node| names_of(&node.name, [node.ip]));
         let nodes = if state.users.is_empty() { Vec::new() } else { names.collect() };
         Sources { hosts, nodes, versions }
@@ -98,8 +98,8 @@ impl Sources {
 
 impl Certificates {
     /// Subscribes to the current certificates by host, with their origins.
-    pub fn present(&self) -> watch::Receiver<Arc<BTreeMap<String, (Origin, Secret)>>> {
-        self.present.subscribe()
+    pub fn subscribe(&self) -> watch::Receiver<Arc<BTreeMap<String, (Origin, Secret)>>> {
+        self.current.subscribe()
     }
 
     /// The certificates of all hosts in a table.
@@ -108,10 +108,10 @@ impl Certificates {
         dispatcher: &Dispatcher,
         table: &ServiceTable,
     ) -> Arc<BTreeMap<String, Secret>> {
-        let mut known = self.known.lock().await;
+        let mut known = self.cache.lock().await;
         let sources = dispatcher.store.read(|state| Sources::of(table, state));
         if sources == known.sources {
-            return known.present.clone();
+            return known.current.clone();
         }
         let (mut present, mut whole) = (BTreeMap::new(), true);
         for (host, secret) in &sources.hosts {
@@ -139,14 +139,14 @@ impl Certificates {
             true => dispatcher.store.read(|state| Sources::of(table, state)),
             false => Sources::default(),
         };
-        known.present =
+        known.current =
             Arc::new(present.iter().map(|(host, (_, one))| (host.clone(), one.clone())).collect());
-        self.present.send_replace(present.into());
-        known.present.clone()
+        self.current.send_replace(present.into());
+        known.current.clone()
     }
 }
 
-impl Known {
+impl CertificateCache {
     /// The certificate of a host, from the secret that its app names, if any.
     async fn certificate(
         &mut self,
@@ -161,8 +161,8 @@ impl Known {
                 Ok(None) => Err(CertificateError::NoSecret(name.to_string())),
                 Err(error) => Err(error.into()),
             },
-            None => match open(&ordered_certificate(host)) {
-                Ok(Some(certificate)) => Ok((Origin::Ordered, certificate)),
+            None => match open(&acme_certificate_secret(host)) {
+                Ok(Some(certificate)) => Ok((Origin::Acme, certificate)),
                 Ok(None) => {
                     return Ok((
                         Origin::Cluster,

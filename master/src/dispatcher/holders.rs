@@ -2,7 +2,7 @@
 
 use super::Dispatcher;
 use bramble_core::model::{AgentId, NodeId};
-use bramble_protocol::message::Sighting;
+use bramble_protocol::message::NodeObservation;
 use std::net::SocketAddr;
 
 /// The holders of an image that have a session, for the requesting agent.
@@ -11,11 +11,11 @@ pub(super) fn of(
     asking: &AgentId,
     reference: &str,
     digest: Option<&str>,
-) -> Vec<Sighting> {
+) -> Vec<NodeObservation> {
     let agents = dispatcher.holders.of(reference, digest, asking);
     let seen_at = |agent_id: &AgentId| {
         let sessions = dispatcher.sessions();
-        let connection = sessions.get(agent_id).and_then(|session| session.line.connection());
+        let connection = sessions.get(agent_id).and_then(|session| session.link.connection());
         connection.map(|connection| canonical(connection.remote_address()))
     };
     let near = seen_at(asking).is_some_and(|address| address.ip().is_loopback());
@@ -29,7 +29,7 @@ pub(super) fn of(
             // This host's loopback address is useless on another host.
             let useful = near || !address.ip().is_loopback();
             let addresses = useful.then_some(address).into_iter().collect();
-            Some(Sighting { node_id, role, addresses })
+            Some(NodeObservation { node_id, role, addresses })
         };
         located.into_iter().filter_map(holder).collect()
     })

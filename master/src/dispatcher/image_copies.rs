@@ -67,7 +67,7 @@ impl Dispatcher {
         let request =
             StreamRequest::FetchImage { reference: reference.into(), digests: digests.to_vec() };
         let fetched = timeout(COPY_TIMEOUT, self.open(agent, request)).await;
-        fetched.map_err(|elapsed| StreamError::silent(agent, &elapsed))?.map(drop)
+        fetched.map_err(|elapsed| StreamError::no_response(agent, &elapsed))?.map(drop)
     }
 }
 

@@ -4,8 +4,8 @@
 //! This module enforces that order and shares confirmations between requests. `core::lease`
 //! explains how long a lease lasts, and why it is safe to replace a task after it expires.
 
-use super::{Dispatcher, Down};
-use crate::proof::Proof;
+use super::{Dispatcher, Outbound};
+use crate::proof::LeadershipProof;
 use bramble_core::lease::LEASE_MS;
 use bramble_core::model::AgentId;
 use bramble_protocol::message::ToAgent;
@@ -15,19 +15,19 @@ use tokio::sync::{Mutex, mpsc};
 
 /// Proofs for all agents: requests that arrive during one proof share the next.
 pub(super) struct Prover {
-    proof: Arc<dyn Proof>,
+    proof: Arc<dyn LeadershipProof>,
     begun: AtomicU64,
-    last: Mutex<Proven>,
+    last: Mutex<ProofResult>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Proven {
+struct ProofResult {
     number: u64,
-    leads: bool,
+    is_leader: bool,
 }
 
 impl Prover {
-    pub(super) fn new(proof: Arc<dyn Proof>) -> Self {
+    pub(super) fn new(proof: Arc<dyn LeadershipProof>) -> Self {
         Self { proof, begun: AtomicU64::new(0), last: Mutex::default() }
     }
 
@@ -36,11 +36,11 @@ impl Prover {
         let asked = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if last.number > asked {
-            return last.leads;
+            return last.is_leader;
         }
         let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let leads = self.proof.prove().await;
-        *last = Proven { number, leads };
+        *last = ProofResult { number, is_leader: leads };
         leads
     }
 }
@@ -50,14 +50,14 @@ pub(super) async fn grant(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
     mut asked: mpsc::Receiver<u64>,
-    outbox: mpsc::Sender<Down>,
+    outbox: mpsc::Sender<Outbound>,
 ) {
     while let Some(asked_ms) = asked.recv().await {
         // The tasks of an unreachable agent are being replaced, so its return must be recorded
         // first.
         let here = || dispatcher.store.read(|state| !state.away.contains_key(agent_id));
         if dispatcher.prover.prove().await && here() {
-            let lease = Down::Say(ToAgent::Lease { asked_ms, ttl_ms: LEASE_MS });
+            let lease = Outbound::Frame(ToAgent::Lease { asked_ms, ttl_ms: LEASE_MS });
             if outbox.send(lease).await.is_err() {
                 return;
             }
@@ -86,7 +86,7 @@ mod tests {
 
     struct Sure(bool);
 
-    impl Proof for Sure {
+    impl LeadershipProof for Sure {
         fn prove(&self) -> ProofFuture<'_> {
             Box::pin(async { self.0 })
         }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_proven_leader_grants_and_only_to_an_agent_that_is_here() {
+    async fn only_a_confirmed_leader_grants_leases_to_reachable_agents() {
         let agent_id = AgentId::new("n1");
         for (leads, is_away, granted) in
             [(true, false, true), (false, false, false), (true, true, false)]
@@ -130,7 +130,9 @@ mod tests {
             let granting = grant(&dispatcher, &agent_id, asked, outbox);
             assert!(granting.now_or_never().is_none(), "it ends with the session");
             let lease = match inbox.try_recv() {
-                Ok(Down::Say(ToAgent::Lease { asked_ms, ttl_ms })) => Some((asked_ms, ttl_ms)),
+                Ok(Outbound::Frame(ToAgent::Lease { asked_ms, ttl_ms })) => {
+                    Some((asked_ms, ttl_ms))
+                }
                 _ => None,
             };
             assert_eq!(lease, granted.then_some((7, LEASE_MS)), "{leads} {is_away}");
@@ -142,7 +144,7 @@ mod tests {
         gate: Semaphore,
     }
 
-    impl Proof for Counted {
+    impl LeadershipProof for Counted {
         fn prove(&self) -> ProofFuture<'_> {
             Box::pin(async {
                 self.proofs.fetch_add(1, Ordering::SeqCst);
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proof_serves_those_who_asked_before_it_began() {
+    async fn a_proof_only_covers_earlier_requests() {
         let counted = Arc::new(Counted { proofs: AtomicUsize::new(0), gate: Semaphore::new(0) });
         let prover = Arc::new(Prover::new(counted.clone()));
         let ask = || {

@@ -1,6 +1,6 @@
 //! Handles the frames that an agent sends in its session.
 
-use super::session::Down;
+use super::session::Outbound;
 use super::{DispatchError, Dispatcher, holders};
 use bramble_core::command::Command;
 use bramble_core::model::{AgentId, TaskStatus};
@@ -18,11 +18,11 @@ pub(super) async fn listen(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
     receive: impl AsyncRead + Unpin,
-    outbox: mpsc::Sender<Down>,
+    outbox: mpsc::Sender<Outbound>,
     asks: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let (ahead, frames) = mpsc::channel(FRAMES_AHEAD_MAX);
-    let following = follow(dispatcher, agent_id, frames, outbox, asks);
+    let following = process_frames(dispatcher, agent_id, frames, outbox, asks);
     tokio::pin!(following);
     tokio::select! {
         ended = &mut following => return ended,
@@ -43,17 +43,17 @@ async fn read_ahead(
     Ok(())
 }
 
-async fn follow(
+async fn process_frames(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
     mut frames: mpsc::Receiver<ToMaster>,
-    outbox: mpsc::Sender<Down>,
+    outbox: mpsc::Sender<Outbound>,
     asks: mpsc::Sender<u64>,
 ) -> Result<(), DispatchError> {
     let mut said = Vec::new();
     while frames.recv_many(&mut said, FRAMES_AHEAD_MAX).await > 0 {
         for frame in merged(said.drain(..)) {
-            if let Some(reply) = act(dispatcher, agent_id, frame, &asks).await?
+            if let Some(reply) = handle_frame(dispatcher, agent_id, frame, &asks).await?
                 && outbox.send(reply).await.is_err()
             {
                 return Ok(());
@@ -80,19 +80,19 @@ fn merged(said: impl Iterator<Item = ToMaster>) -> Vec<ToMaster> {
 }
 
 /// Handles a frame and returns the response, if any.
-async fn act(
+async fn handle_frame(
     dispatcher: &Dispatcher,
     agent_id: &AgentId,
     said: ToMaster,
     asks: &mpsc::Sender<u64>,
-) -> Result<Option<Down>, DispatchError> {
+) -> Result<Option<Outbound>, DispatchError> {
     match said {
         ToMaster::Hello { .. } => return Err(DispatchError::NoHello),
         ToMaster::Offer(offer) if offer.agent_id == *agent_id => dispatcher.offers.put(offer),
         ToMaster::Offer(offer) => {
             tracing::warn!(%agent_id, other = %offer.agent_id, "ignoring offer on behalf of another agent");
         }
-        ToMaster::Serves(number) => dispatcher.followed.send_modify(|followed| {
+        ToMaster::Serves(number) => dispatcher.applied_tables.send_modify(|followed| {
             followed.entry(agent_id.clone()).and_modify(|known| *known = number);
         }),
         ToMaster::Statuses(statuses) => {
@@ -100,7 +100,7 @@ async fn act(
                 |s: &TaskStatus| StatusKey { task_id: s.task_id.clone(), sequence: s.sequence };
             let keys = statuses.iter().map(key).collect();
             dispatcher.propose.propose(Command::RecordStatus { statuses }).await?;
-            return Ok(Some(Down::Say(ToAgent::Acknowledge(keys))));
+            return Ok(Some(Outbound::Frame(ToAgent::Acknowledge(keys))));
         }
         ToMaster::VolumesRemoved(ids) => {
             tracing::info!(%agent_id, volumes = ids.len(), "agent removed released volumes");
@@ -114,9 +114,9 @@ async fn act(
         ToMaster::Images(images) => dispatcher.holders.put(agent_id, images),
         ToMaster::WhoHolds { inquiry, reference, digest } => {
             let holders = holders::of(dispatcher, agent_id, &reference, digest.as_deref());
-            return Ok(Some(Down::Say(ToAgent::Holders { inquiry, holders })));
+            return Ok(Some(Outbound::Frame(ToAgent::Holders { inquiry, holders })));
         }
-        ToMaster::Resync => return Ok(Some(Down::Resync)),
+        ToMaster::Resync => return Ok(Some(Outbound::Resync)),
     }
     Ok(None)
 }

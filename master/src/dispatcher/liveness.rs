@@ -7,7 +7,7 @@
 //! elapsed.
 
 use super::Dispatcher;
-use super::reachability::Verdict;
+use super::reachability::Reachability;
 use bramble_core::command::Command;
 use bramble_core::level;
 use bramble_core::model::{AgentId, NodeId};
@@ -19,74 +19,75 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Delay before a failed reachability change is proposed again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval between checks of the sessions' packet counters.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Silence after which an agent is probed. Agents send a heartbeat every second.
 const SUSPECT_AFTER: Duration = Duration::from_millis(2_250);
 /// Silence after which this master's own probe is sufficient, if no other node could probe the
 /// agent.
-const UNSEEN_AFTER: Duration = Duration::from_secs(4);
+const UNCONFIRMED_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long an agent is not probed again after a node has reached it.
-const VOUCHED_FOR: Duration = Duration::from_secs(5);
+const PROBE_TTL: Duration = Duration::from_secs(5);
 /// An election shows that the previous leader has been silent for this long already.
-const ELECTION: Duration = Duration::from_millis(500);
+const ELECTION_SILENCE: Duration = Duration::from_millis(500);
 
 /// The liveness state of one agent.
 #[derive(Clone, Copy, Debug)]
-struct Watched {
+struct AgentLiveness {
     /// The last contact with the agent, or when it was first found missing.
-    heard: Instant,
+    last_contact: Instant,
     /// The number of packets that its session had received then.
     packets: u64,
     /// Since when the agent has no session.
-    absent: Option<Instant>,
+    disconnected_at: Option<Instant>,
     /// The agent is not probed before this time.
-    vouched_until: Option<Instant>,
-    asking: bool,
+    next_probe_at: Option<Instant>,
+    probing: bool,
 }
 
 impl Dispatcher {
     /// Watch the agents until `stop`; only the leader does this.
     pub async fn watch(self: Arc<Self>, timeout: Duration, stop: CancellationToken) {
         let mut sessions = self.changed.subscribe();
-        let mut watched: BTreeMap<AgentId, Watched> = BTreeMap::new();
+        let mut watched: BTreeMap<AgentId, AgentLiveness> = BTreeMap::new();
         let mut inquiries = JoinSet::new();
         let mut retry = None;
         // Agents that no node could reach, each with its incarnation at that time.
         let mut missed: BTreeMap<AgentId, u64> = BTreeMap::new();
-        self.look(&mut watched, Instant::now());
-        for of in watched.values_mut().filter(|of| of.absent.is_some()) {
-            of.heard = of.heard.checked_sub(ELECTION).unwrap_or(of.heard);
+        self.poll_sessions(&mut watched, Instant::now());
+        for of in watched.values_mut().filter(|of| of.disconnected_at.is_some()) {
+            of.last_contact =
+                of.last_contact.checked_sub(ELECTION_SILENCE).unwrap_or(of.last_contact);
         }
         loop {
             sessions.mark_unchanged();
             let now = Instant::now();
-            self.look(&mut watched, now);
+            self.poll_sessions(&mut watched, now);
             self.record_dropouts(&mut missed, &watched).await;
             let chosen = self.store.read(|state| state.settings.dropout_tolerance_ms);
             let timeout = timeout.max(Duration::from_millis(chosen.unwrap_or_default()));
             let mut settled = true;
             for agent_id in overdue(&watched, timeout, now) {
-                settled &= self.tell(&agent_id, false).await;
+                settled &= self.set_reachable(&agent_id, false).await;
             }
             // An agent may have reconnected while it was being marked unreachable.
             for agent_id in self.returned() {
-                settled &= self.tell(&agent_id, true).await;
+                settled &= self.set_reachable(&agent_id, true).await;
             }
             if !settled {
-                retry = Some(now + RETRY);
+                retry = Some(now + RETRY_DELAY);
             }
             for agent_id in suspects(&mut watched, now) {
                 let own = self.clone();
                 inquiries.spawn(async move {
-                    let verdict = own.inquire(&agent_id).await;
+                    let verdict = own.probe_agent(&agent_id).await;
                     (agent_id, verdict)
                 });
             }
             // A master with only its own agent has nothing to check.
             let others = watched.keys().any(|id| !self.is_own(id));
-            let next = others.then(|| now + LOOK_EVERY);
+            let next = others.then(|| now + POLL_INTERVAL);
             let next =
                 next.into_iter().chain(due(&watched, timeout, now)).chain(retry.take()).min();
             let pause = async {
@@ -99,7 +100,7 @@ impl Dispatcher {
                 () = stop.cancelled() => return,
                 changed = sessions.changed() => if changed.is_err() { return },
                 Some(ended) = inquiries.join_next() => if let Ok((agent_id, verdict)) = ended {
-                    self.take(&agent_id, verdict, &mut watched, &mut missed).await;
+                    self.handle_probe_result(&agent_id, verdict, &mut watched, &mut missed).await;
                 },
                 () = pause => {}
             }
@@ -107,7 +108,7 @@ impl Dispatcher {
     }
 
     /// Updates the last contact and session status of every agent that is not already unreachable.
-    fn look(&self, watched: &mut BTreeMap<AgentId, Watched>, now: Instant) {
+    fn poll_sessions(&self, watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) {
         let known: BTreeSet<AgentId> = self.store.read(|state| {
             let here = state.agents.keys().filter(|id| !state.away.contains_key(*id));
             here.cloned().collect()
@@ -117,64 +118,64 @@ impl Dispatcher {
         for id in known {
             let session = sessions.get(&id);
             let packets = session.map(super::Session::packets);
-            let fresh = Watched {
-                heard: now,
+            let fresh = AgentLiveness {
+                last_contact: now,
                 packets: packets.unwrap_or_default(),
-                absent: None,
-                vouched_until: None,
-                asking: false,
+                disconnected_at: None,
+                next_probe_at: None,
+                probing: false,
             };
             let of = watched.entry(id).or_insert(fresh);
             match packets {
                 Some(packets) => {
-                    if of.absent.take().is_some() || packets != of.packets {
-                        (of.heard, of.packets) = (now, packets);
+                    if of.disconnected_at.take().is_some() || packets != of.packets {
+                        (of.last_contact, of.packets) = (now, packets);
                     }
                 }
                 None => {
-                    of.absent.get_or_insert(now);
+                    of.disconnected_at.get_or_insert(now);
                 }
             }
         }
         drop(sessions);
         let left = self.left();
         for (id, of) in watched.iter_mut() {
-            if of.absent.is_some() && left.contains(id) {
+            if of.disconnected_at.is_some() && left.contains(id) {
                 // The agent closed its session cleanly, so it needs no probe.
-                of.heard = now;
+                of.last_contact = now;
             }
         }
     }
 
     /// Handles the result of a probe.
-    async fn take(
+    async fn handle_probe_result(
         &self,
         agent_id: &AgentId,
-        verdict: Verdict,
-        watched: &mut BTreeMap<AgentId, Watched>,
+        verdict: Reachability,
+        watched: &mut BTreeMap<AgentId, AgentLiveness>,
         missed: &mut BTreeMap<AgentId, u64>,
     ) {
         let Some(of) = watched.get_mut(agent_id) else { return };
-        of.asking = false;
-        let silent = of.heard.elapsed();
+        of.probing = false;
+        let silent = of.last_contact.elapsed();
         let packets = self.sessions().get(agent_id).map(super::Session::packets);
         if silent < SUSPECT_AFTER || packets.is_some_and(|packets| packets != of.packets) {
             return;
         }
         let gone = match verdict {
-            Verdict::Lives => {
-                of.vouched_until = Some(Instant::now() + VOUCHED_FOR);
+            Reachability::Alive => {
+                of.next_probe_at = Some(Instant::now() + PROBE_TTL);
                 false
             }
-            Verdict::Gone => true,
-            Verdict::UnseenFromHere => {
+            Reachability::Down => true,
+            Reachability::Unconfirmed => {
                 // With no other nodes to ask, the probe returns immediately, so delay the next one.
-                of.vouched_until = Some(Instant::now() + LOOK_EVERY);
-                silent >= UNSEEN_AFTER
+                of.next_probe_at = Some(Instant::now() + POLL_INTERVAL);
+                silent >= UNCONFIRMED_TIMEOUT
             }
         };
-        if verdict != Verdict::Lives
-            && let Some(life) = self.life(agent_id)
+        if verdict != Reachability::Alive
+            && let Some(life) = self.incarnation(agent_id)
         {
             missed.insert(agent_id.clone(), life);
         }
@@ -182,16 +183,16 @@ impl Dispatcher {
         let tolerance = self.store.read(|state| state.dropout_tolerance_ms(agent_id, now));
         let tolerance = Duration::from_millis(tolerance);
         if gone && silent < tolerance {
-            of.vouched_until = Some(Instant::now() + (tolerance - silent).min(VOUCHED_FOR));
+            of.next_probe_at = Some(Instant::now() + (tolerance - silent).min(PROBE_TTL));
         } else if gone {
             // Drop the session first, because an open session marks its agent as reachable.
             self.drop_session(agent_id);
-            self.tell(agent_id, false).await;
+            self.set_reachable(agent_id, false).await;
         }
     }
 
-    fn life(&self, agent_id: &AgentId) -> Option<u64> {
-        self.callers.life(&NodeId::new(agent_id.as_str()))
+    fn incarnation(&self, agent_id: &AgentId) -> Option<u64> {
+        self.callers.incarnation(&NodeId::new(agent_id.as_str()))
     }
 
     /// Records a dropout for each missed agent that returned with the same incarnation: it lost its
@@ -199,16 +200,18 @@ impl Dispatcher {
     async fn record_dropouts(
         &self,
         missed: &mut BTreeMap<AgentId, u64>,
-        watched: &BTreeMap<AgentId, Watched>,
+        watched: &BTreeMap<AgentId, AgentLiveness>,
     ) {
-        let is_back = |of: &Watched| of.absent.is_none() && of.heard.elapsed() < SUSPECT_AFTER;
+        let is_back = |of: &AgentLiveness| {
+            of.disconnected_at.is_none() && of.last_contact.elapsed() < SUSPECT_AFTER
+        };
         let back: BTreeMap<_, _>;
         (back, *missed) = std::mem::take(missed)
             .into_iter()
             .partition(|(id, _)| watched.get(id).is_some_and(is_back));
         for (agent_id, life) in back {
             let recordable = self.store.read(|state| state.level >= level::SETTINGS);
-            if recordable && self.life(&agent_id) == Some(life) {
+            if recordable && self.incarnation(&agent_id) == Some(life) {
                 tracing::info!(%agent_id, "agent returned from a network dropout");
                 if let Err(error) = self.propose.propose(Command::RecordDropout { agent_id }).await
                 {
@@ -228,7 +231,7 @@ impl Dispatcher {
     }
 
     /// Commits an agent's reachability, and returns whether that succeeded.
-    async fn tell(&self, agent_id: &AgentId, reachable: bool) -> bool {
+    async fn set_reachable(&self, agent_id: &AgentId, reachable: bool) -> bool {
         tracing::warn!(%agent_id, reachable, "agent reachability changed");
         let command = Command::SetReachable { agent_id: agent_id.clone(), reachable };
         match self.propose.propose(command).await {
@@ -242,25 +245,35 @@ impl Dispatcher {
 }
 
 /// Agents that have had no session for longer than `timeout`.
-fn overdue(watched: &BTreeMap<AgentId, Watched>, timeout: Duration, now: Instant) -> Vec<AgentId> {
-    let overdue = |of: &Watched| of.absent.is_some_and(|since| since + timeout <= now);
+fn overdue(
+    watched: &BTreeMap<AgentId, AgentLiveness>,
+    timeout: Duration,
+    now: Instant,
+) -> Vec<AgentId> {
+    let overdue =
+        |of: &AgentLiveness| of.disconnected_at.is_some_and(|since| since + timeout <= now);
     watched.iter().filter(|(_, of)| overdue(of)).map(|(id, _)| id.clone()).collect()
 }
 
 /// When the next agent without a session has to be checked, or will be overdue.
-fn due(watched: &BTreeMap<AgentId, Watched>, timeout: Duration, now: Instant) -> Option<Instant> {
-    let moments = |of: &Watched| Some([of.absent? + timeout, of.heard + SUSPECT_AFTER]);
+fn due(
+    watched: &BTreeMap<AgentId, AgentLiveness>,
+    timeout: Duration,
+    now: Instant,
+) -> Option<Instant> {
+    let moments =
+        |of: &AgentLiveness| Some([of.disconnected_at? + timeout, of.last_contact + SUSPECT_AFTER]);
     watched.values().filter_map(moments).flatten().filter(|at| *at > now).min()
 }
 
 /// Returns the agents that are due for a probe, and marks them as being probed.
-fn suspects(watched: &mut BTreeMap<AgentId, Watched>, now: Instant) -> Vec<AgentId> {
+fn suspects(watched: &mut BTreeMap<AgentId, AgentLiveness>, now: Instant) -> Vec<AgentId> {
     let mut suspects = Vec::new();
     for (id, of) in watched.iter_mut() {
-        let silent = now.duration_since(of.heard) >= SUSPECT_AFTER;
-        let vouched = of.vouched_until.is_some_and(|until| now < until);
-        if silent && !vouched && !of.asking {
-            of.asking = true;
+        let silent = now.duration_since(of.last_contact) >= SUSPECT_AFTER;
+        let vouched = of.next_probe_at.is_some_and(|until| now < until);
+        if silent && !vouched && !of.probing {
+            of.probing = true;
             suspects.push(id.clone());
         }
     }
@@ -271,12 +284,18 @@ fn suspects(watched: &mut BTreeMap<AgentId, Watched>, now: Instant) -> Vec<Agent
 mod tests {
     use super::*;
 
-    fn watched(heard: Instant, absent: Option<Instant>) -> Watched {
-        Watched { heard, packets: 1, absent, vouched_until: None, asking: false }
+    fn watched(heard: Instant, absent: Option<Instant>) -> AgentLiveness {
+        AgentLiveness {
+            last_contact: heard,
+            packets: 1,
+            disconnected_at: absent,
+            next_probe_at: None,
+            probing: false,
+        }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_silent_are_looked_for_once_and_those_long_gone_are_overdue() {
+    async fn silent_agents_are_probed_once_and_disconnected_agents_time_out() {
         let start = Instant::now();
         tokio::time::advance(Duration::from_secs(10)).await;
         let now = Instant::now();
@@ -286,13 +305,13 @@ mod tests {
             (id("silent"), watched(start, None)),
             (
                 id("vouched"),
-                Watched { vouched_until: Some(now + VOUCHED_FOR), ..watched(start, None) },
+                AgentLiveness { next_probe_at: Some(now + PROBE_TTL), ..watched(start, None) },
             ),
             (id("gone"), watched(now, Some(start))),
         ]);
         assert_eq!(suspects(&mut all, now), [id("silent")]);
         assert_eq!(suspects(&mut all, now), [], "already asked for");
-        assert_eq!(suspects(&mut all, now + VOUCHED_FOR), [id("gone"), id("heard"), id("vouched")]);
+        assert_eq!(suspects(&mut all, now + PROBE_TTL), [id("gone"), id("heard"), id("vouched")]);
         let timeout = Duration::from_secs(10);
         assert_eq!(overdue(&all, timeout, now), [id("gone")]);
         assert_eq!(overdue(&all, timeout * 2, now), []);

@@ -20,23 +20,23 @@ mod simulated;
 
 use crate::callers::Callers;
 use crate::consensus::Leadership;
-use crate::holders::HolderBook;
+use crate::holders::ImageLocations;
 use crate::membership::authority::Authority;
 use crate::offers::OfferBook;
-use crate::proof::Proof;
+use crate::proof::LeadershipProof;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
 use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use crate::vault::Vault;
 use agent_link::AgentLink;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole};
-use bramble_core::services::HostProof;
+use bramble_core::services::AcmeChallenge;
 use bramble_net::{self as frame, Directory, Dismissal, FrameError, Link, Links};
 use bramble_protocol::message::{StreamRequest, ToAgent};
 pub use certificates::{Certificates, Origin};
 use lease::Prover;
 use services::ServiceFeed;
-use session::Down;
+use session::Outbound;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -47,13 +47,13 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Codes with which the master closes a connection.
-const TURNED_AWAY: u32 = 1;
-const REPLACED: u32 = 2;
-const NOT_LEADING: u32 = 3;
+const CLOSE_REJECTED: u32 = 1;
+const CLOSE_REPLACED: u32 = 2;
+const CLOSE_NOT_LEADER: u32 = 3;
 /// Timeout for all gateways to start serving an ACME challenge.
-const PROVE_MAX: Duration = Duration::from_secs(5);
+const CHALLENGE_PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for redirecting an agent to the leader.
-const NOT_LEADING_MAX: Duration = Duration::from_secs(2);
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Error)]
 pub enum DispatchError {
@@ -68,7 +68,7 @@ pub enum DispatchError {
     #[error("the agent's first frame was not a hello")]
     NoHello,
     #[error("timed out waiting for the agent's hello")]
-    NoHelloInTime,
+    HelloTimeout,
     #[error("{}", Dismissal::Cloned.reason())]
     Cloned,
     #[error(
@@ -89,7 +89,7 @@ pub struct Dispatcher {
     store: Arc<Store>,
     propose: Arc<dyn Propose>,
     offers: Arc<OfferBook>,
-    holders: HolderBook,
+    holders: ImageLocations,
     /// Images that could not be copied to a second node, with the reason.
     single_copies: Mutex<Vec<(String, String)>>,
     vault: Arc<Vault>,
@@ -97,9 +97,9 @@ pub struct Dispatcher {
     services: ServiceFeed,
     certificates: Certificates,
     /// The version of the service table that each gateway has applied.
-    followed: watch::Sender<BTreeMap<AgentId, u64>>,
+    applied_tables: watch::Sender<BTreeMap<AgentId, u64>>,
     /// The ACME challenge response that gateways serve.
-    proof: watch::Sender<Option<HostProof>>,
+    acme_challenge: watch::Sender<Option<AcmeChallenge>>,
     leadership: watch::Receiver<Leadership>,
     directory: Arc<Directory>,
     callers: Arc<Callers>,
@@ -119,7 +119,7 @@ pub struct Dispatcher {
 
 struct Session {
     number: u64,
-    line: AgentLink,
+    link: AgentLink,
     /// Cancelled when this master loses leadership. The session ends, but other streams on the
     /// connection continue.
     dismissed: CancellationToken,
@@ -128,7 +128,7 @@ struct Session {
 impl Session {
     /// The number of packets received so far.
     fn packets(&self) -> u64 {
-        self.line.packets()
+        self.link.packets()
     }
 }
 
@@ -138,7 +138,7 @@ impl Dispatcher {
         propose: Arc<dyn Propose>,
         offers: Arc<OfferBook>,
         vault: Arc<Vault>,
-        proof: Arc<dyn Proof>,
+        proof: Arc<dyn LeadershipProof>,
         leadership: watch::Receiver<Leadership>,
         directory: Arc<Directory>,
     ) -> Self {
@@ -148,13 +148,13 @@ impl Dispatcher {
             propose,
             offers,
             single_copies: Mutex::default(),
-            holders: HolderBook::default(),
+            holders: ImageLocations::default(),
             vault,
             prover: Prover::new(proof),
             services: ServiceFeed::default(),
             certificates: Certificates::default(),
-            followed: watch::Sender::default(),
-            proof: watch::Sender::default(),
+            applied_tables: watch::Sender::default(),
+            acme_challenge: watch::Sender::default(),
             leadership,
             directory,
             callers: Arc::default(),
@@ -169,22 +169,22 @@ impl Dispatcher {
     }
 
     /// Use the shared list of callers, and issue new certificates for agents.
-    pub fn certifying_with(mut self, authority: Arc<Authority>, callers: Arc<Callers>) -> Self {
+    pub fn with_authority(mut self, authority: Arc<Authority>, callers: Arc<Callers>) -> Self {
         (self.authority, self.callers) = (Some(authority), callers);
         self
     }
 
     /// Probes silent agents over these links, as the master on node `own`.
-    pub fn looking_with(mut self, links: Arc<Links>, own: NodeId) -> Self {
+    pub fn with_links(mut self, links: Arc<Links>, own: NodeId) -> Self {
         (self.links, self.own) = (Some(links), Some(own));
         self
     }
 
     /// Makes all gateways serve this ACME challenge response. Returns once they do, or after a
     /// timeout, because some may never respond.
-    pub async fn prove(&self, proof: HostProof) {
-        let mut followed = self.followed.subscribe();
-        self.proof.send_replace(Some(proof.clone()));
+    pub async fn publish_challenge(&self, proof: AcmeChallenge) {
+        let mut followed = self.applied_tables.subscribe();
+        self.acme_challenge.send_replace(Some(proof.clone()));
         let all = async {
             loop {
                 let slowest = followed.borrow_and_update().values().min().copied();
@@ -198,12 +198,12 @@ impl Dispatcher {
             }
         };
         // Continue after a timeout: the ACME server may still reach an up-to-date node.
-        let _ = tokio::time::timeout(PROVE_MAX, all).await;
+        let _ = tokio::time::timeout(CHALLENGE_PUBLISH_TIMEOUT, all).await;
     }
 
     /// Stops serving the ACME challenge response.
-    pub fn stop_proving(&self) {
-        self.proof.send_replace(None);
+    pub fn clear_challenge(&self) {
+        self.acme_challenge.send_replace(None);
     }
 
     /// The hosts of all routes, with their certificates.
@@ -225,13 +225,13 @@ impl Dispatcher {
 
     /// Ends every session after this master has lost leadership, so that agents reconnect to the
     /// new leader. Log, exec and image streams on their connections run to completion.
-    pub fn dismiss(&self) {
+    pub fn end_all_sessions(&self) {
         for session in self.sessions().values() {
             session.dismissed.cancel();
         }
     }
 
-    fn present_ca(&self) -> Option<Vec<u8>> {
+    fn current_ca(&self) -> Option<Vec<u8>> {
         self.store.read(|state| state.cluster.as_ref().map(|c| c.ca_certificate.clone()))
     }
 
@@ -243,19 +243,19 @@ impl Dispatcher {
 
     /// End the session of one agent.
     pub fn end(&self, agent_id: &AgentId, dismissal: Dismissal) {
-        if let Some(link) = self.sessions().get(agent_id).and_then(|s| s.line.connection()) {
+        if let Some(link) = self.sessions().get(agent_id).and_then(|s| s.link.connection()) {
             dismissal.close(link);
         }
     }
 
     /// Redirects an agent to the current leader.
-    async fn turn_away(
+    async fn redirect_to_leader(
         &self,
         connection: &quinn::Connection,
         peer: Option<&NodeId>,
     ) -> Result<(), DispatchError> {
         let (mut send, _receive) = connection.accept_bi().await?;
-        frame::write_frame(&mut send, &self.who_leads(peer)).await?;
+        frame::write_frame(&mut send, &self.not_leader_message(peer)).await?;
         // The agent closes the connection once it has read this; if this side closed first, the
         // message could be lost.
         let _ = send.finish();
@@ -263,7 +263,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    fn who_leads(&self, peer: Option<&NodeId>) -> ToAgent {
+    fn not_leader_message(&self, peer: Option<&NodeId>) -> ToAgent {
         let leader = self.leadership.borrow().leader.clone();
         let masters = peer.map(|peer| self.directory.gossip_of_masters(peer));
         ToAgent::NotLeading { leader, masters: masters.unwrap_or_default() }
@@ -273,20 +273,22 @@ impl Dispatcher {
     pub async fn serve(&self, link: Link) {
         let line = AgentLink::Link(link.connection.clone());
         let peer = link.peer.as_ref().map(|peer| &peer.node_id);
-        if !self.leadership.borrow().here {
-            let told =
-                tokio::time::timeout(NOT_LEADING_MAX, self.turn_away(&link.connection, peer));
+        if !self.leadership.borrow().is_leader {
+            let told = tokio::time::timeout(
+                REDIRECT_TIMEOUT,
+                self.redirect_to_leader(&link.connection, peer),
+            );
             if !matches!(told.await, Ok(Ok(()))) {
-                line.close(NOT_LEADING, "this master is not the leader");
+                line.close(CLOSE_NOT_LEADER, "this master is not the leader");
             }
             return;
         }
         let accepted = async { Ok(link.connection.accept_bi().await?) };
-        self.hold(peer, line, accepted).await;
+        self.run_session(peer, line, accepted).await;
     }
 
     /// Runs a session for `peer` on the streams from `accepted` until it ends.
-    async fn hold<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
+    async fn run_session<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
         &self,
         peer: Option<&NodeId>,
         line: AgentLink,
@@ -296,7 +298,7 @@ impl Dispatcher {
             Ok(agent_id) => agent_id,
             Err(error) => {
                 tracing::warn!(%error, "agent rejected");
-                line.close(TURNED_AWAY, &error.to_string());
+                line.close(CLOSE_REJECTED, &error.to_string());
                 return;
             }
         };
@@ -304,13 +306,13 @@ impl Dispatcher {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(%agent_id, %error, "agent rejected");
-                turn_out(&line, &error);
+                close_with_error(&line, &error);
                 return;
             }
         };
-        let (number, dismissed) = self.enter(&agent_id, &line);
+        let (number, dismissed) = self.add_session(&agent_id, &line);
         let ended = session::run(self, &agent_id, &line, opened, dismissed).await;
-        if line.was_left() {
+        if line.closed_by_peer() {
             self.left().insert(agent_id.clone());
         }
         match ended {
@@ -322,14 +324,14 @@ impl Dispatcher {
             }
             Err(error) => {
                 tracing::info!(%agent_id, %error, "agent disconnected");
-                turn_out(&line, &error);
+                close_with_error(&line, &error);
             }
         }
-        self.leave(&agent_id, number);
+        self.remove_session(&agent_id, number);
     }
 
     /// Another connected agent with the same name.
-    fn namesake(&self, agent: &Agent) -> Option<AgentId> {
+    fn name_conflict(&self, agent: &Agent) -> Option<AgentId> {
         // Read before the state: no thread may hold one of the two locks and wait for the other.
         let connected: BTreeSet<AgentId> = self.sessions().keys().cloned().collect();
         self.store.read(|state| {
@@ -354,20 +356,20 @@ impl Dispatcher {
         }
     }
 
-    fn enter(&self, agent_id: &AgentId, line: &AgentLink) -> (u64, CancellationToken) {
+    fn add_session(&self, agent_id: &AgentId, line: &AgentLink) -> (u64, CancellationToken) {
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);
         let dismissed = CancellationToken::new();
-        let session = Session { number, line: line.clone(), dismissed: dismissed.clone() };
+        let session = Session { number, link: line.clone(), dismissed: dismissed.clone() };
         self.left().remove(agent_id);
         let older = self.sessions().insert(agent_id.clone(), session);
         self.changed.send_modify(|n| *n += 1);
         if let Some(older) = older.filter(|older| !older.dismissed.is_cancelled()) {
-            older.line.close(REPLACED, "replaced by a newer session of this agent");
+            older.link.close(CLOSE_REPLACED, "replaced by a newer session of this agent");
         }
         (number, dismissed)
     }
 
-    fn leave(&self, agent_id: &AgentId, number: u64) {
+    fn remove_session(&self, agent_id: &AgentId, number: u64) {
         {
             let mut sessions = self.sessions();
             if sessions.get(agent_id).is_none_or(|session| session.number != number) {
@@ -383,10 +385,10 @@ impl Dispatcher {
 
     /// Drop an agent's session, because nothing arrives on it.
     fn drop_session(&self, agent_id: &AgentId) {
-        let session = self.sessions().get(agent_id).map(|s| (s.number, s.line.clone()));
+        let session = self.sessions().get(agent_id).map(|s| (s.number, s.link.clone()));
         if let Some((number, line)) = session {
-            line.close(REPLACED, "agent missed its heartbeats");
-            self.leave(agent_id, number);
+            line.close(CLOSE_REPLACED, "agent missed its heartbeats");
+            self.remove_session(agent_id, number);
         }
     }
 
@@ -395,15 +397,15 @@ impl Dispatcher {
         agent_id: AgentId,
         request: StreamRequest,
     ) -> Result<AgentStream, StreamError> {
-        let session = self.sessions().get(&agent_id).and_then(|s| s.line.connection().cloned());
+        let session = self.sessions().get(&agent_id).and_then(|s| s.link.connection().cloned());
         if let Some(session) = session {
             let opened = session.open_bi().await;
-            let streams = opened.map_err(|error| StreamError::silent(&agent_id, &error))?;
-            return AgentStream::ask(streams, &request, &agent_id).await;
+            let streams = opened.map_err(|error| StreamError::no_response(&agent_id, &error))?;
+            return AgentStream::request(streams, &request, &agent_id).await;
         }
         match self.without_session(&agent_id) {
-            Some((links, node_id)) => AgentStream::of_machine(links, &node_id, request).await,
-            None => Err(StreamError::AgentAway(agent_id)),
+            Some((links, node_id)) => AgentStream::open_to_node(links, &node_id, request).await,
+            None => Err(StreamError::AgentNotConnected(agent_id)),
         }
     }
 
@@ -418,10 +420,10 @@ impl Dispatcher {
     }
 }
 
-fn turn_out(line: &AgentLink, error: &DispatchError) {
+fn close_with_error(line: &AgentLink, error: &DispatchError) {
     match (error, line.connection()) {
         (DispatchError::Cloned, Some(connection)) => Dismissal::Cloned.close(connection),
-        (error, _) => line.close(TURNED_AWAY, &error.to_string()),
+        (error, _) => line.close(CLOSE_REJECTED, &error.to_string()),
     }
 }
 

@@ -5,49 +5,51 @@
 
 use super::Dispatcher;
 use bramble_core::model::{AgentId, NodeId};
-use bramble_net::{Probed, probe, read_frame};
-use bramble_protocol::message::{Sighting, StreamRequest};
+use bramble_net::{NodeProbeResult, probe, read_frame};
+use bramble_protocol::message::{NodeObservation, StreamRequest};
 use futures_util::future::join_all;
 use std::time::Duration;
 
 /// Maximum number of agents that probe a silent agent.
 const NEIGHBOURS_MAX: usize = 3;
 /// Timeout for an indirect probe. The probe itself takes about a second.
-const NEIGHBOUR_MAX: Duration = Duration::from_millis(1500);
+const INDIRECT_PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The result for a silent agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Reachability {
     /// Some node reaches the agent, or at least its host, so its tasks keep running.
-    Lives,
+    Alive,
     /// Other nodes probed the agent, and none reached it.
-    Gone,
+    Down,
     /// This master cannot reach the agent, and no other node could probe it.
-    UnseenFromHere,
+    Unconfirmed,
 }
 
 /// Combine the results of this master (`own`) and of its neighbours.
-pub(super) fn weigh(own: Probed, neighbours: &[Probed]) -> Verdict {
-    let lives = |seen: &Probed| matches!(seen, Probed::Here | Probed::MachineOnly);
+pub(super) fn combine_probes(own: NodeProbeResult, neighbours: &[NodeProbeResult]) -> Reachability {
+    let lives = |seen: &NodeProbeResult| {
+        matches!(seen, NodeProbeResult::Here | NodeProbeResult::MachineOnly)
+    };
     if lives(&own) || neighbours.iter().any(lives) {
-        return Verdict::Lives;
+        return Reachability::Alive;
     }
-    match neighbours.contains(&Probed::Silent) {
-        true => Verdict::Gone,
-        false => Verdict::UnseenFromHere,
+    match neighbours.contains(&NodeProbeResult::Silent) {
+        true => Reachability::Down,
+        false => Reachability::Unconfirmed,
     }
 }
 
 impl Dispatcher {
     /// Probes an agent from this node and from other nodes.
-    pub(super) async fn inquire(&self, agent_id: &AgentId) -> Verdict {
+    pub(super) async fn probe_agent(&self, agent_id: &AgentId) -> Reachability {
         let node_id = NodeId::new(agent_id.as_str());
-        let seen = self.directory.sightings().into_iter().find(|s| s.node_id == node_id);
+        let seen = self.directory.observations().into_iter().find(|s| s.node_id == node_id);
         let own = async {
             let addresses = seen.as_ref().map(|s| s.addresses.clone()).unwrap_or_default();
             match &self.links {
                 Some(links) => probe(links.endpoint(), &node_id, &addresses).await,
-                None => Probed::Unknown,
+                None => NodeProbeResult::Unknown,
             }
         };
         // The silent agent may be on this host, but the probing agents need addresses that work
@@ -58,15 +60,16 @@ impl Dispatcher {
             Some(sighting) => self.neighbours(agent_id, sighting),
             None => Vec::new(),
         };
-        let asked = neighbours.into_iter().map(|neighbour| self.ask(neighbour, told.as_ref()));
+        let asked =
+            neighbours.into_iter().map(|neighbour| self.probe_via(neighbour, told.as_ref()));
         let (own, neighbours) = tokio::join!(own, join_all(asked));
-        let verdict = weigh(own, &neighbours);
+        let verdict = combine_probes(own, &neighbours);
         tracing::info!(%agent_id, ?own, ?neighbours, ?verdict, "probed unresponsive agent");
         verdict
     }
 
     /// Returns connected agents on hosts other than the silent agent's and this one.
-    fn neighbours(&self, silent: &AgentId, sighting: &Sighting) -> Vec<AgentId> {
+    fn neighbours(&self, silent: &AgentId, sighting: &NodeObservation) -> Vec<AgentId> {
         let elsewhere = |id: &AgentId| {
             let node_id = NodeId::new(id.as_str());
             let own = self.own.as_ref().is_some_and(|own| *own == node_id);
@@ -80,16 +83,20 @@ impl Dispatcher {
         sessions.keys().filter(|id| elsewhere(id)).take(NEIGHBOURS_MAX).cloned().collect()
     }
 
-    async fn ask(&self, neighbour: AgentId, sighting: Option<&Sighting>) -> Probed {
-        let Some(sighting) = sighting.cloned() else { return Probed::Unknown };
+    async fn probe_via(
+        &self,
+        neighbour: AgentId,
+        sighting: Option<&NodeObservation>,
+    ) -> NodeProbeResult {
+        let Some(sighting) = sighting.cloned() else { return NodeProbeResult::Unknown };
         let looked = async {
             let mut stream =
                 self.open_stream(neighbour, StreamRequest::Probe(sighting)).await.ok()?;
-            read_frame::<Probed>(&mut stream.receive).await.ok().flatten()
+            read_frame::<NodeProbeResult>(&mut stream.receive).await.ok().flatten()
         };
         // A neighbour that does not respond says nothing about the silent agent.
-        let looked = tokio::time::timeout(NEIGHBOUR_MAX, looked).await;
-        looked.ok().flatten().unwrap_or(Probed::Unknown)
+        let looked = tokio::time::timeout(INDIRECT_PROBE_TIMEOUT, looked).await;
+        looked.ok().flatten().unwrap_or(NodeProbeResult::Unknown)
     }
 }
 
@@ -98,21 +105,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_that_sees_it_is_enough_and_nobody_to_ask_is_no_proof() {
-        use Probed::*;
+    fn one_successful_probe_means_alive_and_no_neighbours_means_unconfirmed() {
+        use NodeProbeResult::*;
         let rows = [
-            (Silent, vec![Silent, Silent], Verdict::Gone),
-            (Silent, vec![Silent, Unknown], Verdict::Gone),
-            (Silent, vec![Silent, Here], Verdict::Lives),
-            (Silent, vec![MachineOnly], Verdict::Lives),
-            (Here, vec![Silent], Verdict::Lives),
-            (MachineOnly, vec![], Verdict::Lives),
-            (Silent, vec![], Verdict::UnseenFromHere),
-            (Silent, vec![Unknown], Verdict::UnseenFromHere),
-            (Unknown, vec![], Verdict::UnseenFromHere),
+            (Silent, vec![Silent, Silent], Reachability::Down),
+            (Silent, vec![Silent, Unknown], Reachability::Down),
+            (Silent, vec![Silent, Here], Reachability::Alive),
+            (Silent, vec![MachineOnly], Reachability::Alive),
+            (Here, vec![Silent], Reachability::Alive),
+            (MachineOnly, vec![], Reachability::Alive),
+            (Silent, vec![], Reachability::Unconfirmed),
+            (Silent, vec![Unknown], Reachability::Unconfirmed),
+            (Unknown, vec![], Reachability::Unconfirmed),
         ];
         for (own, neighbours, want) in rows {
-            assert_eq!(weigh(own, &neighbours), want, "{own:?} {neighbours:?}");
+            assert_eq!(combine_probes(own, &neighbours), want, "{own:?} {neighbours:?}");
         }
     }
 }

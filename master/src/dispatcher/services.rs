@@ -2,8 +2,8 @@
 //! coalesced.
 
 use bramble_core::model::{NodeId, NodeRole, State, TaskId, Time};
-use bramble_core::services::{self, Backend, HostProof, NodeAddress, Readiness, ServiceTable};
-use bramble_protocol::message::Sighting;
+use bramble_core::services::{self, AcmeChallenge, Backend, NodeAddress, Readiness, ServiceTable};
+use bramble_protocol::message::NodeObservation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,21 +11,21 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Minimum interval between tables, so that each table covers many changes in a busy cluster.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+const REBUILD_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const REBUILD_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// The interval after a table, as a multiple of the time it took to build.
-const PAUSE_SHARE: u32 = 10;
+const REBUILD_INTERVAL_FACTOR: u32 = 10;
 
 /// How long a draining task waits for gateways to stop routing to it.
-const FOLLOW_MAX: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Caches the latest service table.
 #[derive(Default)]
 pub(super) struct ServiceFeed {
-    latest: Mutex<Option<Latest>>,
+    latest: Mutex<Option<CachedTable>>,
 }
 
-struct Latest {
+struct CachedTable {
     table: Arc<ServiceTable>,
     number: u64,
     index: u64,
@@ -38,11 +38,11 @@ struct Latest {
 }
 
 /// A table for agents.
-pub(super) struct Present {
+pub(super) struct CurrentTable {
     pub table: Arc<ServiceTable>,
     pub number: u64,
     /// When to check for a new table.
-    pub again: Option<Instant>,
+    pub recheck_at: Option<Instant>,
     /// Whether the table may be out of date until the next check.
     pub stale: bool,
 }
@@ -51,15 +51,15 @@ impl ServiceFeed {
     /// Returns until when, at the latest, gateways may still route to a draining task, or `None` if
     /// none does. `follows` is the table number that the slowest gateway has applied, or `None` if
     /// there are no gateways.
-    pub fn is_led_to(&self, task_id: &TaskId, follows: Option<u64>) -> Option<Instant> {
+    pub fn routed_until(&self, task_id: &TaskId, follows: Option<u64>) -> Option<Instant> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (number, since) = latest.as_ref()?.draining.get(task_id)?;
-        let until = *since + FOLLOW_MAX;
+        let until = *since + DRAIN_TIMEOUT;
         (follows? < *number && Instant::now() < until).then_some(until)
     }
 
     /// Returns the number of the latest table if it contains this ACME challenge response.
-    pub fn number_with(&self, proof: &HostProof) -> Option<u64> {
+    pub fn number_with(&self, proof: &AcmeChallenge) -> Option<u64> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = latest.as_ref().filter(|known| known.table.proof.as_ref() == Some(proof));
         latest.map(|known| known.number)
@@ -69,11 +69,11 @@ impl ServiceFeed {
     pub fn table(
         &self,
         state: &State,
-        masters: &[Sighting],
+        masters: &[NodeObservation],
         own: Option<&NodeId>,
-        proof: Option<HostProof>,
+        proof: Option<AcmeChallenge>,
         time: Time,
-    ) -> Present {
+    ) -> CurrentTable {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let (before, last, mut draining) = match latest.take() {
@@ -82,7 +82,7 @@ impl ServiceFeed {
                 let again = if stale { Some(known.lasts_until) } else { known.due };
                 let (table, number) = (known.table.clone(), known.number);
                 *latest = Some(known);
-                return Present { table, number, again, stale };
+                return CurrentTable { table, number, recheck_at: again, stale };
             }
             Some(known) => (known.table, known.number, known.draining),
             None => <_>::default(),
@@ -110,16 +110,17 @@ impl ServiceFeed {
             draining.entry(task.clone()).or_insert((number, now));
         }
         let index = state.applied_index;
-        let pause = (now.elapsed() * PAUSE_SHARE).clamp(PAUSE_MIN, PAUSE_MAX);
+        let pause = (now.elapsed() * REBUILD_INTERVAL_FACTOR)
+            .clamp(REBUILD_INTERVAL_MIN, REBUILD_INTERVAL_MAX);
         let (lasts_until, made) = (now + pause, table.clone());
-        *latest = Some(Latest { table: made, number, index, lasts_until, due, draining });
-        Present { table, number, again: due, stale: false }
+        *latest = Some(CachedTable { table: made, number, index, lasts_until, due, draining });
+        CurrentTable { table, number, recheck_at: due, stale: false }
     }
 }
 
 /// The nodes with a known address: the one that an agent has reported, else the one at which other masters see
 /// this one.
-fn nodes(state: &State, masters: &[Sighting], own: Option<&NodeId>) -> Vec<NodeAddress> {
+fn nodes(state: &State, masters: &[NodeObservation], own: Option<&NodeId>) -> Vec<NodeAddress> {
     let seen = |id: &NodeId| -> Option<IpAddr> {
         let sighting = masters.iter().find(|sighting| sighting.node_id == *id)?;
         sighting.addresses.iter().map(|address| address.ip()).find(|ip| !ip.is_loopback())

@@ -9,7 +9,7 @@ use bramble_core::command::Command;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole, State, TaskId, VolumeId};
 use bramble_core::services::ServiceTable;
 use bramble_net as frame;
-use bramble_protocol::message::{CertificateNews, ServiceNews, ToAgent, ToMaster};
+use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ToAgent, ToMaster};
 use bramble_protocol::secret::Secret;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -24,17 +24,17 @@ use tokio_util::sync::CancellationToken;
 /// requests).
 const OUTBOX_FRAMES_MAX: usize = 64;
 /// Longest wait for an agent's first message.
-const HELLO_MAX: Duration = Duration::from_secs(10);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a half-written frame when the session has to end.
-const LAST_FRAME_MAX: Duration = Duration::from_secs(2);
+const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(2);
 /// Largest number of waiting requests for a lease: more are dropped, because the next one comes
 /// soon.
 const LEASES_MAX: usize = 1;
 /// Maximum number of volumes per removal request. The rest follow once these are removed.
-const VOLUMES_TOLD_MAX: usize = 1000;
+const VOLUMES_PER_REQUEST_MAX: usize = 1000;
 
-pub(super) enum Down {
-    Say(ToAgent),
+pub(super) enum Outbound {
+    Frame(ToAgent),
     Resync,
 }
 
@@ -52,17 +52,17 @@ enum GatewayKind {
     /// An older version without a gateway.
     None,
     /// Serves DNS.
-    Names,
+    Dns,
     /// Serves DNS and routes connections.
-    Serves,
+    Proxy,
 }
 
 /// Guard that removes a gateway from the set that table updates wait for.
-struct Followed<'a>(&'a Dispatcher, &'a AgentId);
+struct GatewayGuard<'a>(&'a Dispatcher, &'a AgentId);
 
-impl Drop for Followed<'_> {
+impl Drop for GatewayGuard<'_> {
     fn drop(&mut self) {
-        self.0.followed.send_modify(|followed| _ = followed.remove(self.1));
+        self.0.applied_tables.send_modify(|followed| _ = followed.remove(self.1));
     }
 }
 
@@ -78,15 +78,16 @@ pub(super) async fn open<S, R: AsyncRead + Unpin>(
         let (agent, life, gateway) = hello(agent_id, &mut receive).await?;
         Ok::<_, DispatchError>((Opened { send, receive, agent, gateway }, life))
     };
-    let (opened, life) =
-        tokio::time::timeout(HELLO_MAX, said).await.map_err(|_| DispatchError::NoHelloInTime)??;
+    let (opened, life) = tokio::time::timeout(HELLO_TIMEOUT, said)
+        .await
+        .map_err(|_| DispatchError::HelloTimeout)??;
     let node_id = NodeId::new(agent_id.as_str());
     if let Some(link) = line.connection()
-        && !dispatcher.callers.is_the_one(&node_id, life, link).await
+        && !dispatcher.callers.accept_incarnation(&node_id, life, link).await
     {
         return Err(DispatchError::Cloned);
     }
-    if let Some(other) = dispatcher.namesake(&opened.agent) {
+    if let Some(other) = dispatcher.name_conflict(&opened.agent) {
         return Err(DispatchError::NameTaken { name: opened.agent.name, other });
     }
     Ok(opened)
@@ -107,16 +108,16 @@ pub(super) async fn run<S: AsyncWrite + Unpin, R: AsyncRead + Unpin>(
     dispatcher.offers.open(agent_id, floor);
     frame::write_chunked(&mut send, &ToAgent::Welcome).await?;
     let issuer = issuer(dispatcher, line);
-    let _followed = (gateway == GatewayKind::Serves).then(|| {
-        dispatcher.followed.send_modify(|followed| _ = followed.insert(agent_id.clone(), 0));
-        Followed(dispatcher, agent_id)
+    let _followed = (gateway == GatewayKind::Proxy).then(|| {
+        dispatcher.applied_tables.send_modify(|followed| _ = followed.insert(agent_id.clone(), 0));
+        GatewayGuard(dispatcher, agent_id)
     });
     let (outbox, inbox) = mpsc::channel(OUTBOX_FRAMES_MAX);
     let (asks, asked) = mpsc::channel(LEASES_MAX);
     tokio::select! {
         () = lease::grant(dispatcher, agent_id, asked, outbox.clone()) => Ok(()),
         ended = listen(dispatcher, agent_id, receive, outbox, asks) => ended,
-        ended = tell(dispatcher, (agent_id, gateway), send, inbox, issuer, &dismissed) => ended,
+        ended = send_updates(dispatcher, (agent_id, gateway), send, inbox, issuer, &dismissed) => ended,
         closed = line.closed() => Err(closed),
         failed = register_again(dispatcher, agent, level) => Err(failed),
         () = overdue(&dismissed) => Ok(()),
@@ -144,14 +145,14 @@ async fn register_again(dispatcher: &Dispatcher, agent: Agent, mut level: u32) -
 /// Returns once a cancelled session has had time to finish its current frame.
 async fn overdue(dismissed: &CancellationToken) {
     dismissed.cancelled().await;
-    tokio::time::sleep(LAST_FRAME_MAX).await;
+    tokio::time::sleep(LAST_FRAME_TIMEOUT).await;
 }
 
 /// Returns the current CA certificate if it issued this connection's certificate. Otherwise returns
 /// an empty value, and the agent gets a new certificate. A simulated connection has no certificate
 /// to replace.
 fn issuer(dispatcher: &Dispatcher, line: &AgentLink) -> Vec<u8> {
-    let present = dispatcher.present_ca().unwrap_or_default();
+    let present = dispatcher.current_ca().unwrap_or_default();
     let current = line.connection().is_none_or(|link| frame::issued_by(link, &present));
     if current { present } else { Vec::new() }
 }
@@ -165,8 +166,8 @@ async fn hello(
         return Err(DispatchError::NoHello);
     };
     let gateway = match (services, serves) {
-        (_, true) => GatewayKind::Serves,
-        (true, _) => GatewayKind::Names,
+        (_, true) => GatewayKind::Proxy,
+        (true, _) => GatewayKind::Dns,
         _ => GatewayKind::None,
     };
     if agent.id != *agent_id {
@@ -177,11 +178,11 @@ async fn hello(
 }
 
 /// Sends this agent its state changes and the responses queued by the reading side.
-async fn tell(
+async fn send_updates(
     dispatcher: &Dispatcher,
     (agent_id, gateway): (&AgentId, GatewayKind),
     mut send: impl AsyncWrite + Unpin,
-    mut inbox: mpsc::Receiver<Down>,
+    mut inbox: mpsc::Receiver<Outbound>,
     mut issuer: Vec<u8>,
     dismissed: &CancellationToken,
 ) -> Result<(), DispatchError> {
@@ -194,8 +195,8 @@ async fn tell(
     let mut told_members = None;
     let mut told_services: Option<Arc<ServiceTable>> = None;
     let mut told_certificates: Option<Arc<BTreeMap<String, Secret>>> = None;
-    let mut followed = dispatcher.followed.subscribe();
-    let mut proof = dispatcher.proof.subscribe();
+    let mut followed = dispatcher.applied_tables.subscribe();
+    let mut proof = dispatcher.acme_challenge.subscribe();
     loop {
         changes.mark_unchanged();
         addresses.mark_unchanged();
@@ -209,7 +210,7 @@ async fn tell(
             frame::write_chunked(&mut send, &members).await?;
             told_members = Some(members);
         }
-        if dispatcher.present_ca().is_some_and(|ca| ca != issuer) {
+        if dispatcher.current_ca().is_some_and(|ca| ca != issuer) {
             match dispatcher.certify(agent_id) {
                 Ok((certificate, ca)) => {
                     issuer.clone_from(&ca);
@@ -230,12 +231,12 @@ async fn tell(
         // A task is stopped only after every gateway has stopped routing to it.
         let slowest = followed.borrow_and_update().values().min().copied();
         let (set, look_again) = {
-            let led_until = Cell::new(present.again);
+            let led_until = Cell::new(present.recheck_at);
             let is_led_to = |task: &TaskId| {
                 let until = match present.stale {
                     // The table is stale, so keep the task running until the next table is built.
-                    true => present.again.filter(|_| slowest.is_some()),
-                    false => dispatcher.services.is_led_to(task, slowest),
+                    true => present.recheck_at.filter(|_| slowest.is_some()),
+                    false => dispatcher.services.routed_until(task, slowest),
                 };
                 led_until.set(led_until.get().into_iter().chain(until).min());
                 until.is_some()
@@ -250,7 +251,7 @@ async fn tell(
         }
         // Sent after the assignments: then the agent knows that the tasks which used these volumes
         // have ended.
-        let given_up = dispatcher.store.read(|state| given_up(state, agent_id));
+        let given_up = dispatcher.store.read(|state| released_volumes(state, agent_id));
         if given_up != told_given_up {
             if !given_up.is_empty() {
                 tracing::info!(%agent_id, volumes = ?given_up, "asking agent to remove released volumes");
@@ -262,7 +263,7 @@ async fn tell(
             let known = told_services.as_deref();
             let mut news = match &told_services {
                 Some(told) if Arc::ptr_eq(told, &present.table) => Vec::new(),
-                _ => ServiceNews::between(known, &present.table),
+                _ => ServiceUpdate::between(known, &present.table),
             };
             news.iter_mut().for_each(|one| one.number = present.number);
             for news in news {
@@ -270,10 +271,10 @@ async fn tell(
             }
             told_services = Some(present.table.clone());
         }
-        if gateway == GatewayKind::Serves {
+        if gateway == GatewayKind::Proxy {
             let now = dispatcher.certificates.of(dispatcher, &present.table).await;
             if told_certificates.as_ref().is_none_or(|told| !Arc::ptr_eq(told, &now)) {
-                for news in CertificateNews::between(told_certificates.as_deref(), &now) {
+                for news in CertificateUpdate::between(told_certificates.as_deref(), &now) {
                     frame::write_chunked(&mut send, &ToAgent::Certificates(news)).await?;
                 }
                 told_certificates = Some(now);
@@ -287,8 +288,8 @@ async fn tell(
             changed = addresses.changed() => if changed.is_err() { return Ok(()) },
             Ok(()) = proof.changed() => {}
             down = inbox.recv() => match down {
-                Some(Down::Say(frame)) => frame::write_chunked(&mut send, &frame).await?,
-                Some(Down::Resync) => told.forget(),
+                Some(Outbound::Frame(frame)) => frame::write_chunked(&mut send, &frame).await?,
+                Some(Outbound::Resync) => told.reset(),
                 None => return Ok(()),
             },
         }
@@ -308,7 +309,7 @@ fn members(state: &State) -> ToAgent {
 }
 
 /// Volumes that this agent still has to remove.
-fn given_up(state: &State, agent_id: &AgentId) -> Vec<VolumeId> {
+fn released_volumes(state: &State, agent_id: &AgentId) -> Vec<VolumeId> {
     let volumes = state.given_up.get(agent_id);
-    volumes.into_iter().flat_map(|v| v.keys()).take(VOLUMES_TOLD_MAX).cloned().collect()
+    volumes.into_iter().flat_map(|v| v.keys()).take(VOLUMES_PER_REQUEST_MAX).cloned().collect()
 }

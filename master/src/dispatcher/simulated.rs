@@ -19,12 +19,12 @@ impl Dispatcher {
         receive: impl AsyncRead + Unpin,
         packets: Arc<AtomicU64>,
     ) {
-        if !self.leadership.borrow().here {
+        if !self.leadership.borrow().is_leader {
             // If the agent has already disconnected, it tries another master.
-            let _ = write_frame(&mut send, &self.who_leads(Some(peer))).await;
+            let _ = write_frame(&mut send, &self.not_leader_message(Some(peer))).await;
             return;
         }
         let line = AgentLink::Memory { ended: CancellationToken::new(), packets };
-        self.hold(Some(peer), line, std::future::ready(Ok((send, receive)))).await;
+        self.run_session(Some(peer), line, std::future::ready(Ok((send, receive)))).await;
     }
 }

@@ -21,10 +21,10 @@ use tokio_util::sync::CancellationToken;
 /// Largest number of bytes in a callback's URL.
 const URL_BYTES_MAX: usize = 1024;
 /// Timeout for one delivery: connecting, sending and receiving the response status.
-const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after a receiver's first failure. Each consecutive failure doubles it.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Largest number of attempts to deliver one event.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -47,7 +47,7 @@ pub enum CallbackUrlError {
 
 #[derive(Debug, Error)]
 enum DeliveryError {
-    #[error("no response within {seconds} seconds", seconds = DELIVERY_TIME_MAX.as_secs())]
+    #[error("no response within {seconds} seconds", seconds = DELIVERY_TIMEOUT.as_secs())]
     Timeout,
     #[error("failed to connect")]
     Connect(#[source] io::Error),
@@ -142,7 +142,7 @@ pub async fn deliver(hub: Arc<Hub>, store: Arc<Store>, stop: CancellationToken) 
 
 /// Serve one callback.
 async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
-    let mut pause = PAUSE_MIN;
+    let mut pause = BACKOFF_MIN;
     loop {
         let notice = tokio::select! {
             () = stop.cancelled() => return,
@@ -153,34 +153,34 @@ async fn run(to: CallbackUrl, mut stream: Stream, stop: CancellationToken) {
         };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = insist(&to, &notice, &mut pause) => {}
+            () = deliver_with_retries(&to, &notice, &mut pause) => {}
         }
     }
 }
 
 /// Deliver one event, with pauses between the attempts. Meanwhile later events wait in the queue;
 /// if it is full, new events are lost.
-async fn insist(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
+async fn deliver_with_retries(to: &CallbackUrl, notice: &Notice, pause: &mut Duration) {
     // The path may contain a secret.
     let host = &to.address;
     // The format of the Marathon versions that had callbacks.
     let json = Bytes::from(notice.json(PlanFormat::Heavy));
     for attempt in 1..=ATTEMPTS_MAX {
-        let posted = tokio::time::timeout(DELIVERY_TIME_MAX, post(to, json.clone())).await;
+        let posted = tokio::time::timeout(DELIVERY_TIMEOUT, post(to, json.clone())).await;
         match posted.map_err(|_| DeliveryError::Timeout).and_then(|posted| posted) {
             Ok(status) => {
                 if !status.is_success() {
                     // The receiver got the event, so a retry would get the same response.
                     tracing::info!(host, status = status.as_u16(), "callback rejected event");
                 }
-                *pause = PAUSE_MIN;
+                *pause = BACKOFF_MIN;
                 return;
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
                 tracing::info!(host, attempt, %error, cause, "failed to deliver event to callback");
                 tokio::time::sleep(*pause).await;
-                *pause = (*pause * 2).min(PAUSE_MAX);
+                *pause = (*pause * 2).min(BACKOFF_MAX);
             }
         }
     }

@@ -17,15 +17,15 @@ pub const STREAMS_MAX: usize = 256;
 
 /// Selects the events that a listener receives.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct EventFilter {
     /// Event types to include. Empty means all of Marathon's types.
     pub types: BTreeSet<String>,
     /// Whether to include bramble-specific types, which crash some Marathon clients.
     pub own: bool,
 }
 
-impl Wanted {
-    fn wants(&self, notice: &Notice) -> bool {
+impl EventFilter {
+    fn matches(&self, notice: &Notice) -> bool {
         self.types.contains(notice.event_type())
             || (self.types.is_empty() && (self.own || !notice.is_own()))
     }
@@ -46,10 +46,10 @@ struct Inner {
 
 struct Listener {
     sender: mpsc::Sender<Arc<Notice>>,
-    wanted: Wanted,
+    wanted: EventFilter,
     /// Cancelled if the listener is too slow, which ends its stream; `None` for callbacks, which
     /// miss events instead.
-    cut: Option<CancellationToken>,
+    disconnect: Option<CancellationToken>,
 }
 
 /// The events for one listener, until this is dropped.
@@ -77,40 +77,41 @@ impl Hub {
     pub fn attach(
         self: &Arc<Self>,
         remote: String,
-        wanted: Wanted,
+        wanted: EventFilter,
         cut: CancellationToken,
     ) -> Option<Stream> {
         let mut inner = self.lock();
-        let streams = inner.listeners.values().filter(|listener| listener.cut.is_some()).count();
+        let streams =
+            inner.listeners.values().filter(|listener| listener.disconnect.is_some()).count();
         if streams >= STREAMS_MAX {
             return None;
         }
-        let (number, receiver) = inner.enter(wanted, Some(cut));
+        let (number, receiver) = inner.add_listener(wanted, Some(cut));
         let body = EventBody::StreamAttached { remote_address: remote.clone() };
-        inner.tell(&Arc::new(Notice::of(body, self.now())));
+        inner.broadcast(&Arc::new(Notice::of(body, self.now())));
         Some(Stream { hub: self.clone(), number, receiver, remote: Some(remote) })
     }
 
     /// Listen without a stream: a listener that is too slow misses events.
     pub fn listen(self: &Arc<Self>) -> Stream {
-        let (number, receiver) = self.lock().enter(Wanted::default(), None);
+        let (number, receiver) = self.lock().add_listener(EventFilter::default(), None);
         Stream { hub: self.clone(), number, receiver, remote: None }
     }
 
     /// Sends events to every listener without blocking.
-    pub(super) fn tell(&self, notices: impl IntoIterator<Item = Notice>) {
+    pub(super) fn broadcast(&self, notices: impl IntoIterator<Item = Notice>) {
         let mut inner = self.lock();
         for notice in notices {
-            inner.tell(&Arc::new(notice));
+            inner.broadcast(&Arc::new(notice));
         }
     }
 
     /// End every stream.
-    pub(super) fn cut_all(&self) {
+    pub(super) fn close_streams(&self) {
         let mut inner = self.lock();
-        inner
-            .listeners
-            .retain(|_, listener| listener.cut.as_ref().inspect(|cut| cut.cancel()).is_none());
+        inner.listeners.retain(|_, listener| {
+            listener.disconnect.as_ref().inspect(|cut| cut.cancel()).is_none()
+        });
     }
 
     /// The number of listeners.
@@ -125,24 +126,24 @@ impl Hub {
 }
 
 impl Inner {
-    fn enter(
+    fn add_listener(
         &mut self,
-        wanted: Wanted,
+        wanted: EventFilter,
         cut: Option<CancellationToken>,
     ) -> (u64, mpsc::Receiver<Arc<Notice>>) {
         let (sender, receiver) = mpsc::channel(EVENTS_BUFFERED_MAX);
         let number = self.next;
         self.next += 1;
-        self.listeners.insert(number, Listener { sender, wanted, cut });
+        self.listeners.insert(number, Listener { sender, wanted, disconnect: cut });
         (number, receiver)
     }
 
-    fn tell(&mut self, notice: &Arc<Notice>) {
+    fn broadcast(&mut self, notice: &Arc<Notice>) {
         self.listeners.retain(|_, listener| {
-            if !listener.wanted.wants(notice) {
+            if !listener.wanted.matches(notice) {
                 return true;
             }
-            match (listener.sender.try_send(notice.clone()), &listener.cut) {
+            match (listener.sender.try_send(notice.clone()), &listener.disconnect) {
                 (Ok(()), _) => true,
                 (Err(TrySendError::Full(_)), Some(cut)) => {
                     tracing::info!("closing event stream: client is too slow");
@@ -191,7 +192,7 @@ mod tests {
         EventBody::AppTerminated { app_id: format!("/{number}") }
     }
 
-    async fn heard(stream: &mut Stream) -> String {
+    async fn next_event(stream: &mut Stream) -> String {
         let notice = stream.next().await.unwrap();
         let json: serde_json::Value = serde_json::from_slice(&notice.json(<_>::default())).unwrap();
         let detail = json.get("appId").or_else(|| json.get("remoteAddress")).unwrap();
@@ -199,10 +200,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everyone_hears_everything_in_one_order() {
+    async fn all_listeners_receive_events_in_the_same_order() {
         let hub = Arc::new(hub());
         let attach = |name: &str| {
-            hub.attach(name.into(), Wanted::default(), CancellationToken::new()).unwrap()
+            hub.attach(name.into(), EventFilter::default(), CancellationToken::new()).unwrap()
         };
         let mut first = attach("a");
         hub.publish(note(1));
@@ -214,7 +215,7 @@ mod tests {
             "event_stream_attached b",
             "event_stream_detached b",
         ] {
-            assert_eq!(heard(&mut first).await, want);
+            assert_eq!(next_event(&mut first).await, want);
         }
     }
 
@@ -222,19 +223,19 @@ mod tests {
     async fn a_filter_lets_nothing_else_through() {
         let hub = Arc::new(hub());
         let types = ["app_terminated_event".to_string(), "x".to_string()].into();
-        let wanted = Wanted { types, own: false };
+        let wanted = EventFilter { types, own: false };
         let mut stream = hub.attach("a".into(), wanted, CancellationToken::new()).unwrap();
         hub.publish(EventBody::SchedulerDisconnected {});
         hub.publish(note(1));
-        assert_eq!(heard(&mut stream).await, "app_terminated_event /1");
+        assert_eq!(next_event(&mut stream).await, "app_terminated_event /1");
     }
 
     #[tokio::test]
-    async fn a_slow_stream_is_cut_and_a_slow_callback_misses() {
+    async fn a_slow_stream_is_closed_and_a_slow_callback_drops_events() {
         let hub = Arc::new(hub());
         let cut = CancellationToken::new();
         let mut callback = hub.listen();
-        let mut slow = hub.attach("a".into(), Wanted::default(), cut.clone()).unwrap();
+        let mut slow = hub.attach("a".into(), EventFilter::default(), cut.clone()).unwrap();
         for number in 1..EVENTS_BUFFERED_MAX {
             hub.publish(note(number));
         }
@@ -250,13 +251,13 @@ mod tests {
             callback.next().await.unwrap();
         }
         hub.publish(note(7));
-        assert_eq!(heard(&mut callback).await, "app_terminated_event /7");
+        assert_eq!(next_event(&mut callback).await, "app_terminated_event /7");
     }
 
     #[tokio::test]
     async fn streams_are_counted() {
         let hub = Arc::new(hub());
-        let attach = || hub.attach("a".into(), Wanted::default(), CancellationToken::new());
+        let attach = || hub.attach("a".into(), EventFilter::default(), CancellationToken::new());
         let mut streams: Vec<Stream> = (0..STREAMS_MAX).map(|_| attach().unwrap()).collect();
         assert!(attach().is_none());
         streams.pop();

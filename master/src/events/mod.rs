@@ -10,7 +10,7 @@ mod notice;
 mod translate;
 
 pub use callback::{CallbackUrl, CallbackUrlError, deliver};
-pub use hub::{EVENTS_BUFFERED_MAX, Hub, STREAMS_MAX, Stream, Wanted};
+pub use hub::{EVENTS_BUFFERED_MAX, EventFilter, Hub, STREAMS_MAX, Stream};
 pub use notice::{Notice, PlanFormat};
 pub(crate) use translate::group_of;
 
@@ -31,13 +31,13 @@ pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: Cancel
             Ok(published) => {
                 let at = published.at;
                 let told = translate::translate(published.events);
-                hub.tell(told.into_iter().map(|told| Notice::new(told, at)));
+                hub.broadcast(told.into_iter().map(|told| Notice::new(told, at)));
             }
             Err(RecvError::Lagged(missed)) => {
                 // A client cannot detect a gap in a stream. Closing the stream makes it reconnect
                 // and read the current state first.
                 tracing::warn!(missed, "events were dropped, closing all event streams");
-                hub.cut_all();
+                hub.close_streams();
             }
             Err(RecvError::Closed) => return,
         }
@@ -45,7 +45,7 @@ pub async fn relay(hub: Arc<Hub>, mut changes: Receiver<Published>, stop: Cancel
 }
 
 /// Publishes the event that this master became the leader. `master` is the `host:port` of its API.
-pub fn leads(hub: &Hub, store: &Store, master: &str) {
+pub fn announce_leader(hub: &Hub, store: &Store, master: &str) {
     let (framework_id, fresh) = store.read(|state| {
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id.clone());
         (cluster.unwrap_or_default(), state.agents.is_empty())
@@ -61,6 +61,6 @@ pub fn leads(hub: &Hub, store: &Store, master: &str) {
 impl Hub {
     /// Publishes an event that does not come from the log, stamped with the current time.
     pub fn publish(&self, body: EventBody) {
-        self.tell([Notice::of(body, self.now())]);
+        self.broadcast([Notice::of(body, self.now())]);
     }
 }

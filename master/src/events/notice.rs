@@ -42,7 +42,7 @@ impl Notice {
 
     /// Whether Marathon has no events of this type.
     pub(super) fn is_own(&self) -> bool {
-        self.body.is_own()
+        self.body.is_native()
     }
 
     /// Write the event as JSON in one line.

@@ -25,17 +25,18 @@ pub(super) struct TranslatedEvents {
 
 /// Translates the events of one log entry.
 pub(super) fn translate(events: Vec<Event>) -> Vec<TranslatedEvents> {
-    let mut telling = Telling { told: Vec::new(), group: None, checks: Vec::new(), request: None };
+    let mut telling =
+        Translator { output: Vec::new(), group: None, checks: Vec::new(), request: None };
     for event in events {
-        telling.tell(event);
+        telling.translate_event(event);
     }
     telling.flush_group();
     telling.flush_checks();
-    telling.told
+    telling.output
 }
 
-struct Telling {
-    told: Vec<TranslatedEvents>,
+struct Translator {
+    output: Vec<TranslatedEvents>,
     /// The group that a request named; the event of its deployment follows, if there is one.
     group: Option<(GroupId, Time)>,
     /// Events about health checks, which wait for the deployment that adds them.
@@ -44,29 +45,29 @@ struct Telling {
     request: Option<(Arc<Requester>, Arc<Command>)>,
 }
 
-impl Telling {
-    fn say(&mut self, body: EventBody) {
-        self.told.push(TranslatedEvents { body, deployment: None });
+impl Translator {
+    fn emit(&mut self, body: EventBody) {
+        self.output.push(TranslatedEvents { body, deployment: None });
     }
 
-    fn say_of(&mut self, deployment: &Arc<Deployment>, body: EventBody) {
-        self.told.push(TranslatedEvents { body, deployment: Some(deployment.clone()) });
+    fn emit_for_deployment(&mut self, deployment: &Arc<Deployment>, body: EventBody) {
+        self.output.push(TranslatedEvents { body, deployment: Some(deployment.clone()) });
     }
 
     fn flush_group(&mut self) {
         if let Some((group_id, version)) = self.group.take() {
             let version = timestamp::format(version);
-            self.say(EventBody::GroupChangeSuccess { group_id: group_id.0, version });
+            self.emit(EventBody::GroupChangeSuccess { group_id: group_id.0, version });
         }
     }
 
     fn flush_checks(&mut self) {
         for body in std::mem::take(&mut self.checks) {
-            self.say(body);
+            self.emit(body);
         }
     }
 
-    fn tell(&mut self, event: Event) {
+    fn translate_event(&mut self, event: Event) {
         // Marathon's clients know nothing of jobs.
         if is_of_job(&event) {
             return;
@@ -96,7 +97,7 @@ impl Telling {
                 self.failed(&deployment, &reason.to_string());
             }
             Event::InstanceAdded { instance_id, app_id, version } => {
-                self.say(EventBody::InstanceChanged {
+                self.emit(EventBody::InstanceChanged {
                     instance_id: instance_id.0,
                     condition: "Scheduled".into(),
                     run_spec_id: app_id.0,
@@ -125,12 +126,12 @@ impl Telling {
             Event::TaskReachable { instance, reachable: true } => self.task(&instance),
             Event::TaskReachable { instance, reachable: false } => self.unreachable(&instance),
             Event::AppTerminated { app_id } => {
-                self.say(EventBody::AppTerminated { app_id: app_id.0 });
+                self.emit(EventBody::AppTerminated { app_id: app_id.0 });
             }
             Event::AppScaled { app_id, before, instances, reason } => {
-                self.say(EventBody::AppScaled { app_id: app_id.0, before, instances, reason });
+                self.emit(EventBody::AppScaled { app_id: app_id.0, before, instances, reason });
             }
-            Event::RunEnded { job, run } => self.say(EventBody::JobRun {
+            Event::RunEnded { job, run } => self.emit(EventBody::JobRun {
                 job: job.0,
                 run: run.instance_id.0,
                 state: run.outcome.as_str(),
@@ -154,7 +155,7 @@ impl Telling {
                 affected.push(change.app_id().clone());
             }
             if let Some(body) = requested(&requester, change, &deployment) {
-                self.say(body);
+                self.emit(body);
             }
         }
         let named = self.group.take_if(|(_, version)| *version == deployment.version);
@@ -171,13 +172,16 @@ impl Telling {
     fn info(&mut self, deployment: &Arc<Deployment>) {
         let current_step = step_at(deployment, deployment.current_step);
         let plan = plan(deployment);
-        self.say_of(deployment, EventBody::DeploymentInfo { plan, current_step });
+        self.emit_for_deployment(deployment, EventBody::DeploymentInfo { plan, current_step });
     }
 
     fn step_done(&mut self, deployment: &Arc<Deployment>, index: u32) {
         let current_step = step_at(deployment, index);
         let plan = plan(deployment);
-        self.say_of(deployment, EventBody::DeploymentStepSuccess { plan, current_step });
+        self.emit_for_deployment(
+            deployment,
+            EventBody::DeploymentStepSuccess { plan, current_step },
+        );
     }
 
     fn stepped(&mut self, deployment: &Arc<Deployment>) {
@@ -190,16 +194,16 @@ impl Telling {
             self.step_done(deployment, deployment.current_step);
         }
         let (id, plan) = (deployment.id.0.clone(), plan(deployment));
-        self.say_of(deployment, EventBody::DeploymentSuccess { id, plan });
+        self.emit_for_deployment(deployment, EventBody::DeploymentSuccess { id, plan });
     }
 
     fn failed(&mut self, deployment: &Arc<Deployment>, reason: &str) {
         let current_step = step_at(deployment, deployment.current_step);
         let failure = EventBody::DeploymentStepFailure { plan: plan(deployment), current_step };
-        self.say_of(deployment, failure);
+        self.emit_for_deployment(deployment, failure);
         let (id, plan) = (deployment.id.0.clone(), plan(deployment));
         let reason = reason.to_string();
-        self.say_of(deployment, EventBody::DeploymentFailed { id, plan, reason });
+        self.emit_for_deployment(deployment, EventBody::DeploymentFailed { id, plan, reason });
     }
 
     /// The state of a task has changed.
@@ -207,14 +211,14 @@ impl Telling {
         let Some(task) = &instance.task else { return };
         // For Marathon's clients, each container of a pod is a task, but the pod itself is not.
         if task.containers.is_empty() {
-            self.say(EventBody::StatusUpdate(Box::new(status_update(instance, task))));
+            self.emit(EventBody::StatusUpdate(Box::new(status_update(instance, task))));
         }
-        self.say(EventBody::InstanceChanged {
+        self.emit(EventBody::InstanceChanged {
             instance_id: instance.id.0.clone(),
             condition: condition(task.state),
             run_spec_id: instance.app_id.0.clone(),
             agent_id: Some(task.agent_id.0.clone()),
-            host: Some(task.reached_at().to_string()),
+            host: Some(task.advertised_host().to_string()),
             run_spec_version: timestamp::format(instance.version),
         });
     }
@@ -227,7 +231,7 @@ impl Telling {
             let id = task.id.of_container(&status.name).filter(|_| changed.contains(&status.name));
             let Some(id) = id else { continue };
             let of_pod = status_update(instance, task);
-            self.say(EventBody::StatusUpdate(Box::new(StatusUpdateJson {
+            self.emit(EventBody::StatusUpdate(Box::new(StatusUpdateJson {
                 task_id: id.0,
                 task_status: status.state.as_str(),
                 message: status.message.clone(),
@@ -241,13 +245,13 @@ impl Telling {
         let Some(task) = &instance.task else { return };
         let status = status_update(instance, task);
         let status = StatusUpdateJson { task_status: TASK_UNREACHABLE, ..status };
-        self.say(EventBody::StatusUpdate(Box::new(status)));
-        self.say(EventBody::InstanceChanged {
+        self.emit(EventBody::StatusUpdate(Box::new(status)));
+        self.emit(EventBody::InstanceChanged {
             instance_id: instance.id.0.clone(),
             condition: "Unreachable".into(),
             run_spec_id: instance.app_id.0.clone(),
             agent_id: Some(task.agent_id.0.clone()),
-            host: Some(task.reached_at().to_string()),
+            host: Some(task.advertised_host().to_string()),
             run_spec_version: timestamp::format(instance.version),
         });
     }
@@ -260,7 +264,7 @@ impl Telling {
     ) {
         let Some(task) = &instance.task else { return };
         for check in failed_checks {
-            self.say(EventBody::FailedHealthCheck {
+            self.emit(EventBody::FailedHealthCheck {
                 app_id: instance.app_id.0.clone(),
                 task_id: instance.id.0.clone(),
                 health_check: Box::new(health_check(check)),
@@ -270,7 +274,7 @@ impl Telling {
         // checks.
         let killed = was != TaskState::Killed && task.state == TaskState::Killed;
         if killed && instance.goal == Goal::Running && was_healthy == Some(false) {
-            self.say(unhealthy_kill(instance, task));
+            self.emit(unhealthy_kill(instance, task));
         }
         if was != task.state {
             // Progress within a state (an image being pulled) is not an update for Marathon's
@@ -285,14 +289,14 @@ impl Telling {
     fn health(&mut self, instance: &Instance, healthy: Option<bool>) {
         let version = timestamp::format(instance.version);
         if let Some(alive) = healthy {
-            self.say(EventBody::HealthStatusChanged {
+            self.emit(EventBody::HealthStatusChanged {
                 app_id: instance.app_id.0.clone(),
                 instance_id: instance.id.0.clone(),
                 version: version.clone(),
                 alive,
             });
         }
-        self.say(EventBody::InstanceHealthChanged {
+        self.emit(EventBody::InstanceHealthChanged {
             instance_id: instance.id.0.clone(),
             run_spec_id: instance.app_id.0.clone(),
             healthy,
@@ -302,7 +306,7 @@ impl Telling {
 
     fn unknown(&mut self, task_id: &TaskId, state: TaskState) {
         let Some(instance_id) = task_id.instance() else { return };
-        self.say(EventBody::UnknownInstanceTerminated {
+        self.emit(EventBody::UnknownInstanceTerminated {
             run_spec_id: app_of(&instance_id),
             instance_id: instance_id.0,
             condition: condition(state),
@@ -317,7 +321,7 @@ fn is_of_job(event: &Event) -> bool {
         | Event::TaskReachable { instance, .. } => !instance.owner.is_app(),
         Event::UnknownTaskEnded { task_id, .. } => {
             let instance = task_id.instance();
-            instance.is_some_and(|id| id.as_str().starts_with(InstanceId::OF_JOBS))
+            instance.is_some_and(|id| id.as_str().starts_with(InstanceId::JOB_PREFIX))
         }
         _ => false,
     }
@@ -343,7 +347,7 @@ fn status_update(instance: &Instance, task: &Task) -> StatusUpdateJson {
         task_status: task.state.as_str(),
         message: task.message.clone(),
         app_id: instance.app_id.0.clone(),
-        host: task.reached_at().to_string(),
+        host: task.advertised_host().to_string(),
         ip_addresses: ip_addresses(task),
         ports: task.ports.clone(),
         version: timestamp::format(instance.version),
@@ -357,7 +361,7 @@ fn unhealthy_kill(instance: &Instance, task: &Task) -> EventBody {
         instance_id: instance.id.0.clone(),
         version: timestamp::format(instance.version),
         reason: task.message.clone(),
-        host: task.reached_at().to_string(),
+        host: task.advertised_host().to_string(),
         slave_id: task.agent_id.0.clone(),
     }
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Code of a link that is closed because its node is not a member of the cluster.
-const CLOSE_STRANGER: u32 = 1;
+const CLOSE_NOT_MEMBER: u32 = 1;
 
 /// Hands each stream of a link to the API until the link closes or its node is removed from the
 /// cluster.
-pub async fn answer(link: Link, store: Arc<Store>, relayed: mpsc::Sender<Relayed>) {
+pub async fn serve_forwarded(link: Link, store: Arc<Store>, relayed: mpsc::Sender<Relayed>) {
     let Some(peer) = &link.peer else { return };
     let node = &peer.node_id;
     loop {
@@ -20,7 +20,7 @@ pub async fn answer(link: Link, store: Arc<Store>, relayed: mpsc::Sender<Relayed
         // Checked for every stream: the certificate of a removed node is still valid.
         if !store.read(|state| state.nodes.contains_key(node)) {
             tracing::info!(%node, "rejected forwarded request from a node that is not a member");
-            link.connection.close(CLOSE_STRANGER.into(), b"not admitted");
+            link.connection.close(CLOSE_NOT_MEMBER.into(), b"not admitted");
             return;
         }
         let Ok((send, receive)) = streams else { return };

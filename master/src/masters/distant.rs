@@ -1,7 +1,7 @@
 //! The masters for a node that is not a master itself: it can use any master that it has seen.
 
 use super::others::open;
-use super::{AbsenceFuture, Lead, Masters, OpenFuture};
+use super::{LeaderRoute, Masters, OpenFuture, UnavailableReasonFuture};
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, Directory, Dismissal, Endpoint, Links};
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use tokio_util::task::AbortOnDropHandle;
 /// Largest number of masters that are tried for one request.
 const MASTERS_TRIED_MAX: usize = 8;
 /// Delay before unidentified seed addresses are retried.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How a node without its own master reaches the masters.
-pub struct Distant {
+pub struct RemoteMasters {
     links: Arc<Links>,
-    lead: watch::Receiver<Lead>,
+    lead: watch::Receiver<LeaderRoute>,
     verdict: watch::Receiver<Option<Dismissal>>,
     _asking: AbortOnDropHandle<()>,
 }
 
-impl Distant {
+impl RemoteMasters {
     /// Follow the directory of `links` while there are receivers. Must be called inside a tokio
     /// runtime.
     pub fn new(endpoint: Arc<Endpoint>, links: Arc<Links>) -> Self {
         let directory = links.directory().clone();
-        let (sender, lead) = watch::channel(Lead::Masters(masters(&directory)));
-        let verdict = endpoint.verdict();
+        let (sender, lead) = watch::channel(LeaderRoute::Masters(masters(&directory)));
+        let verdict = endpoint.dismissal();
         tokio::spawn(follow(directory.clone(), verdict.clone(), sender));
-        let asking = AbortOnDropHandle::new(tokio::spawn(ask_seeds(endpoint, directory)));
+        let asking = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
         Self { links, lead, verdict, _asking: asking }
     }
 }
 
 /// Find out which masters are at the configured addresses, because requests are sent to node ids.
-async fn ask_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
+async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
     let mut changes = directory.changes();
     loop {
         changes.mark_unchanged();
@@ -47,7 +47,7 @@ async fn ask_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
                 Ok(link) => {
                     // An outgoing link always has a peer: without one the handshake fails.
                     let Some(peer) = &link.peer else { continue };
-                    directory.note(&peer.node_id, peer.role, address);
+                    directory.record(&peer.node_id, peer.role, address);
                     link.connection.close(0u32.into(), b"known now");
                 }
                 Err(error) => {
@@ -60,7 +60,7 @@ async fn ask_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
         let again = async {
             match unknown {
                 0 => std::future::pending().await,
-                _ => tokio::time::sleep(ASK_AGAIN).await,
+                _ => tokio::time::sleep(RETRY_DELAY).await,
             }
         };
         tokio::select! {
@@ -73,21 +73,21 @@ async fn ask_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
 }
 
 fn masters(directory: &Directory) -> Vec<NodeId> {
-    let seen = directory.sightings().into_iter().filter(|seen| seen.role != NodeRole::Agent);
+    let seen = directory.observations().into_iter().filter(|seen| seen.role != NodeRole::Agent);
     seen.map(|seen| seen.node_id).take(MASTERS_TRIED_MAX).collect()
 }
 
 async fn follow(
     directory: Arc<Directory>,
     mut verdict: watch::Receiver<Option<Dismissal>>,
-    sender: watch::Sender<Lead>,
+    sender: watch::Sender<LeaderRoute>,
 ) {
     let mut changes = directory.changes();
     loop {
         changes.mark_unchanged();
         // Masters do not serve a node that the cluster has rejected.
         let parted = verdict.borrow_and_update().is_some();
-        let now = Lead::Masters(if parted { Vec::new() } else { masters(&directory) });
+        let now = LeaderRoute::Masters(if parted { Vec::new() } else { masters(&directory) });
         sender.send_if_modified(|known| {
             let news = *known != now;
             *known = now;
@@ -105,8 +105,8 @@ async fn follow(
     }
 }
 
-impl Masters for Distant {
-    fn lead(&self) -> watch::Receiver<Lead> {
+impl Masters for RemoteMasters {
+    fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
         self.lead.clone()
     }
 
@@ -114,14 +114,14 @@ impl Masters for Distant {
         open(&self.links, node)
     }
 
-    fn absence(&self) -> AbsenceFuture<'_> {
+    fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
         let known = match &*self.lead.borrow() {
-            Lead::Masters(masters) => masters.len(),
+            LeaderRoute::Masters(masters) => masters.len(),
             _ => 0,
         };
         let verdict = *self.verdict.borrow();
         let said = match (verdict, known) {
-            (Some(dismissal), _) => dismissal.told(),
+            (Some(dismissal), _) => dismissal.message(),
             (None, 0) => "this node has not discovered a master yet".to_string(),
             (None, 1) => "the only master known to this node is unreachable".to_string(),
             (None, more) => format!("all {more} masters known to this node are unreachable"),
@@ -139,13 +139,13 @@ mod tests {
         let endpoint = Arc::new(Endpoint::bind("127.0.0.1:0".parse().unwrap(), None).unwrap());
         let directory = Arc::new(Directory::default());
         let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
-        let distant = Distant::new(endpoint, links);
+        let distant = RemoteMasters::new(endpoint, links);
         // No async task has run yet, because the test has not awaited anything.
         let master = NodeId::new("master");
-        directory.note(&master, NodeRole::Full, "127.0.0.1:1".parse().unwrap());
-        let mut lead = distant.lead();
-        let heard = lead.wait_for(|lead| lead.is_through(&master));
+        directory.record(&master, NodeRole::Full, "127.0.0.1:1".parse().unwrap());
+        let mut lead = distant.leader_route();
+        let heard = lead.wait_for(|lead| lead.routes_to(&master));
         let heard = tokio::time::timeout(Duration::from_secs(10), heard).await;
-        assert!(heard.is_ok(), "{:?}", distant.lead().borrow());
+        assert!(heard.is_ok(), "{:?}", distant.leader_route().borrow());
     }
 }

@@ -1,7 +1,7 @@
 //! [`Masters`] for a node that is itself a master, and therefore learns the leader from Raft.
 
 use super::pipe::QuicPipe;
-use super::{AbsenceFuture, BoxPipe, Lead, Masters, OpenError, OpenFuture};
+use super::{BoxPipe, LeaderRoute, Masters, OpenError, OpenFuture, UnavailableReasonFuture};
 use crate::consensus::Leadership;
 use crate::store::Store;
 use bramble_core::model::{NodeId, NodeRole};
@@ -15,24 +15,24 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 /// Timeout for pinging a master.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a count of masters is reused, so that many writes at once need only one count.
-const COUNT_KEPT: Duration = Duration::from_secs(2);
+const COUNT_CACHE_TTL: Duration = Duration::from_secs(2);
 
 /// Checks whether the API at the other end of a pipe responds.
 pub type Ping = fn(BoxPipe) -> Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// The connections of this master to the others.
-pub struct Others {
+pub struct PeerMasters {
     ping: Ping,
     own: NodeId,
     links: Arc<Links>,
     store: Arc<Store>,
-    lead: watch::Receiver<Lead>,
+    lead: watch::Receiver<LeaderRoute>,
     counted: Mutex<Option<(Instant, String)>>,
 }
 
-impl Others {
+impl PeerMasters {
     /// Follow `leadership` until its sender is gone. Must be called inside a tokio runtime.
     pub fn new(
         own: NodeId,
@@ -41,7 +41,7 @@ impl Others {
         leadership: watch::Receiver<Leadership>,
         ping: Ping,
     ) -> Self {
-        let (sender, lead) = watch::channel(seen(&own, &leadership.borrow()));
+        let (sender, lead) = watch::channel(route_for(&own, &leadership.borrow()));
         tokio::spawn(follow(own.clone(), leadership, sender));
         Self { ping, own, links, store, lead, counted: Mutex::default() }
     }
@@ -60,16 +60,16 @@ impl Others {
                     Err(_) => false,
                 }
             };
-            tokio::time::timeout(ANSWER_TIME_MAX, asking).await.unwrap_or(false)
+            tokio::time::timeout(PING_TIMEOUT, asking).await.unwrap_or(false)
         });
         let answering = 1 + join_all(asked).await.into_iter().filter(|answers| *answers).count();
-        told(answering, masters.len())
+        no_leader_message(answering, masters.len())
     }
 }
 
 /// Explains why there is no leader when `answering` of the `known` masters are reachable, including
 /// this one.
-fn told(answering: usize, known: usize) -> String {
+fn no_leader_message(answering: usize, known: usize) -> String {
     let verb = if answering == 1 { "is" } else { "are" };
     match known {
         // This master is not in its own state: it was admitted, but has received nothing from the
@@ -84,35 +84,35 @@ fn told(answering: usize, known: usize) -> String {
 
 /// Translate raft's view for the API. A leader that is not up to date yet does not count as a
 /// leader.
-fn seen(own: &NodeId, leadership: &Leadership) -> Lead {
+fn route_for(own: &NodeId, leadership: &Leadership) -> LeaderRoute {
     match &leadership.leader {
-        _ if leadership.here => Lead::Here { term: leadership.term },
-        Some(leader) if leader != own => Lead::At(leader.clone()),
-        _ => Lead::Nobody,
+        _ if leadership.is_leader => LeaderRoute::Local { term: leadership.term },
+        Some(leader) if leader != own => LeaderRoute::Remote(leader.clone()),
+        _ => LeaderRoute::NoLeader,
     }
 }
 
 async fn follow(
     own: NodeId,
     mut leadership: watch::Receiver<Leadership>,
-    sender: watch::Sender<Lead>,
+    sender: watch::Sender<LeaderRoute>,
 ) {
     loop {
-        let now = seen(&own, &leadership.borrow_and_update());
+        let now = route_for(&own, &leadership.borrow_and_update());
         sender.send_if_modified(|known| {
             let news = *known != now;
             *known = now;
             news
         });
         if leadership.changed().await.is_err() {
-            sender.send_replace(Lead::Nobody);
+            sender.send_replace(LeaderRoute::NoLeader);
             return;
         }
     }
 }
 
-impl Masters for Others {
-    fn lead(&self) -> watch::Receiver<Lead> {
+impl Masters for PeerMasters {
+    fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
         self.lead.clone()
     }
 
@@ -124,12 +124,12 @@ impl Masters for Others {
         self.links.packets(node, Alpn::Api)
     }
 
-    fn absence(&self) -> AbsenceFuture<'_> {
+    fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
         Box::pin(async move {
             // Hold the lock during the count, so that concurrent callers share the result.
             let mut counted = self.counted.lock().await;
             match &*counted {
-                Some((at, said)) if at.elapsed() < COUNT_KEPT => said.clone(),
+                Some((at, said)) if at.elapsed() < COUNT_CACHE_TTL => said.clone(),
                 _ => {
                     let said = self.count().await;
                     *counted = Some((Instant::now(), said.clone()));
@@ -155,24 +155,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_told_nothing_is_told_the_way_out() {
-        assert_eq!(told(1, 3), "no leader: 1 of 3 masters is reachable");
-        assert_eq!(told(2, 4), "no leader: 2 of 4 masters are reachable");
-        assert!(told(1, 0).contains("`bramble reset-identity --yes`"));
+    fn no_leader_message_counts_masters_or_suggests_a_reset() {
+        assert_eq!(no_leader_message(1, 3), "no leader: 1 of 3 masters is reachable");
+        assert_eq!(no_leader_message(2, 4), "no leader: 2 of 4 masters are reachable");
+        assert!(no_leader_message(1, 0).contains("`bramble reset-identity --yes`"));
     }
 
     #[test]
-    fn a_leader_counts_once_it_can_answer() {
+    fn a_leader_counts_once_it_is_up_to_date() {
         let (own, other) = (NodeId::new("a"), NodeId::new("b"));
         let rows = [
-            (None, false, Lead::Nobody),
-            (Some(&own), false, Lead::Nobody),
-            (Some(&own), true, Lead::Here { term: 3 }),
-            (Some(&other), false, Lead::At(other.clone())),
+            (None, false, LeaderRoute::NoLeader),
+            (Some(&own), false, LeaderRoute::NoLeader),
+            (Some(&own), true, LeaderRoute::Local { term: 3 }),
+            (Some(&other), false, LeaderRoute::Remote(other.clone())),
         ];
         for (leader, here, expected) in rows {
-            let leadership = Leadership { term: 3, leader: leader.cloned(), here };
-            assert_eq!(seen(&own, &leadership), expected, "{leadership:?}");
+            let leadership = Leadership { term: 3, leader: leader.cloned(), is_leader: here };
+            assert_eq!(route_for(&own, &leadership), expected, "{leadership:?}");
         }
     }
 }

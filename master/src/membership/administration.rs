@@ -2,14 +2,14 @@
 //! masters forward the request.
 
 use crate::consensus::Leadership;
-use crate::membership::authority::{Authority, AuthorityRoomError};
+use crate::membership::authority::{Authority, ClusterKeysError};
 use crate::peers::{PeerReply, PeerRequest, Peers};
 use crate::propose::{Propose, ProposeError};
 use crate::raft_members::Membership;
 use crate::store::Store;
-use bramble_core::autopilot::{Change, Standing};
+use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::command::{Command, Rejection};
-use bramble_core::model::{NodeId, NodeRole, Removed, State};
+use bramble_core::model::{NodeId, NodeRole, NodeTombstone, State};
 use bramble_net::{Dismissal, LinkError};
 use bramble_protocol::native::RemovedNode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 /// How long a leader that is to be removed waits until another master leads.
-const OTHER_LEADER_MAX: Duration = Duration::from_secs(10);
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Error)]
 pub enum AdministrationError {
@@ -33,7 +33,7 @@ pub enum AdministrationError {
         "no other master can take over as the leader. Wait until `bramble masters` shows \
          one that is ready"
     )]
-    NoHeir,
+    NoSuccessor,
     #[error("cannot remove the only voter. Wait until `bramble masters` shows another voter")]
     OnlyVoter,
     #[error("the leader did not complete the request: {0}")]
@@ -41,7 +41,7 @@ pub enum AdministrationError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     #[error(transparent)]
-    Authority(#[from] AuthorityRoomError),
+    Authority(#[from] ClusterKeysError),
 }
 
 /// Removes nodes and rotates the join token.
@@ -71,14 +71,14 @@ impl Administration {
             return self.remove_other(node_id).await;
         }
         let removed = async {
-            if self.leadership.borrow().here {
-                self.hand_over().await?;
+            if self.leadership.borrow().is_leader {
+                self.transfer_leadership().await?;
             }
             self.remove_other(node_id).await
         };
         let removed = removed.await;
         if removed.is_err() {
-            self.membership.stand_again();
+            self.membership.resume_campaigning();
         }
         removed
     }
@@ -87,11 +87,11 @@ impl Administration {
         let leader = self.leadership.borrow().leader.clone();
         let leader = leader.ok_or(AdministrationError::NoLeader)?;
         if leader == self.own {
-            return self.remove_here(&node_id).await;
+            return self.remove_as_leader(&node_id).await;
         }
-        let (name, master, tasks) = self.about(&node_id);
+        let (name, master, tasks) = self.node_summary(&node_id);
         let request = PeerRequest::Remove { node_id: node_id.clone() };
-        match self.peers.ask(&leader, &request).await {
+        match self.peers.request(&leader, &request).await {
             // The leader closed its links to this node before it could respond.
             Err(LinkError::Dismissal { dismissal: Dismissal::Removed, .. })
                 if node_id == self.own =>
@@ -107,7 +107,7 @@ impl Administration {
     }
 
     /// A node's name if it is known, whether it is a master, and how many tasks it has.
-    fn about(&self, node_id: &NodeId) -> (Option<String>, bool, u64) {
+    fn node_summary(&self, node_id: &NodeId) -> (Option<String>, bool, u64) {
         self.store.read(|state| {
             let tasks = state.tasks_on(&node_id.agent()).count() as u64;
             let node = state.nodes.get(node_id);
@@ -120,7 +120,10 @@ impl Administration {
     ///
     /// # Errors
     /// As [`Administration::remove`].
-    pub async fn remove_here(&self, node_id: &NodeId) -> Result<RemovedNode, AdministrationError> {
+    pub async fn remove_as_leader(
+        &self,
+        node_id: &NodeId,
+    ) -> Result<RemovedNode, AdministrationError> {
         if *node_id == self.own {
             // A leader cannot remove itself: another master has to lead first.
             return Err(AdministrationError::NoLeader);
@@ -128,7 +131,7 @@ impl Administration {
         if self.only_voter().is_some_and(|voter| voter == *node_id) {
             return Err(AdministrationError::OnlyVoter);
         }
-        let (known, master, tasks) = self.about(node_id);
+        let (known, master, tasks) = self.node_summary(node_id);
         let name = known.ok_or_else(|| AdministrationError::Unknown(node_id.to_string()))?;
         let (token, sealed) = self.authority.new_token().await?;
         let join_secret_sha256 = token.secret_sha256();
@@ -152,7 +155,7 @@ impl Administration {
         if leader == self.own {
             return Ok(self.authority.rotate_token().await?.to_string());
         }
-        match self.peers.ask(&leader, &PeerRequest::RotateToken).await {
+        match self.peers.request(&leader, &PeerRequest::RotateToken).await {
             Ok(PeerReply::Token(token)) => {
                 let text = String::from_utf8(token.expose().to_vec());
                 text.map_err(|error| AdministrationError::Refused(error.to_string()))
@@ -171,7 +174,7 @@ impl Administration {
                 .iter()
                 .filter(|(id, removed)| id.as_str() == name || removed.name == name)
                 .max_by_key(|(_, removed)| removed.at)?;
-            let Removed { name, master, .. } = removed.clone();
+            let NodeTombstone { name, master, .. } = removed.clone();
             Some(RemovedNode { id: id.to_string(), name, master, tasks: 0 })
         })
     }
@@ -198,7 +201,7 @@ impl Administration {
 
     /// Transfers leadership to another voter, or to a learner if there is none, so that the new
     /// leader can remove this master.
-    async fn hand_over(&self) -> Result<(), AdministrationError> {
+    async fn transfer_leadership(&self) -> Result<(), AdministrationError> {
         let masters = self
             .store
             .read(|state| state.nodes.values().filter(|node| node.role != NodeRole::Agent).count());
@@ -206,19 +209,22 @@ impl Administration {
             let last = ProposeError::Rejected(Rejection::LastMaster(self.own.clone()));
             return Err(last.into());
         }
-        if self.membership.hand_over(OTHER_LEADER_MAX).await {
+        if self.membership.transfer_leadership(NEW_LEADER_TIMEOUT).await {
             return Ok(());
         }
-        let heir = self.heir().await.ok_or(AdministrationError::NoHeir)?;
+        let heir = self.successor().await.ok_or(AdministrationError::NoSuccessor)?;
         tracing::warn!(%heir, "leader is being removed, making its successor the only voter");
-        let given = self.membership.change(Change::SetVoters(BTreeSet::from([heir]))).await;
+        let given =
+            self.membership.change(MembershipChange::SetVoters(BTreeSet::from([heir]))).await;
         given.map_err(|error| AdministrationError::Refused(error.to_string()))?;
         // This master remains the leader as a non-voter until it steps down.
-        if self.membership.hand_over(OTHER_LEADER_MAX).await || self.other_leads().await {
+        if self.membership.transfer_leadership(NEW_LEADER_TIMEOUT).await
+            || self.wait_for_new_leader().await
+        {
             return Ok(());
         }
-        self.membership.stand_again();
-        let take = Change::SetVoters(BTreeSet::from([self.own.clone()]));
+        self.membership.resume_campaigning();
+        let take = MembershipChange::SetVoters(BTreeSet::from([self.own.clone()]));
         if let Err(error) = self.membership.change(take).await {
             tracing::warn!(%error, "failed to restore this master as a voter after a failed leadership transfer");
         }
@@ -228,17 +234,17 @@ impl Administration {
     /// The only voter, if there is just one; not this leader, if it has given up its vote.
     fn only_voter(&self) -> Option<NodeId> {
         let members = self.membership.members();
-        let mut voters = members.into_iter().filter(|m| m.standing == Standing::Voter);
+        let mut voters = members.into_iter().filter(|m| m.raft_role == RaftRole::Voter);
         voters.next().filter(|_| voters.next().is_none()).map(|voter| voter.id)
     }
 
     /// The learner with the most complete log, once it also has its copy of the data key: a new
     /// master gets that copy a moment after it joins raft's membership.
-    async fn heir(&self) -> Option<NodeId> {
+    async fn successor(&self) -> Option<NodeId> {
         let learners = || {
             let members = self.membership.members();
             let others = members.into_iter().filter(|m| m.id != self.own);
-            let learners = others.filter(|m| m.standing == Standing::Learner);
+            let learners = others.filter(|m| m.raft_role == RaftRole::Learner);
             let mut known: Vec<_> = learners.filter_map(|m| Some((m.lag?, m.id))).collect();
             known.sort();
             known
@@ -256,15 +262,15 @@ impl Administration {
                 }
             }
         };
-        tokio::time::timeout(OTHER_LEADER_MAX, wait).await.ok().flatten()
+        tokio::time::timeout(NEW_LEADER_TIMEOUT, wait).await.ok().flatten()
     }
 
     /// Wait until another master leads.
-    async fn other_leads(&self) -> bool {
+    async fn wait_for_new_leader(&self) -> bool {
         let mut leadership = self.leadership.clone();
         let other = leadership
             .wait_for(|seen| seen.leader.as_ref().is_some_and(|leader| *leader != self.own));
-        matches!(tokio::time::timeout(OTHER_LEADER_MAX, other).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(NEW_LEADER_TIMEOUT, other).await, Ok(Ok(_)))
     }
 }
 

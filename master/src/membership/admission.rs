@@ -44,9 +44,9 @@ impl Admission {
         let leader = self.leadership.borrow().leader.clone();
         let Some(leader) = leader else { return Err(Refusal::NotNow(NO_LEADER.into())) };
         if leader == self.own {
-            return self.decide_here(candidate).await;
+            return self.decide_as_leader(candidate).await;
         }
-        match self.peers.ask(&leader, &PeerRequest::Admit(candidate)).await {
+        match self.peers.request(&leader, &PeerRequest::Admit(candidate)).await {
             Ok(PeerReply::Admitted(admitted)) => Ok(admitted),
             Ok(PeerReply::NotAdmitted(refusal)) => Err(refusal),
             Ok(PeerReply::Refused(reason)) => Err(Refusal::NotNow(reason)),
@@ -59,7 +59,7 @@ impl Admission {
     ///
     /// # Errors
     /// The reason for the rejection, which is sent to the joining node.
-    pub async fn decide_here(&self, candidate: Candidate) -> Result<Admitted, Refusal> {
+    pub async fn decide_as_leader(&self, candidate: Candidate) -> Result<Admitted, Refusal> {
         let Candidate { mut node, secret_sha256, default_name, level } = candidate;
         let expected =
             self.store.read(|s| s.cluster.as_ref().map(|c| c.join_secret_sha256.clone()));
@@ -76,9 +76,9 @@ impl Admission {
                 node.name
             )));
         }
-        let note = match self.namesake(&node) {
+        let note = match self.name_conflict(&node) {
             None => None,
-            Some(other) if !other.connected => Some(other.told(&node.name)),
+            Some(other) if !other.connected => Some(other.describe(&node.name)),
             Some(other) if default_name => {
                 let name = suffixed(&node);
                 let note = format!(
@@ -104,7 +104,7 @@ impl Admission {
         let certificate = authority
             .issue(&node.public_key, &node.id, node.role)
             .map_err(|error| Refusal::Never(error.to_string()))?;
-        self.provisional.settle().map_err(|error| {
+        self.provisional.finalize().map_err(|error| {
             tracing::error!(%error, "cannot admit node: failed to finalize the bootstrap");
             Refusal::NotNow(error.to_string())
         })?;
@@ -118,7 +118,7 @@ impl Admission {
     }
 
     /// Another node with the same name; a connected one is preferred.
-    fn namesake(&self, node: &Node) -> Option<Namesake> {
+    fn name_conflict(&self, node: &Node) -> Option<NameConflict> {
         let connected = (self.connected)();
         self.store.read(|state| {
             let name_of = |other: &Node| match state.agents.get(&other.id.agent()) {
@@ -126,10 +126,10 @@ impl Admission {
                 None => other.name.clone(),
             };
             let same = |other: &&Node| other.id != node.id && name_of(other) == node.name;
-            let namesakes = state.nodes.values().filter(same).map(|other| Namesake {
+            let namesakes = state.nodes.values().filter(same).map(|other| NameConflict {
                 id: other.id.clone(),
                 connected: other.id == self.own || connected.contains(&other.id),
-                away_since: state.away.get(&other.id.agent()).copied(),
+                unreachable_since: state.away.get(&other.id.agent()).copied(),
             });
             namesakes.max_by_key(|other| other.connected)
         })
@@ -137,16 +137,16 @@ impl Admission {
 }
 
 /// A node that already has the name of a joining one.
-struct Namesake {
+struct NameConflict {
     id: NodeId,
     connected: bool,
-    away_since: Option<Time>,
+    unreachable_since: Option<Time>,
 }
 
-impl Namesake {
-    fn told(&self, name: &str) -> String {
+impl NameConflict {
+    fn describe(&self, name: &str) -> String {
         let id = &self.id;
-        let since = match self.away_since {
+        let since = match self.unreachable_since {
             Some(at) => format!(", unreachable since {}", timestamp::format(at)),
             None => ", not connected".into(),
         };

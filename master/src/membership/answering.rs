@@ -4,8 +4,8 @@ use crate::callers::Callers;
 use crate::consensus::Consensus;
 use crate::membership::administration::Administration;
 use crate::membership::admission::Admission;
-use crate::membership::links::Named;
-use crate::peers::message::{Answered, Asked, PeerReply, PeerRequest};
+use crate::membership::links::LogLimiter;
+use crate::peers::message::{PeerReply, PeerRequest, RequestEnvelope, ResponseEnvelope};
 use crate::propose::Propose;
 use crate::store::Store;
 use crate::vault::Vault;
@@ -20,7 +20,7 @@ use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Handles requests on the links from other masters.
-pub struct Answering {
+pub struct PeerServer {
     pub store: Arc<Store>,
     pub consensus: Arc<Consensus>,
     pub vault: Arc<Vault>,
@@ -29,12 +29,12 @@ pub struct Answering {
     pub administration: Arc<Administration>,
     pub callers: Arc<Callers>,
     /// The incarnation number of this process: see [`Callers`].
-    pub life: u64,
+    pub incarnation: u64,
     /// Rate-limits the log line about masters whose messages cannot be decoded.
-    pub(crate) unread: Named,
+    pub(crate) decode_errors: LogLimiter,
 }
 
-impl Answering {
+impl PeerServer {
     /// Serves one master's link until it closes.
     pub async fn serve(self: Arc<Self>, link: Link, stop: CancellationToken) {
         let Some(peer) = link.peer.as_ref().map(|peer| peer.node_id.clone()) else { return };
@@ -47,7 +47,7 @@ impl Answering {
         // know the masters that joined after the backup.
         if self.consensus.is_leader() && self.role(&peer).is_none() && !self.is_leaving(&peer) {
             tracing::warn!(node_id = %peer, "rejected a master that is not a member");
-            return Dismissal::turn_away(&link.connection);
+            return Dismissal::reject_unconfirmed(&link.connection);
         }
         loop {
             let accepted = tokio::select! {
@@ -59,7 +59,7 @@ impl Answering {
                 Ok(streams) => streams,
                 Err(error) => {
                     if let Some(dismissal) = Dismissal::of(&error) {
-                        self.admission.peers.judged(dismissal);
+                        self.admission.peers.record_dismissal(dismissal);
                     }
                     return;
                 }
@@ -67,20 +67,23 @@ impl Answering {
             let (answering, peer) = (self.clone(), peer.clone());
             let connection = link.connection.clone();
             tokio::spawn(async move {
-                let asked = read_frame::<Asked<PeerRequest>>(&mut receive).await;
+                let asked = read_frame::<RequestEnvelope<PeerRequest>>(&mut receive).await;
                 bramble_net::consume_end(&mut receive);
-                let Asked { life, request } = match asked {
+                let RequestEnvelope { life, request } = match asked {
                     Ok(Some(asked)) => asked,
-                    Err(FrameError::Codec(error)) => return answering.cannot_read(&peer, &error),
+                    Err(FrameError::Codec(error)) => {
+                        return answering.log_decode_error(&peer, &error);
+                    }
                     // The peer disconnected.
                     Ok(None) | Err(_) => return,
                 };
-                if !answering.callers.is_the_one(&peer, life, &connection).await {
+                if !answering.callers.accept_incarnation(&peer, life, &connection).await {
                     Dismissal::Cloned.close(&connection);
                     return;
                 }
                 let reply = answering.reply(&peer, request).await;
-                let answered = Answered { life: answering.life, level: LEVEL, reply };
+                let answered =
+                    ResponseEnvelope { life: answering.incarnation, level: LEVEL, reply };
                 // The write fails if the peer has disconnected.
                 if write_frame(&mut send, &answered).await.is_ok() {
                     let _ = send.finish();
@@ -91,8 +94,8 @@ impl Answering {
 
     /// Logs a message from a newer version. Ignoring the message is safe; this master only falls
     /// behind.
-    fn cannot_read(&self, peer: &NodeId, error: &CodecError) {
-        if self.unread.is_news(peer, Instant::now()) {
+    fn log_decode_error(&self, peer: &NodeId, error: &CodecError) {
+        if self.decode_errors.should_log(peer, Instant::now()) {
             tracing::error!(
                 master = %peer,
                 error = error as &dyn std::error::Error,
@@ -126,7 +129,7 @@ impl Answering {
         match request {
             PeerRequest::Raft(request) => PeerReply::Raft(self.consensus.handle(request).await),
             PeerRequest::Greet { sightings } => {
-                sightings.iter().for_each(|sighting| self.directory.hear(sighting));
+                sightings.iter().for_each(|sighting| self.directory.record_gossip(sighting));
                 let leader = self.consensus.leadership().borrow().leader.clone();
                 PeerReply::Greeted { leader, sightings: self.directory.gossip(peer) }
             }
@@ -147,7 +150,8 @@ impl Answering {
                     Err(error) => PeerReply::Refused(error.to_string()),
                 }
             }
-            PeerRequest::Admit(candidate) => match self.admission.decide_here(candidate).await {
+            PeerRequest::Admit(candidate) => match self.admission.decide_as_leader(candidate).await
+            {
                 Ok(admitted) => PeerReply::Admitted(admitted),
                 Err(refusal) => PeerReply::NotAdmitted(refusal),
             },
@@ -156,7 +160,7 @@ impl Answering {
                 Err(error) => PeerReply::Refused(error.to_string()),
             },
             PeerRequest::Remove { node_id } => {
-                match self.administration.remove_here(&node_id).await {
+                match self.administration.remove_as_leader(&node_id).await {
                     Ok(removed) => PeerReply::Removed(removed),
                     Err(error) => PeerReply::Refused(error.to_string()),
                 }

@@ -3,7 +3,7 @@
 //! Both are in the replicated state, encrypted with the data key. The bootstrap node copies them
 //! there from its disk when it first becomes the leader; after that, its files are only a copy.
 
-use crate::membership::founding::Founding;
+use crate::membership::founding::BootstrapKeys;
 use crate::peers::Peers;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;
@@ -21,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const AUTHORITY: &str = "authority";
 pub(crate) const JOIN_TOKEN: &str = "join token";
 /// Pause before the next attempt to write them into the state.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
-pub enum AuthorityRoomError {
+pub enum ClusterKeysError {
     #[error("the cluster is not bootstrapped yet")]
-    NotFounded,
+    NotBootstrapped,
     #[error("this master does not have the cluster CA yet. Try again in a moment")]
     NotYet,
     #[error("failed to access the cluster's encrypted keys")]
@@ -56,7 +56,7 @@ pub struct Authority {
     pub propose: Arc<dyn Propose>,
     pub vault: Arc<Vault>,
     /// The keys on this node's disk, if it bootstrapped the cluster.
-    pub founding: Option<Founding>,
+    pub bootstrap_keys: Option<BootstrapKeys>,
     /// The masters that make copies of a new data key; `None` if the keys are never replaced.
     pub peers: Option<Arc<Peers>>,
 }
@@ -66,13 +66,13 @@ impl Authority {
     ///
     /// # Errors
     /// This master cannot decrypt the key.
-    pub fn ca(&self) -> Result<ClusterCa, AuthorityRoomError> {
+    pub fn ca(&self) -> Result<ClusterCa, ClusterKeysError> {
         let cluster = self.store.read(|state| state.cluster.clone());
-        let cluster = cluster.ok_or(AuthorityRoomError::NotFounded)?;
-        let private = match (&cluster.authority, &self.founding) {
+        let cluster = cluster.ok_or(ClusterKeysError::NotBootstrapped)?;
+        let private = match (&cluster.authority, &self.bootstrap_keys) {
             (Some(sealed), _) => self.vault.unseal(AUTHORITY, sealed)?,
             (None, Some(founding)) => founding.ca.private_key(),
-            (None, None) => return Err(AuthorityRoomError::NotYet),
+            (None, None) => return Err(ClusterKeysError::NotYet),
         };
         Ok(ClusterCa::from_parts(&private, cluster.ca_certificate)?)
     }
@@ -81,34 +81,34 @@ impl Authority {
     ///
     /// # Errors
     /// As [`Authority::ca`].
-    pub fn token(&self) -> Result<JoinToken, AuthorityRoomError> {
+    pub fn token(&self) -> Result<JoinToken, ClusterKeysError> {
         let sealed = self.store.read(|state| {
-            let cluster = state.cluster.as_ref().ok_or(AuthorityRoomError::NotFounded)?;
-            Ok::<_, AuthorityRoomError>(cluster.join_token.clone())
+            let cluster = state.cluster.as_ref().ok_or(ClusterKeysError::NotBootstrapped)?;
+            Ok::<_, ClusterKeysError>(cluster.join_token.clone())
         })?;
         let Some(sealed) = sealed else {
-            let founding = self.founding.as_ref().ok_or(AuthorityRoomError::NotYet)?;
+            let founding = self.bootstrap_keys.as_ref().ok_or(ClusterKeysError::NotYet)?;
             return Ok(founding.token.clone());
         };
         let text = self.vault.unseal(JOIN_TOKEN, &sealed)?;
-        let text = std::str::from_utf8(text.expose()).map_err(|_| AuthorityRoomError::TokenForm)?;
+        let text = std::str::from_utf8(text.expose()).map_err(|_| ClusterKeysError::TokenForm)?;
         Ok(text.parse()?)
     }
 
     /// Runs on the leader. Stores the CA key and the join token in the state, and rotates them
     /// after a master that knew them is removed.
-    pub async fn provide(&self, stop: CancellationToken) {
+    pub async fn maintain_keys(&self, stop: CancellationToken) {
         let mut changes = self.store.watch();
         loop {
             changes.mark_unchanged();
             let done = tokio::select! {
                 () = stop.cancelled() => return,
-                done = self.settle() => done,
+                done = self.reconcile() => done,
             };
             let retry = async {
                 match done {
                     true => std::future::pending().await,
-                    false => tokio::time::sleep(RETRY).await,
+                    false => tokio::time::sleep(RETRY_DELAY).await,
                 }
             };
             tokio::select! {
@@ -120,15 +120,15 @@ impl Authority {
     }
 
     /// Stores or rotates the keys if needed, and returns whether that succeeded.
-    async fn settle(&self) -> bool {
+    async fn reconcile(&self) -> bool {
         let (there, due) = self.store.read(|state| {
             let cluster = state.cluster.as_ref();
             let due = cluster.is_some_and(|cluster| cluster.rotation_due);
             (cluster.is_some_and(|cluster| cluster.authority.is_some()), due)
         });
-        let settled = match &self.founding {
-            Some(founding) if !there => self.write_down(founding).await,
-            _ if due => self.replace_keys().await,
+        let settled = match &self.bootstrap_keys {
+            Some(founding) if !there => self.store_bootstrap_keys(founding).await,
+            _ if due => self.rotate_keys().await,
             _ => return true,
         };
         if let Err(error) = &settled {
@@ -142,9 +142,9 @@ impl Authority {
     ///
     /// # Errors
     /// This master has no data key.
-    pub async fn new_token(&self) -> Result<(JoinToken, SealedToken), AuthorityRoomError> {
+    pub async fn new_token(&self) -> Result<(JoinToken, SealedToken), ClusterKeysError> {
         let ca = self.store.read(|s| s.cluster.as_ref().map(|c| c.ca_certificate.clone()));
-        let token = JoinToken::mint(&ca.ok_or(AuthorityRoomError::NotFounded)?)?;
+        let token = JoinToken::generate(&ca.ok_or(ClusterKeysError::NotBootstrapped)?)?;
         let text = Secret::new(token.to_string().into_bytes());
         let (key_id, sealed) = self.vault.seal(JOIN_TOKEN, &text).await?;
         Ok((token, SealedToken { key_id, token: sealed }))
@@ -154,7 +154,7 @@ impl Authority {
     ///
     /// # Errors
     /// As [`Authority::new_token`], or the log refuses.
-    pub async fn rotate_token(&self) -> Result<JoinToken, AuthorityRoomError> {
+    pub async fn rotate_token(&self) -> Result<JoinToken, ClusterKeysError> {
         let (token, sealed) = self.new_token().await?;
         let join_secret_sha256 = token.secret_sha256();
         let command = Command::RotateToken { join_secret_sha256, sealed: Some(sealed) };
@@ -168,15 +168,15 @@ impl Authority {
     ///
     /// # Errors
     /// The node is not a member, or this master cannot sign.
-    pub fn certify(&self, node_id: &NodeId) -> Result<(Vec<u8>, Vec<u8>), AuthorityRoomError> {
+    pub fn certify(&self, node_id: &NodeId) -> Result<(Vec<u8>, Vec<u8>), ClusterKeysError> {
         let node = self.store.read(|state| state.nodes.get(node_id).cloned());
-        let node = node.ok_or_else(|| AuthorityRoomError::NoMember(node_id.clone()))?;
+        let node = node.ok_or_else(|| ClusterKeysError::NoMember(node_id.clone()))?;
         let ca = self.ca()?;
         let certificate = ca.issue(&node.public_key, &node.id, node.role)?;
         Ok((certificate, ca.certificate().to_vec()))
     }
 
-    async fn write_down(&self, founding: &Founding) -> Result<(), AuthorityRoomError> {
+    async fn store_bootstrap_keys(&self, founding: &BootstrapKeys) -> Result<(), ClusterKeysError> {
         let (key_id, authority) = self.vault.seal(AUTHORITY, &founding.ca.private_key()).await?;
         let token = Secret::new(founding.token.to_string().into_bytes());
         let (_, join_token) = self.vault.seal(JOIN_TOKEN, &token).await?;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Pause before the leader is asked again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Renews this master's certificate after a CA rotation.
 pub struct Certification {
@@ -26,7 +26,7 @@ pub struct Certification {
 }
 
 /// The data on certificates in the state.
-struct Wanted {
+struct DesiredTrust {
     ca: Vec<u8>,
     earlier: Vec<Vec<u8>>,
     masters: BTreeSet<NodeId>,
@@ -41,7 +41,7 @@ impl Certification {
             changes.mark_unchanged();
             let settled = tokio::select! {
                 () = stop.cancelled() => return,
-                settled = self.settle() => settled,
+                settled = self.reconcile() => settled,
             };
             if let Err(reason) = &settled {
                 tracing::info!(reason, "failed to get a certificate from the new CA, will retry");
@@ -49,7 +49,7 @@ impl Certification {
             let retry = async {
                 match settled {
                     Ok(()) => std::future::pending().await,
-                    Err(_) => tokio::time::sleep(RETRY).await,
+                    Err(_) => tokio::time::sleep(RETRY_DELAY).await,
                 }
             };
             tokio::select! {
@@ -60,12 +60,12 @@ impl Certification {
         }
     }
 
-    async fn settle(&self) -> Result<(), String> {
-        let Some(wanted) = self.wanted() else { return Ok(()) };
+    async fn reconcile(&self) -> Result<(), String> {
+        let Some(wanted) = self.desired() else { return Ok(()) };
         let told = |error: bramble_net::EndpointError| error.to_string();
         let mut cas = vec![wanted.ca.clone()];
         cas.extend(wanted.earlier);
-        self.endpoint.believe_also(cas).map_err(told)?;
+        self.endpoint.set_extra_cas(cas).map_err(told)?;
         self.endpoint.pin(wanted.masters).map_err(told)?;
         let shown = self.endpoint.identity().map(|identity| identity.ca);
         if !wanted.is_member || shown.as_ref() == Some(&wanted.ca) {
@@ -78,11 +78,11 @@ impl Certification {
         self.endpoint.renew(certificate, ca).map_err(told)
     }
 
-    fn wanted(&self) -> Option<Wanted> {
+    fn desired(&self) -> Option<DesiredTrust> {
         self.store.read(|state| {
             let cluster = state.cluster.as_ref()?;
             let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
-            Some(Wanted {
+            Some(DesiredTrust {
                 ca: cluster.ca_certificate.clone(),
                 earlier: cluster.previous.clone(),
                 masters: masters.map(|node| node.id.clone()).collect(),
@@ -98,7 +98,7 @@ impl Certification {
         match (own, leader) {
             (Ok(certified), _) => Ok(certified),
             (Err(_), Some(leader)) if leader != *self.peers.own() => {
-                match self.peers.ask(&leader, &PeerRequest::Certify).await {
+                match self.peers.request(&leader, &PeerRequest::Certify).await {
                     Ok(PeerReply::Certified { certificate, ca }) => Ok((certificate, ca)),
                     Ok(other) => Err(format!("unexpected response from the leader: {other:?}")),
                     Err(error) => Err(error.to_string()),

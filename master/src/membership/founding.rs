@@ -20,7 +20,7 @@ pub const CA_FILE: &str = "master/ca.key";
 pub const TOKEN_FILE: &str = "master/join-token";
 
 #[derive(Debug, Error)]
-pub enum FoundingError {
+pub enum BootstrapError {
     #[error("failed to create {}", path.display())]
     Directory {
         path: PathBuf,
@@ -53,13 +53,13 @@ pub struct Keys {
     pub identity: Identity,
     /// Set only if this node bootstrapped the cluster. Every master has these keys in the
     /// replicated state.
-    pub founding: Option<Founding>,
+    pub bootstrap: Option<BootstrapKeys>,
     /// UUID of the cluster, which is also in the CA certificate.
     pub cluster_id: String,
 }
 
 /// The keys that only the bootstrap node has on its disk.
-pub struct Founding {
+pub struct BootstrapKeys {
     pub ca: ClusterCa,
     pub token: JoinToken,
 }
@@ -74,16 +74,16 @@ impl Keys {
     ///
     /// # Errors
     /// Its CA certificate contains no cluster id.
-    pub fn joined(identity: Identity) -> Result<Keys, FoundingError> {
+    pub fn joined(identity: Identity) -> Result<Keys, BootstrapError> {
         let cluster_id = cluster_id_of(&identity.ca)?;
-        Ok(Keys { identity, founding: None, cluster_id })
+        Ok(Keys { identity, bootstrap: None, cluster_id })
     }
 
     /// Loads this node's keys, or creates them to bootstrap a cluster in `role`.
     ///
     /// # Errors
     /// A file is damaged or cannot be written, or the directory belongs to an agent.
-    pub fn load_or_make(data_dir: &Path, role: NodeRole) -> Result<Keys, FoundingError> {
+    pub fn load_or_create(data_dir: &Path, role: NodeRole) -> Result<Keys, BootstrapError> {
         let identity_dir = identity_dir(data_dir);
         let ca_path = data_dir.join(CA_FILE);
         let known = Identity::load(&identity_dir)?;
@@ -92,12 +92,12 @@ impl Keys {
         {
             return match peer_of(&identity.certificate)?.is_master() {
                 true => Keys::joined(identity.clone()),
-                false => Err(FoundingError::AgentOnly { path: data_dir.into() }),
+                false => Err(BootstrapError::AgentOnly { path: data_dir.into() }),
             };
         }
         for path in [&identity_dir, &data_dir.join("master")] {
             std::fs::create_dir_all(path)
-                .map_err(|source| FoundingError::Directory { path: path.clone(), source })?;
+                .map_err(|source| BootstrapError::Directory { path: path.clone(), source })?;
         }
         // The node key comes first, because the CA key is encrypted with a key derived from it.
         let key = match &known {
@@ -107,7 +107,7 @@ impl Keys {
         let ca = if ca_path.exists() {
             ClusterCa::load(&ca_path, &key)?
         } else {
-            let ca = ClusterCa::mint(&Uuid::new_v4().to_string())?;
+            let ca = ClusterCa::generate(&Uuid::new_v4().to_string())?;
             ca.save(&ca_path, &key)?;
             ca
         };
@@ -117,7 +117,7 @@ impl Keys {
             None => own_identity(&identity_dir, key, &ca, role)?,
         };
         let cluster_id = ca.cluster_id()?;
-        Ok(Keys { identity, founding: Some(Founding { ca, token }), cluster_id })
+        Ok(Keys { identity, bootstrap: Some(BootstrapKeys { ca, token }), cluster_id })
     }
 
     /// Writes all keys of a node, with the CA and the join token from a backup. The node
@@ -131,25 +131,25 @@ impl Keys {
         ca: ClusterCa,
         token: JoinToken,
         role: NodeRole,
-    ) -> Result<Keys, FoundingError> {
+    ) -> Result<Keys, BootstrapError> {
         ca.save(&data_dir.join(CA_FILE), &key)?;
         write_private(&data_dir.join(TOKEN_FILE), token.to_string().as_bytes())
-            .map_err(FoundingError::SaveToken)?;
+            .map_err(BootstrapError::SaveToken)?;
         let identity = own_identity(&identity_dir(data_dir), key, &ca, role)?;
         let cluster_id = ca.cluster_id()?;
-        Ok(Keys { identity, founding: Some(Founding { ca, token }), cluster_id })
+        Ok(Keys { identity, bootstrap: Some(BootstrapKeys { ca, token }), cluster_id })
     }
 
     /// This node's role, from its certificate.
     ///
     /// # Errors
     /// The certificate is unusable.
-    pub fn role(&self) -> Result<NodeRole, FoundingError> {
+    pub fn role(&self) -> Result<NodeRole, BootstrapError> {
         Ok(peer_of(&self.identity.certificate)?.role)
     }
 }
 
-impl Founding {
+impl BootstrapKeys {
     /// Returns the cluster record that the bootstrap node writes to the log first.
     pub fn cluster(&self, id: &str) -> Cluster {
         Cluster {
@@ -165,7 +165,7 @@ impl Founding {
     }
 
     /// Returns the bootstrap node's own membership entry.
-    pub fn founder(&self, identity: &Identity, name: &str, role: NodeRole) -> Node {
+    pub fn bootstrap_node(&self, identity: &Identity, name: &str, role: NodeRole) -> Node {
         Node {
             id: identity.key.node_id(),
             name: name.into(),
@@ -181,22 +181,22 @@ fn own_identity(
     key: NodeKey,
     ca: &ClusterCa,
     role: NodeRole,
-) -> Result<Identity, FoundingError> {
+) -> Result<Identity, BootstrapError> {
     let certificate = ca.issue(key.public_key(), &key.node_id(), role)?;
     let identity = Identity::new(key, certificate, ca.certificate().to_vec())?;
     identity.save(directory)?;
     Ok(identity)
 }
 
-fn load_or_mint_token(path: &Path, ca: &ClusterCa) -> Result<JoinToken, FoundingError> {
+fn load_or_mint_token(path: &Path, ca: &ClusterCa) -> Result<JoinToken, BootstrapError> {
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(text.trim().parse()?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let token = JoinToken::mint(ca.certificate())?;
-            write_private(path, token.to_string().as_bytes()).map_err(FoundingError::SaveToken)?;
+            let token = JoinToken::generate(ca.certificate())?;
+            write_private(path, token.to_string().as_bytes()).map_err(BootstrapError::SaveToken)?;
             Ok(token)
         }
-        Err(source) => Err(FoundingError::ReadToken { path: path.into(), source }),
+        Err(source) => Err(BootstrapError::ReadToken { path: path.into(), source }),
     }
 }
 
@@ -205,51 +205,52 @@ mod tests {
     use super::*;
 
     fn token(keys: &Keys) -> String {
-        keys.founding.as_ref().expect("a founder").token.to_string()
+        keys.bootstrap.as_ref().expect("a founder").token.to_string()
     }
 
     #[test]
-    fn keys_are_made_once_and_found_again() {
+    fn keys_are_created_once_and_reloaded() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let first = Keys::load_or_make(dir.path(), NodeRole::Full).expect("makes keys");
-        let again = Keys::load_or_make(dir.path(), NodeRole::Full).expect("finds keys");
+        let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
+        let again = Keys::load_or_create(dir.path(), NodeRole::Full).expect("finds keys");
         assert_eq!(first.identity.key.node_id(), again.identity.key.node_id());
         assert_eq!(token(&first), token(&again));
         assert_eq!(first.cluster_id, again.cluster_id);
     }
 
     #[test]
-    fn a_crash_before_the_certificate_is_mended() {
+    fn recovers_from_a_crash_before_the_certificate() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let first = Keys::load_or_make(dir.path(), NodeRole::Full).expect("makes keys");
+        let first = Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         let certificate = identity_dir(dir.path()).join("node.crt");
         std::fs::remove_file(certificate).expect("there is a certificate");
-        let again = Keys::load_or_make(dir.path(), NodeRole::Full).expect("mends");
+        let again = Keys::load_or_create(dir.path(), NodeRole::Full).expect("mends");
         assert_eq!(first.identity.key.node_id(), again.identity.key.node_id());
         assert_eq!(first.cluster_id, again.cluster_id);
     }
 
     #[test]
-    fn the_authority_is_of_no_use_without_the_nodes_key() {
+    fn the_ca_is_unusable_without_the_node_key() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        Keys::load_or_make(dir.path(), NodeRole::Full).expect("makes keys");
+        Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         std::fs::remove_dir_all(identity_dir(dir.path())).expect("there is an identity");
-        let refused = Keys::load_or_make(dir.path(), NodeRole::Full);
-        assert!(matches!(refused, Err(FoundingError::Authority(AuthorityError::Open { .. }))));
+        let refused = Keys::load_or_create(dir.path(), NodeRole::Full);
+        assert!(matches!(refused, Err(BootstrapError::Authority(AuthorityError::Open { .. }))));
     }
 
     #[test]
-    fn an_agents_directory_founds_nothing() {
+    fn an_agent_directory_cannot_bootstrap() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        Keys::load_or_make(dir.path(), NodeRole::Full).expect("makes keys");
+        Keys::load_or_create(dir.path(), NodeRole::Full).expect("makes keys");
         std::fs::remove_file(dir.path().join(CA_FILE)).expect("there is an authority");
-        let joined = Keys::load_or_make(dir.path(), NodeRole::Full).expect("a master that joined");
-        assert!(joined.founding.is_none());
+        let joined =
+            Keys::load_or_create(dir.path(), NodeRole::Full).expect("a master that joined");
+        assert!(joined.bootstrap.is_none());
         std::fs::remove_dir_all(identity_dir(dir.path())).expect("there is an identity");
-        let agent = Keys::load_or_make(dir.path(), NodeRole::Agent).expect("an agent");
+        let agent = Keys::load_or_create(dir.path(), NodeRole::Agent).expect("an agent");
         assert_eq!(agent.role().expect("read"), NodeRole::Agent);
         std::fs::remove_file(dir.path().join(CA_FILE)).expect("there is an authority");
-        let refused = Keys::load_or_make(dir.path(), NodeRole::Full);
-        assert!(matches!(refused, Err(FoundingError::AgentOnly { .. })));
+        let refused = Keys::load_or_create(dir.path(), NodeRole::Full);
+        assert!(matches!(refused, Err(BootstrapError::AgentOnly { .. })));
     }
 }

@@ -13,24 +13,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Pause before the same node is logged again.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Authorizes incoming links.
 pub(crate) struct MemberLinks {
     store: Arc<Store>,
     consensus: Arc<Consensus>,
-    named: Named,
+    log_limiter: LogLimiter,
 }
 
 impl MemberLinks {
     pub(crate) fn new(store: Arc<Store>, consensus: Arc<Consensus>) -> Self {
-        Self { store, consensus, named: Named::default() }
+        Self { store, consensus, log_limiter: LogLimiter::default() }
     }
 
     /// Whether the link may stay. If not, it is already closed, with the reason.
-    pub(crate) fn lets_in(&self, link: &Link, node: &NodeId) -> bool {
+    pub(crate) fn authorize(&self, link: &Link, node: &NodeId) -> bool {
         if self.store.read(|state| state.removed.contains_key(node)) {
-            self.turn_out(link, node);
+            self.reject_removed(link, node);
             return false;
         }
         let certified = self.is_certified(link, node);
@@ -53,27 +53,27 @@ impl MemberLinks {
 
     /// Only the leader can refuse a node for good: this master may not know yet that the node was
     /// admitted again.
-    fn turn_out(&self, link: &Link, node_id: &NodeId) {
-        if self.named.is_news(node_id, Instant::now()) {
+    fn reject_removed(&self, link: &Link, node_id: &NodeId) {
+        if self.log_limiter.should_log(node_id, Instant::now()) {
             let address = link.connection.remote_address();
             tracing::warn!(%node_id, %address, "rejected connection from a removed node");
         }
         match self.consensus.is_leader() {
             true => Dismissal::Removed.close(&link.connection),
-            false => Dismissal::turn_away(&link.connection),
+            false => Dismissal::reject_unconfirmed(&link.connection),
         }
     }
 }
 
 /// When each node was last logged.
 #[derive(Default)]
-pub(crate) struct Named(Mutex<BTreeMap<NodeId, Instant>>);
+pub(crate) struct LogLimiter(Mutex<BTreeMap<NodeId, Instant>>);
 
-impl Named {
+impl LogLimiter {
     /// Returns whether `node` may be logged at `now`, and if so records that it was.
-    pub(super) fn is_news(&self, node: &NodeId, now: Instant) -> bool {
+    pub(super) fn should_log(&self, node: &NodeId, now: Instant) -> bool {
         let mut named = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        named.retain(|_, at| now.duration_since(*at) < SAY_AGAIN);
+        named.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
         match named.contains_key(node) {
             true => false,
             false => named.insert(node.clone(), now).is_none(),
@@ -86,10 +86,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_named_once_a_minute() {
-        let (named, begin) = (Named::default(), Instant::now());
-        let at =
-            |id: &str, after| named.is_news(&NodeId::new(id), begin + Duration::from_secs(after));
+    fn a_node_is_logged_once_a_minute() {
+        let (named, begin) = (LogLimiter::default(), Instant::now());
+        let at = |id: &str, after| {
+            named.should_log(&NodeId::new(id), begin + Duration::from_secs(after))
+        };
         assert!(at("a", 0) && !at("a", 1) && at("b", 1));
         assert!(!at("a", 59) && at("a", 60) && !at("b", 60));
     }

@@ -6,11 +6,11 @@
 //! marker is removed before the first other node is admitted, never after, because an admitted node
 //! must be able to find its cluster again.
 
-use crate::membership::founding::{CA_FILE, FoundingError, TOKEN_FILE, identity_dir};
+use crate::membership::founding::{BootstrapError, CA_FILE, TOKEN_FILE, identity_dir};
 use crate::store::Store;
 use bramble_core::model::State;
 use bramble_net::{
-    ClusterCa, DurableError, FoundingFile, Identity, JoinToken, NodeKey, TokenError, write_private,
+    BootstrapFile, ClusterCa, DurableError, Identity, JoinToken, NodeKey, TokenError, write_private,
 };
 use std::fs::{self, File};
 use std::io;
@@ -22,16 +22,17 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 /// The marker file, relative to the data directory.
-const MARK: &str = "master/provisional";
-const MARK_TEXT: &[u8] = b"This node has founded a cluster that no other node has joined. Should \
+const MARKER_FILE: &str = "master/provisional";
+const MARKER_TEXT: &[u8] =
+    b"This node has founded a cluster that no other node has joined. Should \
     it hear that the cluster exists already, it gives its own up.\n";
 /// Time after which every node that can reach a new cluster is assumed to have discovered it. From
 /// then on, user data makes the cluster permanent.
-const KNOWN_AFTER: Duration = Duration::from_secs(10);
+const DISCOVERY_WINDOW: Duration = Duration::from_secs(10);
 /// Delay before the next attempt to remove the marker.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Directories that are deleted when the cluster is abandoned.
-const GIVEN_UP_DIRECTORIES: [&str; 2] = ["master/raft", "agent"];
+const ABANDONED_DIRECTORIES: [&str; 2] = ["master/raft", "agent"];
 
 #[derive(Debug, Error)]
 pub enum ProvisionalError {
@@ -56,25 +57,25 @@ pub enum ProvisionalError {
     #[error("invalid join token")]
     Token(#[from] TokenError),
     #[error("failed to read or write the bootstrap keys")]
-    Keys(#[source] Box<FoundingError>),
+    Keys(#[source] Box<BootstrapError>),
 }
 
 /// Tracks whether this node's cluster is still provisional.
 pub struct Provisional {
     data_dir: PathBuf,
-    stands: AtomicBool,
+    active: AtomicBool,
 }
 
 impl Provisional {
     /// Reads the marker in this data directory.
     pub fn of(data_dir: &Path) -> Provisional {
-        let stands = AtomicBool::new(data_dir.join(MARK).exists());
-        Provisional { data_dir: data_dir.into(), stands }
+        let stands = AtomicBool::new(data_dir.join(MARKER_FILE).exists());
+        Provisional { data_dir: data_dir.into(), active: stands }
     }
 
     /// Returns whether the cluster can still be abandoned.
-    pub fn stands(&self) -> bool {
-        self.stands.load(Ordering::SeqCst)
+    pub fn is_active(&self) -> bool {
+        self.active.load(Ordering::SeqCst)
     }
 
     /// Returns the CA of a bootstrap in progress, if there is one.
@@ -104,13 +105,14 @@ impl Provisional {
     }
 
     /// Starts to bootstrap a cluster from a file, writing the marker first and the CA last.
-    /// Idempotent. [`crate::membership::founding::Keys::load_or_make`] continues from these files.
+    /// Idempotent. [`crate::membership::bootstrap::Keys::load_or_create`] continues from these files.
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn begin(&self, file: &FoundingFile, key: &NodeKey) -> Result<(), ProvisionalError> {
-        write_private(&self.data_dir.join(MARK), MARK_TEXT).map_err(ProvisionalError::Mark)?;
-        self.stands.store(true, Ordering::SeqCst);
+    pub fn begin(&self, file: &BootstrapFile, key: &NodeKey) -> Result<(), ProvisionalError> {
+        write_private(&self.data_dir.join(MARKER_FILE), MARKER_TEXT)
+            .map_err(ProvisionalError::Mark)?;
+        self.active.store(true, Ordering::SeqCst);
         let token = file.token.to_string();
         write_private(&self.data_dir.join(TOKEN_FILE), token.as_bytes())
             .map_err(ProvisionalError::SaveToken)?;
@@ -122,11 +124,11 @@ impl Provisional {
     ///
     /// # Errors
     /// A file cannot be removed or written.
-    pub fn give_up(&self, joined: &Identity) -> Result<(), ProvisionalError> {
+    pub fn abandon(&self, joined: &Identity) -> Result<(), ProvisionalError> {
         let identity = identity_dir(&self.data_dir);
-        for directory in GIVEN_UP_DIRECTORIES {
+        for directory in ABANDONED_DIRECTORIES {
             let path = self.data_dir.join(directory);
-            gone(&path, fs::remove_dir_all(&path))?;
+            ignore_missing(&path, fs::remove_dir_all(&path))?;
         }
         self.remove(crate::consensus::WATERMARK_FILE)?;
         // The CA file and the certificate together identify a bootstrap node; the certificate alone
@@ -134,33 +136,33 @@ impl Provisional {
         self.remove(CA_FILE)?;
         joined.save(&identity).map_err(|error| ProvisionalError::Keys(Box::new(error.into())))?;
         self.remove(TOKEN_FILE)?;
-        self.settle()
+        self.finalize()
     }
 
     /// Makes the cluster permanent.
     ///
     /// # Errors
     /// The marker cannot be removed.
-    pub fn settle(&self) -> Result<(), ProvisionalError> {
-        if self.stands() {
-            self.remove(MARK)?;
-            self.stands.store(false, Ordering::SeqCst);
+    pub fn finalize(&self) -> Result<(), ProvisionalError> {
+        if self.is_active() {
+            self.remove(MARKER_FILE)?;
+            self.active.store(false, Ordering::SeqCst);
         }
         Ok(())
     }
 
     /// Makes the cluster permanent once users have stored data in it.
     pub async fn watch(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
-        let mut pause = KNOWN_AFTER;
-        while self.stands() {
+        let mut pause = DISCOVERY_WINDOW;
+        while self.is_active() {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => pause = RETRY,
+                () = tokio::time::sleep(pause) => pause = RETRY_DELAY,
             }
-            if !store.read(holds_something) {
+            if !store.read(has_user_data) {
                 continue;
             }
-            match self.settle() {
+            match self.finalize() {
                 Ok(()) => tracing::info!("cluster is in use, bootstrap finalized"),
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
@@ -174,12 +176,12 @@ impl Provisional {
         let path = self.data_dir.join(name);
         let removed = fs::remove_file(&path);
         let synced = removed.and_then(|()| sync_directory_of(&path));
-        gone(&path, synced)
+        ignore_missing(&path, synced)
     }
 }
 
 /// Whether users have stored anything in the cluster.
-fn holds_something(state: &State) -> bool {
+fn has_user_data(state: &State) -> bool {
     !(state.apps.is_empty()
         && state.groups.is_empty()
         && state.secrets.is_empty()
@@ -187,7 +189,7 @@ fn holds_something(state: &State) -> bool {
         && state.agent_settings.is_empty())
 }
 
-fn gone(path: &Path, removed: io::Result<()>) -> Result<(), ProvisionalError> {
+fn ignore_missing(path: &Path, removed: io::Result<()>) -> Result<(), ProvisionalError> {
     match removed {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(ProvisionalError::Remove { path: path.into(), source })
@@ -206,18 +208,18 @@ mod tests {
     use crate::membership::founding::Keys;
     use bramble_core::model::NodeRole;
 
-    struct Place {
+    struct Fixture {
         directory: tempfile::TempDir,
-        file: FoundingFile,
+        file: BootstrapFile,
         key: NodeKey,
     }
 
-    impl Place {
-        fn new() -> Place {
+    impl Fixture {
+        fn new() -> Fixture {
             let directory = tempfile::tempdir().expect("a directory");
             let path = Identity::key_path(&identity_dir(directory.path()));
             let key = NodeKey::load_or_create(&path).expect("a key");
-            Place { directory, file: FoundingFile::mint("home").expect("mints"), key }
+            Fixture { directory, file: BootstrapFile::generate("home").expect("mints"), key }
         }
 
         fn provisional(&self) -> Provisional {
@@ -225,7 +227,7 @@ mod tests {
         }
 
         fn keys(&self) -> Keys {
-            Keys::load_or_make(self.directory.path(), NodeRole::Full).expect("keys")
+            Keys::load_or_create(self.directory.path(), NodeRole::Full).expect("keys")
         }
 
         fn has(&self, name: &str) -> bool {
@@ -234,29 +236,29 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_by_file_is_of_the_files_cluster() {
-        let place = Place::new();
-        assert!(!place.provisional().stands());
+    fn bootstrap_from_a_file_creates_the_files_cluster() {
+        let place = Fixture::new();
+        assert!(!place.provisional().is_active());
         place.provisional().begin(&place.file, &place.key).expect("begins");
         // The situation after a power cut before the node's certificate was written: the files show
         // what was begun.
         let again = place.provisional();
-        assert!(again.stands());
+        assert!(again.is_active());
         let ca = again.authority(&place.key).expect("reads").expect("there");
         assert_eq!(ca.certificate(), place.file.ca.certificate());
         assert!(again.token().expect("reads") == Some(place.file.token.clone()));
         again.begin(&place.file, &place.key).expect("begins again");
         let keys = place.keys();
-        let founding = keys.founding.expect("a founder");
+        let founding = keys.bootstrap.expect("a founder");
         assert_eq!(keys.cluster_id, place.file.cluster_id);
         assert!(founding.token == place.file.token);
-        again.settle().expect("settles");
-        assert!(!again.stands() && !place.provisional().stands());
+        again.finalize().expect("settles");
+        assert!(!again.is_active() && !place.provisional().is_active());
     }
 
     #[test]
-    fn a_founding_that_was_given_up_leaves_a_master_that_joined() {
-        let place = Place::new();
+    fn an_abandoned_bootstrap_leaves_a_joined_master() {
+        let place = Fixture::new();
         place.provisional().begin(&place.file, &place.key).expect("begins");
         place.keys();
         std::fs::create_dir_all(place.directory.path().join("master/raft")).expect("a log");
@@ -266,18 +268,18 @@ mod tests {
         let certificate = certificate.expect("issues");
         let joined = Identity::new(place.key.clone(), certificate, other.certificate().to_vec());
         let provisional = place.provisional();
-        provisional.give_up(&joined.expect("an identity")).expect("gives up");
-        for left in ["master/raft", "agent", CA_FILE, TOKEN_FILE, MARK] {
+        provisional.abandon(&joined.expect("an identity")).expect("gives up");
+        for left in ["master/raft", "agent", CA_FILE, TOKEN_FILE, MARKER_FILE] {
             assert!(!place.has(left), "{left}");
         }
-        assert!(place.keys().founding.is_none() && !provisional.stands());
+        assert!(place.keys().bootstrap.is_none() && !provisional.is_active());
         assert_eq!(place.keys().identity.key.node_id(), place.key.node_id());
     }
 
     #[test]
-    fn what_users_put_in_is_kept() {
-        assert!(!holds_something(&State::default()));
+    fn user_data_makes_the_cluster_permanent() {
+        assert!(!has_user_data(&State::default()));
         let state = State { callbacks: ["http://x/".to_string()].into(), ..State::default() };
-        assert!(holds_something(&state));
+        assert!(has_user_data(&state));
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Pause before the next check whether a removed master has left raft's membership.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Ends the session of an agent, with a reason.
 pub type EndSession = Box<dyn Fn(&AgentId, Dismissal) + Send + Sync>;
@@ -33,7 +33,7 @@ impl Revocation {
     /// Follow the list of removed nodes until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let mut changes = self.store.watch();
-        let mut verdict = self.links.endpoint().verdict();
+        let mut verdict = self.links.endpoint().dismissal();
         let mut leadership = self.consensus.leadership();
         let mut ended: BTreeSet<NodeId> = BTreeSet::new();
         loop {
@@ -46,17 +46,17 @@ impl Revocation {
             }
             // Masters that `recover` has removed can still form a quorum among themselves.
             if told && self.consensus.is_leader() {
-                let _not_leading = self.consensus.abdicate().await;
+                let _not_leading = self.consensus.step_down().await;
             }
             for node in removed.difference(&ended) {
-                self.callers.end(node, Dismissal::Removed);
+                self.callers.disconnect(node, Dismissal::Removed);
                 (self.end_session)(&node.agent(), Dismissal::Removed);
             }
-            let leaving = self.part(&removed);
+            let leaving = self.forget_removed(&removed);
             ended = removed;
             let again = async {
                 match leaving {
-                    true => tokio::time::sleep(LOOK_AGAIN).await,
+                    true => tokio::time::sleep(POLL_INTERVAL).await,
                     false => std::future::pending().await,
                 }
             };
@@ -73,16 +73,16 @@ impl Revocation {
     /// Deletes the addresses of removed nodes. A Raft member keeps its connection until it has left
     /// the membership, because that change may need its acknowledgement. Returns whether any such
     /// member remains.
-    fn part(&self, removed: &BTreeSet<NodeId>) -> bool {
+    fn forget_removed(&self, removed: &BTreeSet<NodeId>) -> bool {
         let members: BTreeSet<NodeId> =
             self.membership.known().into_iter().map(|member| member.id).collect();
         let gone: BTreeSet<NodeId> =
             removed.iter().filter(|id| !members.contains(*id)).cloned().collect();
-        for node in gone.iter().filter(|node| !self.links.directory().refuses(node)) {
+        for node in gone.iter().filter(|node| !self.links.directory().is_removed(node)) {
             self.links.drop_links(node, Dismissal::Removed.reason());
         }
         let leaving = gone.len() < removed.len();
-        self.links.directory().refuse(gone);
+        self.links.directory().set_removed(gone);
         leaving
     }
 }

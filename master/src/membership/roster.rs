@@ -1,9 +1,9 @@
 //! The list of masters for users, as this master sees them. Read only.
 
 use crate::consensus::Leadership;
-use crate::last_answers::LastAnswers;
+use crate::last_answers::PeerContacts;
 use crate::raft_members::Membership;
-use bramble_core::autopilot::Standing;
+use bramble_core::autopilot::RaftRole;
 use bramble_core::model::{Node, NodeId, NodeRole, State};
 use bramble_net::Directory;
 use bramble_protocol::native::MasterView;
@@ -17,7 +17,7 @@ const ADDRESSES_SHOWN: usize = 3;
 pub struct Roster {
     pub own: NodeId,
     pub membership: Arc<dyn Membership>,
-    pub heard: Arc<dyn LastAnswers>,
+    pub contacts: Arc<dyn PeerContacts>,
     pub directory: Arc<Directory>,
     pub leadership: watch::Receiver<Leadership>,
 }
@@ -31,12 +31,13 @@ impl Roster {
         let view = |node: &Node| {
             let member = members.iter().find(|member| member.id == node.id);
             let own = node.id == self.own;
-            let heard = self.heard.of(&node.id).filter(|_| !own);
+            let heard = self.contacts.last_contact(&node.id).filter(|_| !own);
             let addresses = self.directory.addresses_seen(&node.id);
             MasterView {
                 id: node.id.to_string(),
                 name: node.name.clone(),
-                standing: word(member.map_or(Standing::Outside, |m| m.standing)).into(),
+                standing: raft_role_name(member.map_or(RaftRole::NonMember, |m| m.raft_role))
+                    .into(),
                 leader: leader.as_ref() == Some(&node.id),
                 answers: own,
                 heard_seconds_ago: heard.map(|at| at.elapsed().as_secs()),
@@ -49,11 +50,11 @@ impl Roster {
     }
 }
 
-fn word(standing: Standing) -> &'static str {
+fn raft_role_name(standing: RaftRole) -> &'static str {
     match standing {
-        Standing::Outside => "outside",
-        Standing::Learner => "learner",
-        Standing::Voter => "voter",
+        RaftRole::NonMember => "outside",
+        RaftRole::Learner => "learner",
+        RaftRole::Voter => "voter",
     }
 }
 

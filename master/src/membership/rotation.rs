@@ -1,7 +1,7 @@
 //! Rotates the keys that a removed master knew: the CA, the data key with everything it encrypts,
 //! and the join token. One log entry replaces them all.
 
-use crate::membership::authority::{AUTHORITY, Authority, AuthorityRoomError, JOIN_TOKEN};
+use crate::membership::authority::{AUTHORITY, Authority, ClusterKeysError, JOIN_TOKEN};
 use bramble_core::command::Command;
 use bramble_core::model::{DataKey, NewKeys, NodeRole};
 use bramble_net::{ClusterCa, JoinToken};
@@ -13,9 +13,9 @@ impl Authority {
     /// # Errors
     /// Too few masters responded, this master cannot decrypt the data, or the proposal failed.
     /// Nothing has changed then, and the call can be retried.
-    pub(crate) async fn replace_keys(&self) -> Result<(), AuthorityRoomError> {
-        let peers = self.peers.as_ref().ok_or(AuthorityRoomError::NoPeers)?;
-        let drawn = self.vault.draw()?;
+    pub(crate) async fn rotate_keys(&self) -> Result<(), ClusterKeysError> {
+        let peers = self.peers.as_ref().ok_or(ClusterKeysError::NoPeers)?;
+        let drawn = self.vault.generate_key()?;
         let (own, masters, resealed) = self.store.read(|state| {
             let members = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
             let masters = members.count();
@@ -25,18 +25,18 @@ impl Authority {
                 self.vault.reseal(state, &drawn),
             )
         });
-        let replaces = own.ok_or(AuthorityRoomError::NotYet)?;
+        let replaces = own.ok_or(ClusterKeysError::NotYet)?;
         let secrets = resealed?;
         // Other masters get copies before the new key is used: if the leader is lost, they can
         // decrypt the data.
         let mut copies = peers.collect_copies(&self.store, &drawn.id, &drawn.bytes).await;
         copies.insert(peers.own().clone(), self.vault.copy(&drawn.id, &drawn.bytes)?);
         if copies.len() * 2 <= masters {
-            return Err(AuthorityRoomError::TooFewCopies { copies: copies.len(), masters });
+            return Err(ClusterKeysError::TooFewCopies { copies: copies.len(), masters });
         }
         let cluster = self.store.read(|state| state.cluster.as_ref().map(|c| c.id.clone()));
-        let ca = ClusterCa::mint(&cluster.ok_or(AuthorityRoomError::NotFounded)?)?;
-        let token = JoinToken::mint(ca.certificate())?;
+        let ca = ClusterCa::generate(&cluster.ok_or(ClusterKeysError::NotBootstrapped)?)?;
+        let token = JoinToken::generate(ca.certificate())?;
         let text = Secret::new(token.to_string().into_bytes());
         let keys = NewKeys {
             replaces,

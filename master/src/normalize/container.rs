@@ -8,7 +8,7 @@ use bramble_protocol::rest::update::{
 use std::collections::BTreeMap;
 
 /// The container of the result: the complete one from the request, else the base's.
-pub(super) fn settle(
+pub(super) fn resolve(
     update: &AppUpdate,
     base: Option<&App>,
     errors: &mut Vec<FieldError>,
@@ -50,7 +50,7 @@ fn canonical(given: &ContainerUpdate, errors: &mut Vec<FieldError>) -> Container
     }
     let mappings = if filled(canonical) { canonical } else { legacy.or(canonical) };
     if let Some(docker) = &given.docker {
-        refuse_unfit(given.kind, docker, errors);
+        reject_unsupported(given.kind, docker, errors);
     }
     Container {
         kind: given.kind,
@@ -61,7 +61,7 @@ fn canonical(given: &ContainerUpdate, errors: &mut Vec<FieldError>) -> Container
     }
 }
 
-fn refuse_unfit(kind: ContainerKind, docker: &DockerUpdate, errors: &mut Vec<FieldError>) {
+fn reject_unsupported(kind: ContainerKind, docker: &DockerUpdate, errors: &mut Vec<FieldError>) {
     let is_mesos = kind == ContainerKind::Mesos;
     let unfit = [
         (docker.has_credential, "credential"),

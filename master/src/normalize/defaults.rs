@@ -29,21 +29,21 @@ pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
     if !app.is_resident() {
         app.residency = None;
     }
-    let usual = usual_upgrade(app);
+    let usual = default_upgrade(app);
     match (update.upgrade.given(), base) {
         (Some(given), _) => app.upgrade = upgrade(given),
         // A default value is replaced by the new default if the kind of the app changes.
-        (None, Some(base)) if base.upgrade != usual_upgrade(base) => {}
+        (None, Some(base)) if base.upgrade != default_upgrade(base) => {}
         (None, _) => app.upgrade = usual,
     }
     match (update.unreachable.given(), base) {
         (Some(given), _) => app.unreachable = *given,
-        (None, Some(base)) if base.unreachable != usual_unreachable(base) => {}
-        (None, _) => app.unreachable = usual_unreachable(app),
+        (None, Some(base)) if base.unreachable != default_unreachable(base) => {}
+        (None, _) => app.unreachable = default_unreachable(app),
     }
 }
 
-fn usual_upgrade(app: &App) -> UpgradeStrategy {
+fn default_upgrade(app: &App) -> UpgradeStrategy {
     let volumes = app.container.iter().flat_map(|c| &c.volumes);
     let has_external = volumes.into_iter().any(|v| matches!(v, Volume::External { .. }));
     if app.labels.get(LABEL_SINGLE_INSTANCE).is_some_and(|v| v == "true") {
@@ -55,7 +55,7 @@ fn usual_upgrade(app: &App) -> UpgradeStrategy {
     }
 }
 
-fn usual_unreachable(app: &App) -> UnreachableStrategy {
+fn default_unreachable(app: &App) -> UnreachableStrategy {
     if app.is_resident() { UnreachableStrategy::Disabled } else { UNREACHABLE }
 }
 

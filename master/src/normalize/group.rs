@@ -18,11 +18,11 @@ const INSTANCES_MAX: u64 = i32::MAX as u64;
 /// Largest number of errors for one request; more would only repeat the same.
 const ERRORS_MAX: usize = 200;
 
-const ALONE: &str = "not allowed in conjunction with other properties.";
+const NOT_EXCLUSIVE: &str = "not allowed in conjunction with other properties.";
 
 /// The changes from a request about a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupWork {
+pub struct GroupChanges {
     pub groups: Vec<GroupChange>,
     pub apps: Vec<AppChange>,
 }
@@ -43,14 +43,14 @@ pub fn resolve_group_id(text: &str, base: &GroupId) -> Result<GroupId, FieldErro
 ///
 /// # Errors
 /// The command's key, if the request also has other keys.
-pub fn check_alone(update: &GroupUpdate) -> Result<(), Vec<FieldError>> {
+pub fn check_exclusive(update: &GroupUpdate) -> Result<(), Vec<FieldError>> {
     let orders =
         [("/scaleBy", update.scale_by_ppm.is_given()), ("/version", update.version.is_given())];
-    if update.goes_alone() || orders.iter().all(|(_, given)| !given) {
+    if update.has_only_exclusive_key() || orders.iter().all(|(_, given)| !given) {
         return Ok(());
     }
     let given = orders.iter().filter(|(_, given)| *given);
-    Err(given.map(|(path, _)| FieldError::new(*path, ALONE)).collect())
+    Err(given.map(|(path, _)| FieldError::new(*path, NOT_EXCLUSIVE)).collect())
 }
 
 /// The changes that give the group `id` the definition in `update`.
@@ -62,7 +62,7 @@ pub fn define(
     id: &GroupId,
     current: &Group,
     now: Time,
-) -> Result<GroupWork, Vec<FieldError>> {
+) -> Result<GroupChanges, Vec<FieldError>> {
     let mut walk = Walk::new(current, now);
     walk.group(update, id, "");
     if walk.errors.is_empty() { Ok(walk.work) } else { Err(walk.errors) }
@@ -71,7 +71,7 @@ pub fn define(
 struct Walk<'a> {
     current: &'a Group,
     now: Time,
-    work: GroupWork,
+    work: GroupChanges,
     errors: Vec<FieldError>,
     apps: BTreeSet<String>,
     groups: BTreeSet<String>,
@@ -82,7 +82,7 @@ impl<'a> Walk<'a> {
         Self {
             current,
             now,
-            work: GroupWork::default(),
+            work: GroupChanges::default(),
             errors: Vec::new(),
             apps: BTreeSet::new(),
             groups: BTreeSet::new(),
@@ -221,7 +221,7 @@ impl<'a> Walk<'a> {
                 }
                 Ok(id) => {
                     self.check_kinds(id.as_str(), &path);
-                    for key in check_alone(update).err().into_iter().flatten() {
+                    for key in check_exclusive(update).err().into_iter().flatten() {
                         self.fail(&path, key);
                     }
                     if update.scale_by_ppm.is_given() {
@@ -274,8 +274,12 @@ fn is_direct(id: &str, group: &GroupId) -> bool {
 ///
 /// # Errors
 /// The new count of an app is too large, at `/scaleBy`.
-pub fn scale(current: &Group, id: &GroupId, factor_ppm: u64) -> Result<GroupWork, Vec<FieldError>> {
-    let mut work = GroupWork::default();
+pub fn scale(
+    current: &Group,
+    id: &GroupId,
+    factor_ppm: u64,
+) -> Result<GroupChanges, Vec<FieldError>> {
+    let mut work = GroupChanges::default();
     let mut broken = Vec::new();
     for (_, app) in current.apps_below(id).filter(|(_, app)| !app.is_pod()) {
         let wanted = (u128::from(app.instances) * u128::from(factor_ppm)).div_ceil(u128::from(PPM));
@@ -292,8 +296,8 @@ pub fn scale(current: &Group, id: &GroupId, factor_ppm: u64) -> Result<GroupWork
 }
 
 /// The changes that restore everything below `id` to its state in `earlier`.
-pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupWork {
-    let mut work = GroupWork::default();
+pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
+    let mut work = GroupChanges::default();
     let own = |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));
     let below = |group: &Group| -> Vec<(GroupId, Vec<AppId>)> {
         let all = group.groups_below(id).map(|(id, r)| (id.clone(), r.dependencies.clone()));

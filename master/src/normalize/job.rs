@@ -1,7 +1,7 @@
 //! Converts a job in Chronos JSON into a `Job`. Its command, container and resources become an app
 //! definition, so that the same validation applies.
 
-use super::job_fields::KEPT;
+use super::job_fields::PASSTHROUGH_FIELDS;
 use super::job_reader::Reader;
 use super::normalize;
 use bramble_core::model::*;
@@ -38,7 +38,7 @@ pub enum Dialect {
     Chronos2,
     /// Ignores `async`.
     Chronos3,
-    Own,
+    Native,
 }
 
 /// Parses a job. Without a schedule or parents, it only runs on demand. `known` looks up an
@@ -98,7 +98,7 @@ pub fn job(
         command,
         shell,
         arguments,
-        written: Value::Object(written(object)).to_string(),
+        written: Value::Object(verbatim_fields(object)).to_string(),
         ..Job::new(name, trigger, app)
     };
     let backoff = &mut Arc::make_mut(&mut job.app).backoff;
@@ -205,7 +205,7 @@ fn app(read: &mut Reader<'_>, command: &str, shell: bool, arguments: &[String], 
         definition[key] = value;
     }
     let (app, errors) = checked(&definition, now);
-    read.errors.extend(errors.into_iter().map(in_chronos));
+    read.errors.extend(errors.into_iter().map(with_job_path));
     if app.is_resident() {
         read.refuse("container/volumes", "jobs cannot have persistent volumes. Use a hostPath");
     }
@@ -231,7 +231,7 @@ pub fn checked(definition: &Value, now: Time) -> (App, Vec<FieldError>) {
 }
 
 /// Maps an error's path from the app field to the corresponding job field.
-fn in_chronos(error: FieldError) -> FieldError {
+fn with_job_path(error: FieldError) -> FieldError {
     let path = match error.path.as_str() {
         "/cmd" | "/args" => "/command".to_string(),
         "/env" => "/environmentVariables".into(),
@@ -262,12 +262,12 @@ fn same_schedule(
     let written: Map<String, Value> = serde_json::from_str(&record.job.written).ok()?;
     let same = |key: &str| written.get(key) == object.get(key);
     // Chronos clients resubmit a finite schedule to run the job again.
-    let anew = dialect != Dialect::Own && known.times.is_some();
+    let anew = dialect != Dialect::Native && known.times.is_some();
     (as_shown || (same("schedule") && same("scheduleTimeZone") && !anew)).then(|| known.clone())
 }
 
 /// Returns the fields to store verbatim, most of which responses echo.
-fn written(object: &Map<String, Value>) -> Map<String, Value> {
+fn verbatim_fields(object: &Map<String, Value>) -> Map<String, Value> {
     let named = [
         "container",
         "constraints",
@@ -279,7 +279,7 @@ fn written(object: &Map<String, Value>) -> Map<String, Value> {
         "scheduleTimeZone",
         "maxDisconnectSeconds",
     ];
-    let keys = named.iter().chain(&KEPT);
+    let keys = named.iter().chain(&PASSTHROUGH_FIELDS);
     let given = keys.filter_map(|key| Some(((*key).to_string(), object.get(*key)?.clone())));
     let mut all: Map<String, Value> = given.filter(|(_, value)| !value.is_null()).collect();
     // Chronos clients do not expect a `docker` object in a container.
@@ -300,7 +300,7 @@ mod tests {
     use bramble_protocol::timestamp;
 
     #[test]
-    fn a_job_that_is_sent_as_it_was_shown_keeps_its_day() {
+    fn a_job_resubmitted_as_displayed_keeps_its_day_of_month() {
         let now = timestamp::parse("2027-02-10T00:00:00.000Z").expect("a time");
         let body = json!({"name": "a b", "command": "true", "schedule": "R/2027-01-31T00:00Z/P1M"});
         let JobRequest { job: first, next, left, counts } =
@@ -317,7 +317,7 @@ mod tests {
         });
         let shown = json!(JobView::of(&known));
         assert_eq!(shown["schedule"], "R/2027-02-28T00:00:00.000Z/P1M");
-        let again = job(&shown, Dialect::Own, now, |_| Some(known.clone())).expect("a job");
+        let again = job(&shown, Dialect::Native, now, |_| Some(known.clone())).expect("a job");
         assert_eq!((&again.job.trigger, again.next, again.left), (&known.job.trigger, next, left));
     }
 }

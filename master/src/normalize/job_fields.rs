@@ -1,11 +1,11 @@
 //! The valid fields of a job, and suggestions for unknown ones.
 
-use bramble_core::slip::meant;
+use bramble_core::slip::closest_match;
 use bramble_protocol::rest::error::FieldError;
 use serde_json::{Map, Value};
 
 /// Fields that are stored but have no effect.
-pub(super) const KEPT: [&str; 5] =
+pub(super) const PASSTHROUGH_FIELDS: [&str; 5] =
     ["executor", "executorFlags", "taskInfoData", "highPriority", "dataProcessingJobType"];
 
 /// All other valid fields.
@@ -50,7 +50,7 @@ const FIELDS: [&str; 37] = [
 ];
 
 /// App fields and their job equivalents.
-const OF_APPS: [(&str, &str); 6] = [
+const APP_EQUIVALENTS: [(&str, &str); 6] = [
     ("cmd", "command"),
     ("args", "arguments"),
     ("env", "environmentVariables"),
@@ -84,22 +84,23 @@ const VOLUME: [&str; 6] = ["hostPath", "containerPath", "mode", "secret", "exter
 
 /// Returns an error for each unknown field of a job.
 pub fn unknown(body: &Value) -> Vec<FieldError> {
-    let job = strangers(Some(body), "", "a job", &[&FIELDS, &KEPT]);
+    let job = unknown_fields(Some(body), "", "a job", &[&FIELDS, &PASSTHROUGH_FIELDS]);
     let container = body.get("container");
     let docker = container.and_then(|container| container.get("docker"));
-    let outer = strangers(container, "/container", "a job's container", &[&CONTAINER, &["docker"]]);
-    let inner = strangers(docker, "/container/docker", "a job's container", &[&CONTAINER]);
+    let outer =
+        unknown_fields(container, "/container", "a job's container", &[&CONTAINER, &["docker"]]);
+    let inner = unknown_fields(docker, "/container/docker", "a job's container", &[&CONTAINER]);
     let items = LISTS.into_iter().flat_map(|(path, known)| {
         let items = body.pointer(path).and_then(Value::as_array).into_iter().flatten().enumerate();
         items.flat_map(move |(at, item)| {
-            strangers(Some(item), &format!("{path}({at})"), "this item", &[known])
+            unknown_fields(Some(item), &format!("{path}({at})"), "this item", &[known])
         })
     });
     job.into_iter().chain(outer).chain(inner).chain(items).collect()
 }
 
 /// The fields of an object that are not among the known ones.
-fn strangers(
+fn unknown_fields(
     object: Option<&Value>,
     path: &str,
     whose: &str,
@@ -108,8 +109,9 @@ fn strangers(
     let known: Vec<&str> = known.concat();
     let names = object.and_then(Value::as_object).into_iter().flat_map(Map::keys);
     let told = |name: &String| {
-        let of_apps = OF_APPS.iter().find(|(theirs, _)| theirs == name).map(|(_, own)| *own);
-        let near = of_apps.or_else(|| meant(name, known.iter().copied()));
+        let of_apps =
+            APP_EQUIVALENTS.iter().find(|(theirs, _)| theirs == name).map(|(_, own)| *own);
+        let near = of_apps.or_else(|| closest_match(name, known.iter().copied()));
         let end = match near.filter(|near| known.contains(near) || of_apps.is_some()) {
             Some(near) => format!("did you mean {near}?"),
             None => format!("valid fields: {}", known.join(", ")),

@@ -1,7 +1,7 @@
 //! Reads the fields of a job in Chronos' JSON, and collects all errors.
 
 use bramble_core::jobs;
-use bramble_core::model::{JobName, Missed, Rule, RunCounts, Schedule, Time, Trigger};
+use bramble_core::model::{JobName, MissedRunPolicy, Rule, RunCounts, Schedule, Time, Trigger};
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::{chronos, timestamp};
 use serde_json::{Map, Value, json};
@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn texts(&mut self, field: &str) -> Vec<String> {
-        let list = self.get(field).map(chronos::words);
+        let list = self.get(field).map(chronos::string_list);
         list.unwrap_or_else(|| Some(Vec::new())).unwrap_or_else(|| {
             self.refuse(field, "must be a list of strings");
             Vec::new()
@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a non-negative number, which may be given as a string.
-    fn figure(&mut self, field: &str) -> Option<f64> {
+    fn non_negative(&mut self, field: &str) -> Option<f64> {
         let value = self.get(field)?;
         let number = match value {
             Value::String(text) if text.trim().is_empty() => return None,
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn number(&mut self, field: &str, usual: u64) -> u64 {
-        let Some(number) = self.figure(field) else { return usual };
+        let Some(number) = self.non_negative(field) else { return usual };
         if number.fract() != 0.0 || number > f64::from(i32::MAX) {
             self.refuse(field, format!("must be an integer of at most {}", i32::MAX));
             return usual;
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a resource amount; 0 selects the default.
     pub fn amount(&mut self, field: &str, usual: f64) -> f64 {
-        self.figure(field).filter(|number| *number > 0.0).unwrap_or(usual)
+        self.non_negative(field).filter(|number| *number > 0.0).unwrap_or(usual)
     }
 
     /// Reads a duration such as `PT60S`, in milliseconds.
@@ -159,15 +159,15 @@ impl<'a> Reader<'a> {
 
     /// Reads the policy for missed runs. With Chronos 2's `epsilon`, runs that are later than that
     /// are skipped by default.
-    pub fn missed(&mut self) -> Missed {
+    pub fn missed(&mut self) -> MissedRunPolicy {
         match self.text("missed").to_ascii_lowercase().as_str() {
-            "" if self.get("epsilon").is_some() => Missed::Skip,
-            "" | "once" => Missed::Once,
-            "skip" => Missed::Skip,
-            "all" => Missed::All,
+            "" if self.get("epsilon").is_some() => MissedRunPolicy::Skip,
+            "" | "once" => MissedRunPolicy::Once,
+            "skip" => MissedRunPolicy::Skip,
+            "all" => MissedRunPolicy::All,
             other => {
                 self.refuse("missed", format!("must be skip, once or all, not {other}"));
-                Missed::Once
+                MissedRunPolicy::Once
             }
         }
     }

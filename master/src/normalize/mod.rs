@@ -53,7 +53,7 @@ pub fn normalize(
     }
     let fetch = artifact::fetch(update, &mut errors);
     let dependencies = dependencies(update, &mut errors);
-    let networking = network::settle(update, base, &mut errors);
+    let networking = network::resolve(update, base, &mut errors);
     if !errors.is_empty() {
         return Err(grouped(errors));
     }

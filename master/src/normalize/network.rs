@@ -19,34 +19,35 @@ pub(super) struct Networking {
 
 /// The form in which the request gives its networks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Spoken {
+enum NetworkSyntax {
     /// `networks`.
     Canonical,
     /// `container.docker.network` or `ipAddress`.
     Legacy,
     /// The request has none.
-    Silent,
+    Unspecified,
 }
 
-pub(super) fn settle(
+pub(super) fn resolve(
     update: &AppUpdate,
     base: Option<&App>,
     errors: &mut Vec<FieldError>,
 ) -> Networking {
     refuse_mixtures(update, errors);
-    let (spoken, said) = said(update, errors);
+    let (spoken, said) = requested_networks(update, errors);
     let networks =
         said.or_else(|| base.map(|b| b.networks.clone())).unwrap_or_else(|| vec![Network::Host]);
     let is_host = networks.iter().all(|n| matches!(n, Network::Host));
     let definitions = definitions(update);
-    let is_canonical = spoken == Spoken::Canonical || (spoken == Spoken::Silent && base.is_some());
+    let is_canonical = spoken == NetworkSyntax::Canonical
+        || (spoken == NetworkSyntax::Unspecified && base.is_some());
     if !is_host && is_canonical && update.port_definitions.given().is_some_and(|d| !d.is_empty()) {
         let message = "portDefinitions are only allowed with host-networking";
         errors.push(FieldError::new("/portDefinitions", message));
     }
-    let container = container::settle(update, base, errors).map(|mut container| {
+    let container = container::resolve(update, base, errors).map(|mut container| {
         if is_host {
-            let keeps = spoken == Spoken::Canonical && update.container.is_given();
+            let keeps = spoken == NetworkSyntax::Canonical && update.container.is_given();
             container::drop_mappings(&mut container, keeps);
         }
         container
@@ -111,10 +112,13 @@ fn refuse_mixtures(update: &AppUpdate, errors: &mut Vec<FieldError>) {
 }
 
 /// The networks in the request, and their form.
-fn said(update: &AppUpdate, errors: &mut Vec<FieldError>) -> (Spoken, Option<Vec<Network>>) {
+fn requested_networks(
+    update: &AppUpdate,
+    errors: &mut Vec<FieldError>,
+) -> (NetworkSyntax, Option<Vec<Network>>) {
     if let Some(networks) = update.networks.given().filter(|n| !n.is_empty()) {
         let networks = networks.iter().enumerate().map(|(i, n)| canonical(i, n, errors)).collect();
-        return (Spoken::Canonical, Some(networks));
+        return (NetworkSyntax::Canonical, Some(networks));
     }
     let ip = update.ip_address.given();
     let docker = update.container.given().and_then(|c| c.docker.as_ref());
@@ -129,13 +133,13 @@ fn said(update: &AppUpdate, errors: &mut Vec<FieldError>) -> (Spoken, Option<Vec
         (Some(DockerNetwork::None), _) => {
             let message = "network mode NONE is not supported: use BRIDGE, HOST or USER";
             errors.push(FieldError::new("/container/docker/network", message));
-            return (Spoken::Legacy, None);
+            return (NetworkSyntax::Legacy, None);
         }
         (None, Some(ip)) if ip.network_name.as_deref() == Some(BRIDGE_NAME) => Network::Bridge,
         (None, Some(_)) => container(),
-        (None, None) => return (Spoken::Silent, None),
+        (None, None) => return (NetworkSyntax::Unspecified, None),
     };
-    (Spoken::Legacy, Some(vec![network]))
+    (NetworkSyntax::Legacy, Some(vec![network]))
 }
 
 fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>) -> Network {

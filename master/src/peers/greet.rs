@@ -18,12 +18,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for one master's response.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two rounds: without a leader, and with a known leader.
-const PAUSE_LEADERLESS: Duration = Duration::from_millis(500);
-const PAUSE: Duration = Duration::from_secs(30);
+const LEADERLESS_INTERVAL: Duration = Duration::from_millis(500);
+const GREET_INTERVAL: Duration = Duration::from_secs(30);
 /// Wait for this time after a change, because addresses often change several times in a row.
-const SETTLE: Duration = Duration::from_millis(200);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
 impl Peers {
     /// Greet the other masters whenever an address or the leader changes, and now and then.
@@ -42,14 +42,14 @@ impl Peers {
                 () = self.round(&endpoint) => {}
             }
             // A node that the cluster refuses need not ask often.
-            let wanted = endpoint.verdict().borrow().is_none();
-            let pause = if led || !wanted { PAUSE } else { PAUSE_LEADERLESS };
+            let wanted = endpoint.dismissal().borrow().is_none();
+            let pause = if led || !wanted { GREET_INTERVAL } else { LEADERLESS_INTERVAL };
             let news = async {
                 tokio::select! {
                     _ = addresses.changed() => {}
                     _ = leadership.changed() => {}
                 }
-                tokio::time::sleep(SETTLE).await;
+                tokio::time::sleep(DEBOUNCE_DELAY).await;
             };
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -64,18 +64,18 @@ impl Peers {
         let known: BTreeSet<NodeId> =
             places.iter().filter_map(|(id, _)| id.clone()).filter(|id| *id != self.own).collect();
         let seeds = places.iter().filter(|(id, _)| id.is_none()).map(|(_, address)| *address);
-        let strangers = join_all(seeds.map(|address| self.meet(endpoint, address)));
+        let strangers = join_all(seeds.map(|address| self.identify(endpoint, address)));
         tokio::join!(join_all(known.iter().map(|id| self.hello(id))), strangers);
     }
 
     /// Find out which node is at an unknown address.
-    async fn meet(&self, endpoint: &Endpoint, address: SocketAddr) {
+    async fn identify(&self, endpoint: &Endpoint, address: SocketAddr) {
         let dialled = endpoint.connect(address, Alpn::Raft, None);
-        let Ok(Ok(link)) = tokio::time::timeout(ANSWER_MAX, dialled).await else { return };
+        let Ok(Ok(link)) = tokio::time::timeout(RESPONSE_TIMEOUT, dialled).await else { return };
         let Some(peer) = link.peer else { return };
         link.connection.close(0u32.into(), b"now known");
         if peer.node_id != self.own {
-            self.links.directory().note(&peer.node_id, peer.role, address);
+            self.links.directory().record(&peer.node_id, peer.role, address);
             self.hello(&peer.node_id).await;
         }
     }
@@ -83,10 +83,10 @@ impl Peers {
     async fn hello(&self, node: &NodeId) {
         let directory = self.links.directory();
         let request = PeerRequest::Greet { sightings: directory.gossip(node) };
-        match tokio::time::timeout(ANSWER_MAX, self.ask(node, &request)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(node, &request)).await {
             Ok(Ok(PeerReply::Greeted { sightings, .. })) => {
                 let others = sightings.iter().filter(|seen| seen.node_id != self.own);
-                others.for_each(|seen| directory.hear(seen));
+                others.for_each(|seen| directory.record_gossip(seen));
             }
             Ok(Ok(_)) => tracing::debug!(node_id = %node, "unexpected response to greeting"),
             Ok(Err(error)) => tracing::debug!(node_id = %node, %error, "failed to greet master"),

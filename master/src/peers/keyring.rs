@@ -16,16 +16,16 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Pause before other masters are asked again.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Retry delay after the leader has stored the copy. This master sees the copy only once its log
 /// has caught up.
-const KEPT_RETRY: Duration = Duration::from_secs(30);
+const STORED_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Timeout for one master's response.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Peers {
     /// Make sure that this master gets its copy whenever the data key changes.
-    pub async fn keep_copy(
+    pub async fn sync_data_key(
         &self,
         store: &Store,
         vault: &Vault,
@@ -51,8 +51,8 @@ impl Peers {
             // Do not react to every change: a master that is far behind gets thousands.
             tokio::select! {
                 () = stop.cancelled() => return,
-                goes_on = settled(store, vault, &mut changes) => if !goes_on { return },
-                () = tokio::time::sleep(if kept { KEPT_RETRY } else { RETRY }) => {}
+                goes_on = wait_for_copy(store, vault, &mut changes) => if !goes_on { return },
+                () = tokio::time::sleep(if kept { STORED_RETRY_DELAY } else { RETRY_DELAY }) => {}
             }
         }
     }
@@ -68,7 +68,7 @@ impl Peers {
         let masters = others(store, &self.own);
         let asked = masters.into_iter().map(|node| async move {
             let request = PeerRequest::SealKey { id: id.to_string(), key: bytes.clone() };
-            match tokio::time::timeout(ANSWER_MAX, self.ask(&node, &request)).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, self.request(&node, &request)).await {
                 Ok(Ok(PeerReply::Copy(copy))) => Some((node, copy)),
                 _ => {
                     tracing::info!(node_id = %node, "master did not return a copy of the new data key");
@@ -95,7 +95,7 @@ impl Peers {
                 return false;
             }
         };
-        let handed_in = self.hand_in(propose, leader, id, copy).await;
+        let handed_in = self.submit_copy(propose, leader, id, copy).await;
         match &handed_in {
             Ok(()) => tracing::info!("stored this master's copy of the data key"),
             Err(reason) => tracing::info!(
@@ -111,8 +111,8 @@ impl Peers {
         let masters = others(store, &self.own);
         let first = leader.filter(|id| **id != self.own).into_iter();
         for node in first.chain(masters.iter().filter(|id| Some(*id) != leader)) {
-            let asked = self.ask(node, &PeerRequest::DataKey);
-            match tokio::time::timeout(ANSWER_MAX, asked).await {
+            let asked = self.request(node, &PeerRequest::DataKey);
+            match tokio::time::timeout(RESPONSE_TIMEOUT, asked).await {
                 Ok(Ok(PeerReply::DataKey(Some(key)))) => return Some(key),
                 Ok(Ok(other)) => {
                     tracing::debug!(node_id = %node, ?other, "master did not provide the data key")
@@ -126,7 +126,7 @@ impl Peers {
         None
     }
 
-    async fn hand_in(
+    async fn submit_copy(
         &self,
         propose: &dyn Propose,
         leader: Option<NodeId>,
@@ -140,7 +140,7 @@ impl Peers {
             return propose.propose(command).await.map(drop).map_err(|error| error.to_string());
         }
         let request = PeerRequest::KeepCopy { id, copy };
-        match self.ask(&leader, &request).await.map_err(|error| error.to_string())? {
+        match self.request(&leader, &request).await.map_err(|error| error.to_string())? {
             PeerReply::Done => Ok(()),
             PeerReply::Refused(reason) => Err(reason),
             _ => Err("unexpected response from the leader".into()),
@@ -150,7 +150,7 @@ impl Peers {
 
 /// Returns once this master's state contains its copy, or another data key; `false` if the store
 /// has closed.
-async fn settled(store: &Store, vault: &Vault, changes: &mut watch::Receiver<u64>) -> bool {
+async fn wait_for_copy(store: &Store, vault: &Vault, changes: &mut watch::Receiver<u64>) -> bool {
     let key = || store.read(|state| state.data_key.as_ref().map(|key| key.id.clone()));
     let lacking = key();
     while vault.lacks_copy() && key() == lacking {

@@ -3,7 +3,7 @@
 use crate::consensus::{RaftReply, RaftRequest};
 use bramble_core::model::{NodeId, Sealed};
 use bramble_net::{Admitted, Candidate, Refusal};
-use bramble_protocol::message::Sighting;
+use bramble_protocol::message::NodeObservation;
 use bramble_protocol::native::RemovedNode;
 use bramble_protocol::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ pub enum PeerRequest {
     Raft(RaftRequest),
     /// The sender introduces itself and lists the nodes that it has seen.
     Greet {
-        sightings: Vec<Sighting>,
+        sightings: Vec<NodeObservation>,
     },
     /// Ask for the cluster's data key, to make the sender's own copy.
     DataKey,
@@ -41,14 +41,14 @@ pub enum PeerRequest {
 
 /// A request with the sender's incarnation number.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Asked<R> {
+pub struct RequestEnvelope<R> {
     pub life: u64,
     pub request: R,
 }
 
 /// A response with the responder's incarnation number.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Answered {
+pub struct ResponseEnvelope {
     pub life: u64,
     /// The feature level of that process: see `core::level`.
     #[serde(default)]
@@ -61,7 +61,7 @@ pub enum PeerReply {
     Raft(RaftReply),
     Greeted {
         leader: Option<NodeId>,
-        sightings: Vec<Sighting>,
+        sightings: Vec<NodeObservation>,
     },
     /// `None`: there is no data key yet.
     DataKey(Option<(String, Secret)>),
@@ -83,4 +83,4 @@ pub enum PeerReply {
 }
 
 #[cfg(test)]
-bramble_golden::encodings!(master_request: Asked<PeerRequest>, master_reply: Answered);
+bramble_golden::encodings!(master_request: RequestEnvelope<PeerRequest>, master_reply: ResponseEnvelope);

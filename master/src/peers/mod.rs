@@ -8,12 +8,12 @@ mod greet;
 mod keyring;
 pub mod message;
 
-use message::{Answered, Asked};
 pub use message::{PeerReply, PeerRequest};
+use message::{RequestEnvelope, ResponseEnvelope};
 
 use crate::callers::Callers;
 use crate::consensus::{PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
-use crate::last_answers::LastAnswers;
+use crate::last_answers::PeerContacts;
 use crate::store::Store;
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, Dismissal, LinkError, Links};
@@ -28,17 +28,17 @@ pub struct Peers {
     links: Arc<Links>,
     callers: Arc<Callers>,
     /// When each master last responded, and its feature level.
-    heard: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
+    last_responses: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
 }
 
 impl Peers {
     pub fn new(own: NodeId, links: Arc<Links>, callers: Arc<Callers>) -> Self {
-        Self { own, links, callers, heard: Mutex::default() }
+        Self { own, links, callers, last_responses: Mutex::default() }
     }
 
     /// Returns the masters that responded within `time`.
-    pub fn answered_within(&self, time: Duration) -> Vec<NodeId> {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn responded_within(&self, time: Duration) -> Vec<NodeId> {
+        let heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
         heard.iter().filter(|(_, (at, _))| at.elapsed() < time).map(|(id, _)| id.clone()).collect()
     }
 
@@ -48,30 +48,34 @@ impl Peers {
     }
 
     /// Record that another master has dismissed this node.
-    pub fn judged(&self, dismissal: Dismissal) {
-        self.links.endpoint().judged(Some(dismissal));
+    pub fn record_dismissal(&self, dismissal: Dismissal) {
+        self.links.endpoint().set_dismissal(Some(dismissal));
     }
 
     /// Sends one request to another master.
     ///
     /// # Errors
     /// The master is unreachable or does not respond.
-    pub async fn ask(&self, node: &NodeId, request: &PeerRequest) -> Result<PeerReply, LinkError> {
-        let asked = Asked { life: self.links.endpoint().life(), request };
-        let answered = self.links.call::<_, Answered>(node, Alpn::Raft, &asked).await;
-        let Answered { life, level, reply } = answered.inspect_err(|error| {
+    pub async fn request(
+        &self,
+        node: &NodeId,
+        request: &PeerRequest,
+    ) -> Result<PeerReply, LinkError> {
+        let asked = RequestEnvelope { life: self.links.endpoint().incarnation(), request };
+        let answered = self.links.call::<_, ResponseEnvelope>(node, Alpn::Raft, &asked).await;
+        let ResponseEnvelope { life, level, reply } = answered.inspect_err(|error| {
             if let LinkError::Dismissal { dismissal, .. } = error {
-                self.links.endpoint().judged(Some(*dismissal));
+                self.links.endpoint().set_dismissal(Some(*dismissal));
             }
         })?;
-        let link = self.links.to(node, Alpn::Raft).await?;
-        if !self.callers.is_the_one(node, life, &link).await {
+        let link = self.links.get_or_connect(node, Alpn::Raft).await?;
+        if !self.callers.accept_incarnation(node, life, &link).await {
             let dismissal = Dismissal::Cloned;
             dismissal.close(&link);
             let reason = "a second host with the same node key responded".to_string();
             return Err(LinkError::Unreachable { node: node.clone(), reason });
         }
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
         heard.insert(node.clone(), (Instant::now(), level));
         Ok(reply)
     }
@@ -87,7 +91,7 @@ impl PeerLink for Peers {
                 RaftRequest::PreVote(_) => "pre-vote",
                 RaftRequest::Readmit(_) => "readmission",
             };
-            match self.ask(peer, &PeerRequest::Raft(request)).await {
+            match self.request(peer, &PeerRequest::Raft(request)).await {
                 Ok(PeerReply::Raft(reply)) => Ok::<RaftReply, _>(reply),
                 Ok(PeerReply::Refused(reason)) => {
                     Err(PeerError::Call { peer: peer.clone(), source: reason.into() })
@@ -107,14 +111,14 @@ fn others(store: &Store, own: &NodeId) -> Vec<NodeId> {
     })
 }
 
-impl LastAnswers for Peers {
-    fn of(&self, node: &NodeId) -> Option<Instant> {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+impl PeerContacts for Peers {
+    fn last_contact(&self, node: &NodeId) -> Option<Instant> {
+        let heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
         heard.get(node).map(|(at, _)| *at)
     }
 
     fn level(&self, node: &NodeId) -> u32 {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.last_responses.lock().unwrap_or_else(PoisonError::into_inner);
         heard.get(node).map_or(0, |(_, level)| *level)
     }
 }

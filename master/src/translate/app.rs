@@ -16,15 +16,15 @@ const VOLUME_SIZE: u64 = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Volume {
     /// It belongs to the app, and outlives its tasks.
-    Kept,
+    Persistent,
     /// A host directory or file.
-    Machine { path: String, read_only: bool },
+    Host { path: String, read_only: bool },
     /// A file with the secret of this key.
     Secret(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Setting {
+pub(crate) enum EnvValue {
     Text(String),
     /// The secret of this key.
     Secret(String),
@@ -32,8 +32,8 @@ pub(crate) enum Setting {
 
 /// An entry of `portMappings`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Door {
-    pub inside: u16,
+pub(crate) struct PortMapping {
+    pub container_port: u16,
     pub protocol: &'static str,
     pub host: Option<u16>,
     pub service: Option<u16>,
@@ -49,7 +49,7 @@ pub(crate) struct Size<T> {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Draft {
+pub(crate) struct AppDraft {
     /// The container or service name.
     pub name: String,
     /// The path of its group: `/shop`, or nothing.
@@ -63,7 +63,7 @@ pub(crate) struct Draft {
     /// Words of the entrypoint after its program, which is a parameter.
     pub entrypoint: Vec<String>,
     pub args: Vec<String>,
-    pub env: BTreeMap<String, Setting>,
+    pub env: BTreeMap<String, EnvValue>,
     /// Keys, and the names under which the cluster stores the values.
     pub secrets: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -78,7 +78,7 @@ pub(crate) struct Draft {
     pub published: Vec<Port>,
     /// Ports that only other containers use.
     pub exposed: Vec<Port>,
-    pub doors: Vec<Door>,
+    pub port_mappings: Vec<PortMapping>,
     pub cpus: Size<f64>,
     pub mem: Size<u64>,
     /// Microseconds of a core in each period.
@@ -91,7 +91,7 @@ pub(crate) struct Draft {
     pub notes: Notes,
 }
 
-impl Draft {
+impl AppDraft {
     pub(crate) fn id(&self) -> String {
         id(&self.group, &self.name)
     }
@@ -136,7 +136,7 @@ impl Draft {
         if self.tty {
             app.insert("tty".into(), true.into());
         }
-        if self.is_alone() {
+        if self.needs_stop_before_start() {
             let one_by_one = json!({ "minimumHealthCapacity": 0, "maximumOverCapacity": 0 });
             app.insert("upgradeStrategy".into(), one_by_one);
         }
@@ -145,9 +145,9 @@ impl Draft {
 
     /// Returns whether two tasks would conflict over a host port, a device or writable files, so
     /// that the old task must stop before a new one starts.
-    fn is_alone(&self) -> bool {
-        let fixed = self.doors.iter().any(|door| door.host.is_some_and(|port| port != 0));
-        let writes = |volume: &Volume| matches!(volume, Volume::Machine { read_only: false, .. });
+    fn needs_stop_before_start(&self) -> bool {
+        let fixed = self.port_mappings.iter().any(|door| door.host.is_some_and(|port| port != 0));
+        let writes = |volume: &Volume| matches!(volume, Volume::Host { read_only: false, .. });
         let device = self.parameters.iter().any(|(name, _)| name == "device");
         self.host_network || fixed || device || self.volumes.values().any(writes)
     }
@@ -168,7 +168,7 @@ impl Draft {
         container.insert("type".into(), "DOCKER".into());
         container.insert("docker".into(), docker.into());
         if !self.host_network {
-            let doors: Vec<Value> = self.doors.iter().map(Door::json).collect();
+            let doors: Vec<Value> = self.port_mappings.iter().map(PortMapping::json).collect();
             container.insert("portMappings".into(), doors.into());
         }
         let volumes: Vec<Value> = self.volumes.iter().map(|(path, v)| v.json(path)).collect();
@@ -182,8 +182,8 @@ impl Draft {
         if self.host_network {
             // Each number once, for both protocols.
             let mut ports: BTreeMap<u16, BTreeSet<&str>> = BTreeMap::new();
-            for door in &self.doors {
-                ports.entry(door.inside).or_default().insert(door.protocol);
+            for door in &self.port_mappings {
+                ports.entry(door.container_port).or_default().insert(door.protocol);
             }
             let port = |(port, protocols): (u16, BTreeSet<&str>)| {
                 let protocols: Vec<&str> = protocols.into_iter().rev().collect();
@@ -220,11 +220,11 @@ impl<T: PartialOrd + Copy + Into<Value>> Size<T> {
     }
 }
 
-impl Setting {
+impl EnvValue {
     fn json(&self) -> Value {
         match self {
-            Setting::Text(text) => text.clone().into(),
-            Setting::Secret(key) => json!({ "secret": key }),
+            EnvValue::Text(text) => text.clone().into(),
+            EnvValue::Secret(key) => json!({ "secret": key }),
         }
     }
 }
@@ -232,10 +232,10 @@ impl Setting {
 impl Volume {
     fn json(&self, path: &str) -> Value {
         match self {
-            Volume::Kept => {
+            Volume::Persistent => {
                 json!({ "containerPath": path, "persistent": { "size": VOLUME_SIZE } })
             }
-            Volume::Machine { path: host, read_only } => {
+            Volume::Host { path: host, read_only } => {
                 let mode = if *read_only { "RO" } else { "RW" };
                 json!({ "containerPath": path, "hostPath": host, "mode": mode })
             }
@@ -244,10 +244,10 @@ impl Volume {
     }
 }
 
-impl Door {
+impl PortMapping {
     fn json(&self) -> Value {
         let mut door = Map::new();
-        door.insert("containerPort".into(), self.inside.into());
+        door.insert("containerPort".into(), self.container_port.into());
         if let Some(port) = self.host {
             door.insert("hostPort".into(), port.into());
         }

@@ -1,7 +1,7 @@
 //! Translates Compose files: selects the services and reads the top-level keys.
 
-use crate::translate::app::Draft;
-use crate::translate::error::FormError;
+use crate::translate::app::AppDraft;
+use crate::translate::error::TranslateError;
 use crate::translate::extends::extended;
 use crate::translate::ids;
 use crate::translate::notes::{Notes, Topic};
@@ -20,7 +20,7 @@ const KNOWN: [&str; 8] =
     ["version", "name", "services", "networks", "volumes", "secrets", "configs", "models"];
 
 /// File-level context that services refer to.
-pub(crate) struct File<'a> {
+pub(crate) struct ComposeFile<'a> {
     /// The path of the group: `/shop`.
     pub group: String,
     root: &'a Node,
@@ -29,7 +29,7 @@ pub(crate) struct File<'a> {
     pub services: BTreeSet<String>,
 }
 
-impl File<'_> {
+impl ComposeFile<'_> {
     /// An entry of `volumes`, `secrets` or `configs`.
     pub(crate) fn shared(&self, kind: &str, name: &str) -> Option<&Node> {
         self.root.get(kind)?.get(name)
@@ -40,7 +40,7 @@ pub(crate) fn translate(
     text: &str,
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Translation, FormError> {
+) -> Result<Translation, TranslateError> {
     let mut root = yaml::read(text)?;
     let mut notes = Notes::default();
     let mut variables = Variables::new(variable);
@@ -53,25 +53,25 @@ pub(crate) fn translate(
     let services = root.get("services").and_then(Node::table).unwrap_or_default();
     if services.is_empty() || services.len() > SERVICES_MAX {
         let problem = format!("expected 1 to {SERVICES_MAX} services");
-        return Err(FormError::at("services", problem));
+        return Err(TranslateError::at("services", problem));
     }
     let name = root.get("name").and_then(Node::text).unwrap_or("compose");
     let group = ids::part(if project.is_empty() { name } else { project });
     let active = active(services, variable, &mut notes)?;
-    let file = File { group: format!("/{group}"), root: &root, variable, services: active };
-    let mut drafts: Vec<Draft> = Vec::new();
+    let file = ComposeFile { group: format!("/{group}"), root: &root, variable, services: active };
+    let mut drafts: Vec<AppDraft> = Vec::new();
     let mut bytes = 0;
     for (name, service) in services.iter().filter(|(name, _)| file.services.contains(name)) {
         let whole = extended(services, name, service, &mut notes)?;
         bytes += whole.bytes();
         if bytes > BYTES_MAX {
-            return Err(FormError::at("services", "too large after resolving `extends`"));
+            return Err(TranslateError::at("services", "too large after resolving `extends`"));
         }
         let draft = service::draft(name, &whole, &file);
         let draft = draft.map_err(|error| explained(error, &variables.unset))?;
         if let Some(other) = drafts.iter().find(|other| other.id() == draft.id()) {
             let problem = format!("{} would have the same id: rename one of them", other.name);
-            return Err(FormError::at(&format!("services.{name}"), problem));
+            return Err(TranslateError::at(&format!("services.{name}"), problem));
         }
         drafts.push(draft);
     }
@@ -79,25 +79,25 @@ pub(crate) fn translate(
 }
 
 /// Adds unset variables to an image name error, because they are the usual cause.
-fn explained(error: FormError, unset: &BTreeSet<String>) -> FormError {
+fn explained(error: TranslateError, unset: &BTreeSet<String>) -> TranslateError {
     match error {
-        FormError::At { place, problem } if place.ends_with(".image") && !unset.is_empty() => {
+        TranslateError::At { place, problem } if place.ends_with(".image") && !unset.is_empty() => {
             let names: Vec<&str> = unset.iter().map(String::as_str).collect();
             let problem = format!("{problem}. These variables are not set: {}", names.join(", "));
-            FormError::At { place, problem }
+            TranslateError::At { place, problem }
         }
         error => error,
     }
 }
 
 /// Normalizes the root. Version 1 Compose files have their services at the top level.
-fn with_services(root: Node) -> Result<Node, FormError> {
+fn with_services(root: Node) -> Result<Node, TranslateError> {
     let Some(entries) = root.table() else {
         let problem = format!("expected a top-level `services:` key, found {}", root.kind());
-        return Err(FormError::at("the file", problem));
+        return Err(TranslateError::at("the file", problem));
     };
     if root.get("services").is_some_and(|services| services.table().is_none()) {
-        return Err(FormError::at(
+        return Err(TranslateError::at(
             "services",
             "expected a mapping of service names to definitions",
         ));
@@ -106,12 +106,15 @@ fn with_services(root: Node) -> Result<Node, FormError> {
         return Ok(root);
     }
     if root.get("apiVersion").is_some() {
-        return Err(FormError::at("the file", "this is a Kubernetes manifest, not a Compose file"));
+        return Err(TranslateError::at(
+            "the file",
+            "this is a Kubernetes manifest, not a Compose file",
+        ));
     }
     let runs =
         |node: &Node| ["image", "build", "extends"].iter().any(|key| node.get(key).is_some());
     if !entries.iter().any(|(_, node)| runs(node)) {
-        return Err(FormError::at("the file", "missing top-level key `services`"));
+        return Err(TranslateError::at("the file", "missing top-level key `services`"));
     }
     let line = root.line;
     let services = ("services".to_string(), root);
@@ -121,7 +124,7 @@ fn with_services(root: Node) -> Result<Node, FormError> {
 fn other_keys(root: &Node, notes: &mut Notes) {
     for (key, node) in root.table().unwrap_or_default() {
         if key == "include" {
-            notes.list(Topic::Unread, "include");
+            notes.list(Topic::ExternalFiles, "include");
         } else if key == "models" {
             notes.add("models: ignored: bramble does not run language models");
         } else if !KNOWN.contains(&key.as_str()) && !key.starts_with("x-") {
@@ -139,7 +142,7 @@ fn active(
     services: &[(String, Node)],
     variable: &dyn Fn(&str) -> Option<String>,
     notes: &mut Notes,
-) -> Result<BTreeSet<String>, FormError> {
+) -> Result<BTreeSet<String>, TranslateError> {
     let wanted = variable("COMPOSE_PROFILES").unwrap_or_default();
     let wanted: Vec<&str> = wanted.split(',').map(str::trim).collect();
     let mut active = BTreeSet::new();
@@ -157,7 +160,7 @@ fn active(
         }
     }
     match active.is_empty() {
-        true => Err(FormError::at(
+        true => Err(TranslateError::at(
             "services",
             "every service has an inactive profile: remove the profiles of at least one",
         )),

@@ -1,15 +1,15 @@
 //! Translates volumes: host directories, named volumes, and files that must be uploaded as secrets.
 
 use crate::translate::amounts::flag;
-use crate::translate::app::{Draft, Volume};
-use crate::translate::error::FormError;
+use crate::translate::app::{AppDraft, Volume};
+use crate::translate::error::TranslateError;
 use crate::translate::ids;
 use crate::translate::mentions::has_data;
 use crate::translate::notes::{Notes, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Extensions of read-only configuration files. Other paths are directories or writable files.
-const SETTINGS: [&str; 26] = [
+const CONFIG_EXTENSIONS: [&str; 26] = [
     "cer",
     "cfg",
     "cnf",
@@ -37,7 +37,7 @@ const SETTINGS: [&str; 26] = [
     "yaml",
     "yml",
 ];
-const WRITTEN: [&str; 4] = ["db", "log", "sqlite", "sqlite3"];
+const WRITABLE_EXTENSIONS: [&str; 4] = ["db", "log", "sqlite", "sqlite3"];
 
 /// What `--volume`, `--mount` and a compose file say about a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,11 +52,11 @@ pub(crate) struct Mount {
 
 /// The kind of a mount's source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum SourceKind {
     /// An absolute host path.
-    Machine,
+    Host,
     /// A path on the author's computer: relative, in a home directory, or a Windows path.
-    Here,
+    Local,
     Named,
 }
 
@@ -89,20 +89,20 @@ impl Mount {
         mount
     }
 
-    fn place(&self) -> Place {
+    fn source_kind(&self) -> SourceKind {
         let source = self.source.as_str();
         let bytes = source.as_bytes();
         let drive = bytes.get(1) == Some(&b':') && source.starts_with(|c: char| c.is_alphabetic());
         // Only the author's shell can expand `$PWD` and similar.
         let open = source.contains(['$', '`', '<', '%']);
         if drive || open || source.starts_with(['.', '~', '\\']) || source.starts_with("//") {
-            Place::Here
+            SourceKind::Local
         } else if source.starts_with('/') {
-            Place::Machine
+            SourceKind::Host
         } else if source.contains(['/', '\\']) {
-            Place::Here
+            SourceKind::Local
         } else {
-            Place::Named
+            SourceKind::Named
         }
     }
 }
@@ -119,11 +119,11 @@ fn split_source(text: &str) -> (&str, Option<&str>) {
     }
 }
 
-impl Draft {
-    pub(crate) fn mount(&mut self, mount: &Mount, place: &str) -> Result<(), FormError> {
+impl AppDraft {
+    pub(crate) fn mount(&mut self, mount: &Mount, place: &str) -> Result<(), TranslateError> {
         let Some(target) = absolute(&mount.target) else {
             let problem = format!("container path {:?} is not absolute", mount.target);
-            return Err(FormError::at(place, problem));
+            return Err(TranslateError::at(place, problem));
         };
         if let Some(options) = &mount.tmpfs {
             let value = format!("{target}:{options}");
@@ -137,17 +137,18 @@ impl Draft {
             return Ok(());
         }
         let item = format!("{source} of {}", self.name);
-        let volume = match mount.place() {
-            Place::Named => {
+        let volume = match mount.source_kind() {
+            SourceKind::Named => {
                 self.shared.push(source.into());
-                Volume::Kept
+                Volume::Persistent
             }
-            Place::Machine => {
-                self.notes.list(Topic::Machine, item);
-                Volume::Machine { path: source.into(), read_only: mount.read_only }
+            SourceKind::Host => {
+                self.notes.list(Topic::HostPaths, item);
+                Volume::Host { path: source.into(), read_only: mount.read_only }
             }
-            Place::Here => match ending(&target).or_else(|| ending(source)) {
-                Some(end) if WRITTEN.contains(&end.as_str()) => {
+            SourceKind::Local => match known_extension(&target).or_else(|| known_extension(source))
+            {
+                Some(end) if WRITABLE_EXTENSIONS.contains(&end.as_str()) => {
                     self.notes.add(format!(
                         "{place} {source}: ignored: a writable volume must be a directory, \
                          not a file. Mount the directory of {target}"
@@ -157,8 +158,8 @@ impl Draft {
                 Some(_) => self.file(source),
                 None => {
                     self.shared.push(source.into());
-                    self.notes.list(Topic::Kept, item);
-                    Volume::Kept
+                    self.notes.list(Topic::ReplacedByVolume, item);
+                    Volume::Persistent
                 }
             },
         };
@@ -169,14 +170,14 @@ impl Draft {
     /// Mounts a configuration file from a secret.
     fn file(&mut self, source: &str) -> Volume {
         let (key, stored) = self.secret(source);
-        self.notes.list(Topic::Given, format!("`bramble secret put {stored} {source}`"));
+        self.notes.list(Topic::RequiredSecrets, format!("`bramble secret put {stored} {source}`"));
         Volume::Secret(key)
     }
 
     /// Returns whether a host path is meaningless in bramble, and adds a note if so.
     fn is_needless(&mut self, source: &str, place: &str) -> bool {
         if ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"].contains(&source) {
-            self.notes.list(Topic::Zone, format!("{source} of {}", self.name));
+            self.notes.list(Topic::TimeZone, format!("{source} of {}", self.name));
             return true;
         }
         let socket = source.ends_with("/docker.sock") || source.ends_with("/podman.sock");
@@ -192,12 +193,12 @@ impl Draft {
 }
 
 /// Adds notes for shared volumes and for databases without a volume.
-pub(crate) fn compare(drafts: &[Draft], notes: &mut Notes) {
+pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
     let mut users: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for draft in drafts {
         let kept = |volume: &Volume| !matches!(volume, Volume::Secret(_));
         if has_data(ids::of_image(&draft.image)) && !draft.volumes.values().any(kept) {
-            notes.list(Topic::Lost, &draft.name);
+            notes.list(Topic::DataNotPersisted, &draft.name);
         }
         for volume in draft.shared.iter().filter(|volume| !volume.is_empty()) {
             users.entry(volume).or_default().insert(&draft.name);
@@ -224,7 +225,7 @@ fn absolute(path: &str) -> Option<String> {
 }
 
 /// Returns a known file extension, or `None` for a directory.
-fn ending(path: &str) -> Option<String> {
+fn known_extension(path: &str) -> Option<String> {
     let name = path.rsplit(['/', '\\']).next().unwrap_or(path);
     // Caddyfile, Dockerfile and such.
     if name.ends_with("file") && name.starts_with(char::is_uppercase) {
@@ -232,6 +233,7 @@ fn ending(path: &str) -> Option<String> {
     }
     let (_, end) = name.rsplit_once('.')?;
     let end = end.to_ascii_lowercase();
-    let known = SETTINGS.contains(&end.as_str()) || WRITTEN.contains(&end.as_str());
+    let known =
+        CONFIG_EXTENSIONS.contains(&end.as_str()) || WRITABLE_EXTENSIONS.contains(&end.as_str());
     known.then_some(end)
 }

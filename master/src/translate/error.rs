@@ -3,19 +3,19 @@
 use thiserror::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum FormError {
+pub enum TranslateError {
     #[error("no `docker run` command found: paste the whole command")]
     NoRun,
     #[error("`docker run` has no image: add it after the options")]
     NoImage,
     #[error("unclosed {0}")]
-    Open(String),
+    Unclosed(String),
     #[error("--{0} needs a value")]
     NoValue(String),
     #[error("unknown `docker run` option {0}: correct or remove it")]
     UnknownOption(String),
     #[error("the input exceeds 1 MiB: is it the right file?")]
-    Long,
+    TooLong,
     #[error("line {line}: {problem}")]
     Line { line: usize, problem: String },
     /// An option or a key, such as `services.web.ports`.
@@ -23,8 +23,8 @@ pub enum FormError {
     At { place: String, problem: String },
 }
 
-impl FormError {
-    pub(crate) fn at(place: &str, problem: impl Into<String>) -> FormError {
-        FormError::At { place: place.into(), problem: problem.into() }
+impl TranslateError {
+    pub(crate) fn at(place: &str, problem: impl Into<String>) -> TranslateError {
+        TranslateError::At { place: place.into(), problem: problem.into() }
     }
 }

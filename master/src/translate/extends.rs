@@ -1,6 +1,6 @@
 //! Resolves `extends`, by which a service inherits the keys of another.
 
-use crate::translate::error::FormError;
+use crate::translate::error::TranslateError;
 use crate::translate::notes::{Notes, Topic};
 use crate::translate::yaml::{Node, Value};
 
@@ -15,39 +15,40 @@ pub(crate) fn extended(
     name: &str,
     service: &Node,
     notes: &mut Notes,
-) -> Result<Node, FormError> {
+) -> Result<Node, TranslateError> {
     let mut whole = service.clone();
     let mut next = service.get("extends");
     let mut count = 0;
     while let Some(extends) = next {
         let place = format!("services.{name}.extends");
         if extends.get("file").is_some() {
-            notes.list(Topic::Unread, place);
+            notes.list(Topic::ExternalFiles, place);
             break;
         }
         let other = extends.text().or_else(|| extends.get("service")?.text());
-        let other = other.ok_or_else(|| FormError::at(&place, "missing service name"))?;
+        let other = other.ok_or_else(|| TranslateError::at(&place, "missing service name"))?;
         let base = services.iter().find(|(known, _)| known == other).map(|(_, base)| base);
-        let base = base.ok_or_else(|| FormError::at(&place, format!("unknown service {other}")))?;
-        whole = over(base.clone(), whole);
+        let base =
+            base.ok_or_else(|| TranslateError::at(&place, format!("unknown service {other}")))?;
+        whole = merge(base.clone(), whole);
         next = base.get("extends");
         count += 1;
         if count > CHAIN_MAX {
-            return Err(FormError::at(&place, "circular or too deeply nested `extends`"));
+            return Err(TranslateError::at(&place, "circular or too deeply nested `extends`"));
         }
     }
     Ok(whole)
 }
 
 /// Merges `own` over `base`: mappings by key, lists by concatenation.
-fn over(base: Node, own: Node) -> Node {
+fn merge(base: Node, own: Node) -> Node {
     let line = own.line;
     let value = match (base.value, own.value) {
         (Value::Table(mut entries), Value::Table(more)) => {
             for (name, value) in more {
                 let known = entries.iter().position(|(known, _)| *known == name);
                 let value = match known.map(|at| entries.remove(at).1) {
-                    Some(base) if !REPLACED.contains(&name.as_str()) => over(base, value),
+                    Some(base) if !REPLACED.contains(&name.as_str()) => merge(base, value),
                     _ => value,
                 };
                 entries.push((name, value));
@@ -66,7 +67,7 @@ fn over(base: Node, own: Node) -> Node {
             items.extend(more.into_iter().map(pair));
             Value::List(items)
         }
-        (base, Value::Nothing) => base,
+        (base, Value::Null) => base,
         (_, own) => own,
     };
     Node { line, value }

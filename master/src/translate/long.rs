@@ -1,20 +1,20 @@
 //! Service keys that have both a short syntax, as in `docker run`, and a long syntax.
 
 use crate::translate::amounts::flag;
-use crate::translate::app::{Draft, Setting, Volume};
-use crate::translate::compose::File;
+use crate::translate::app::{AppDraft, EnvValue, Volume};
+use crate::translate::compose::ComposeFile;
 use crate::translate::directories::Mount;
-use crate::translate::error::FormError;
+use crate::translate::error::TranslateError;
 use crate::translate::notes::Topic;
 use crate::translate::yaml::{Node, Value};
 
 /// Where Docker puts secrets.
 const SECRETS: &str = "/run/secrets";
 
-impl Draft {
-    pub(crate) fn port(&mut self, port: &Node, place: &str) -> Result<(), FormError> {
+impl AppDraft {
+    pub(crate) fn port(&mut self, port: &Node, place: &str) -> Result<(), TranslateError> {
         if port.table().is_none() {
-            return self.take("publish", text(port, place)?, place);
+            return self.apply_option("publish", text(port, place)?, place);
         }
         let get = |key: &str| port.get(key).and_then(Node::text).unwrap_or_default();
         let outside = match (get("host_ip"), get("published")) {
@@ -24,25 +24,25 @@ impl Draft {
             (address, published) => format!("{address}:{published}:"),
         };
         let protocol = port.get("protocol").and_then(Node::text).unwrap_or("tcp");
-        self.take("publish", &format!("{outside}{}/{protocol}", get("target")), place)
+        self.apply_option("publish", &format!("{outside}{}/{protocol}", get("target")), place)
     }
 
-    pub(crate) fn device(&mut self, device: &Node, place: &str) -> Result<(), FormError> {
+    pub(crate) fn device(&mut self, device: &Node, place: &str) -> Result<(), TranslateError> {
         if device.table().is_none() {
-            return self.take("device", text(device, place)?, place);
+            return self.apply_option("device", text(device, place)?, place);
         }
         let get = |key: &str| device.get(key).and_then(Node::text);
         let parts = [get("source"), get("target"), get("permissions")];
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
-        self.take("device", &parts.join(":"), place)
+        self.apply_option("device", &parts.join(":"), place)
     }
 
     pub(crate) fn volume(
         &mut self,
         volume: &Node,
         place: &str,
-        file: &File<'_>,
-    ) -> Result<(), FormError> {
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
         let mut mount = match volume.table() {
             None => Mount::short(text(volume, place)?),
             Some(_) => long_mount(volume),
@@ -64,16 +64,16 @@ impl Draft {
     }
 
     /// Translates `secrets` and `configs` into files stored as cluster secrets.
-    pub(crate) fn given_file(
+    pub(crate) fn secret_file(
         &mut self,
         kind: &str,
         given: &Node,
         place: &str,
-        file: &File<'_>,
-    ) -> Result<(), FormError> {
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
         let get = |key: &str| given.get(key).and_then(Node::text);
         let source = given.text().or_else(|| get("source"));
-        let source = source.ok_or_else(|| FormError::at(place, "missing source"))?;
+        let source = source.ok_or_else(|| TranslateError::at(place, "missing source"))?;
         let usual =
             if kind == "secrets" { format!("{SECRETS}/{source}") } else { format!("/{source}") };
         let target = match get("target") {
@@ -93,7 +93,7 @@ impl Draft {
             }
             None => format!("`bramble secret put {stored}`"),
         };
-        self.notes.list(Topic::Given, how);
+        self.notes.list(Topic::RequiredSecrets, how);
         self.volumes.insert(target, Volume::Secret(key));
         Ok(())
     }
@@ -104,8 +104,8 @@ impl Draft {
     pub(crate) fn secrets_as_variables(&mut self) {
         for (name, setting) in std::mem::take(&mut self.env) {
             let path = match &setting {
-                Setting::Text(path) => path.as_str(),
-                Setting::Secret(_) => "",
+                EnvValue::Text(path) => path.as_str(),
+                EnvValue::Secret(_) => "",
             };
             let plain = name.strip_suffix("_FILE").or_else(|| name.strip_prefix("FILE__"));
             let plain = plain.map(|plain| plain.trim_end_matches('_'));
@@ -116,7 +116,7 @@ impl Draft {
                          Store the secret without a trailing newline",
                         self.name
                     ));
-                    (plain.to_string(), Setting::Secret(key.clone()))
+                    (plain.to_string(), EnvValue::Secret(key.clone()))
                 }
                 _ => (name, setting),
             };
@@ -137,13 +137,18 @@ fn long_mount(volume: &Node) -> Mount {
     }
 }
 
-pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, FormError> {
-    node.text()
-        .ok_or_else(|| FormError::at(place, format!("expected a string, found {}", node.kind())))
+pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, TranslateError> {
+    node.text().ok_or_else(|| {
+        TranslateError::at(place, format!("expected a string, found {}", node.kind()))
+    })
 }
 
 /// `NAME=VALUE` for each entry of a list or a table; a name alone if it has no value.
-pub(crate) fn pairs(node: &Node, place: &str, separator: &str) -> Result<Vec<String>, FormError> {
+pub(crate) fn pairs(
+    node: &Node,
+    place: &str,
+    separator: &str,
+) -> Result<Vec<String>, TranslateError> {
     let mut pairs = Vec::new();
     match &node.value {
         Value::List(items) => {
@@ -158,7 +163,7 @@ pub(crate) fn pairs(node: &Node, place: &str, separator: &str) -> Result<Vec<Str
         }
         _ => {
             let problem = format!("expected a mapping or a list, found {}", node.kind());
-            return Err(FormError::at(place, problem));
+            return Err(TranslateError::at(place, problem));
         }
     }
     Ok(pairs)
@@ -170,9 +175,9 @@ fn pair(
     place: &str,
     separator: &str,
     pairs: &mut Vec<String>,
-) -> Result<(), FormError> {
+) -> Result<(), TranslateError> {
     match &value.value {
-        Value::Nothing => pairs.push(name.into()),
+        Value::Null => pairs.push(name.into()),
         // Several addresses of a host.
         Value::List(items) => {
             for item in items {
@@ -184,7 +189,7 @@ fn pair(
             let get = |key: &str| value.get(key).and_then(Node::text);
             let limits = get("soft").zip(get("hard"));
             let (soft, hard) =
-                limits.ok_or_else(|| FormError::at(place, "expected `soft` and `hard`"))?;
+                limits.ok_or_else(|| TranslateError::at(place, "expected `soft` and `hard`"))?;
             pairs.push(format!("{name}{separator}{soft}:{hard}"));
         }
         Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),

@@ -1,7 +1,7 @@
 //! Finds references to other containers in a container's settings: `postgres://user@db:5432/shop`,
 //! `DB_HOST=db`.
 
-use crate::translate::app::{Draft, Setting};
+use crate::translate::app::{AppDraft, EnvValue};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Ports that images listen on and others connect to. Published definitions rarely name them,
@@ -60,16 +60,16 @@ pub(crate) fn has_data(image: &str) -> bool {
     known_port(image).is_some_and(|port| DATABASES.contains(&port))
 }
 
-fn of_name(letter: char) -> bool {
+fn is_name_char(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "._-".contains(letter)
 }
 
-impl Draft {
+impl AppDraft {
     /// Returns the container's environment values, arguments and labels.
     fn texts(&self) -> impl Iterator<Item = &str> {
         let settings = self.env.values().filter_map(|setting| match setting {
-            Setting::Text(text) => Some(text),
-            Setting::Secret(_) => None,
+            EnvValue::Text(text) => Some(text),
+            EnvValue::Secret(_) => None,
         });
         let words = self.entrypoint.iter().chain(&self.args).chain(self.labels.values());
         settings.chain(words).map(String::as_str)
@@ -77,14 +77,14 @@ impl Draft {
 
     /// Words that may be names of other containers.
     pub(crate) fn words(&self) -> BTreeSet<&str> {
-        self.texts().flat_map(|text| text.split(|letter| !of_name(letter))).collect()
+        self.texts().flat_map(|text| text.split(|letter| !is_name_char(letter))).collect()
     }
 }
 
 /// The ports that follow names in the texts of all containers.
-pub(crate) fn ports(drafts: &[Draft]) -> Ports {
+pub(crate) fn ports(drafts: &[AppDraft]) -> Ports {
     let mut ports = Ports::new();
-    drafts.iter().flat_map(Draft::texts).for_each(|text| add(text, &mut ports));
+    drafts.iter().flat_map(AppDraft::texts).for_each(|text| add(text, &mut ports));
     ports
 }
 
@@ -93,7 +93,7 @@ fn add(text: &str, ports: &mut Ports) {
     while let (Some(before), Some(after)) = (parts.next(), parts.peek()) {
         let digits = after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len());
         let Ok(port) = after[..digits].parse::<u16>() else { continue };
-        let name = before.rsplit(|letter| !of_name(letter)).next().unwrap_or_default();
+        let name = before.rsplit(|letter| !is_name_char(letter)).next().unwrap_or_default();
         if port != 0 && !name.is_empty() {
             ports.entry(name.into()).or_default().insert(port);
         }

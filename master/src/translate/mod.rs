@@ -1,6 +1,6 @@
 //! Translates `docker run` commands and Compose files into Marathon app definitions.
 //!
-//! Every container becomes a [`Draft`](app::Draft). `run` and `compose` fill it with `docker run`
+//! Every container becomes a [`AppDraft`](app::Draft). `run` and `compose` fill it with `docker run`
 //! options, to which Compose keys are mapped. Then `reach` lets the apps find each other by their
 //! Docker names. No other files are read.
 
@@ -30,10 +30,10 @@ mod weigh;
 mod words;
 mod yaml;
 
-pub use error::FormError;
+pub use error::TranslateError;
 pub use service_ports::{clashes, service_ports};
 
-use app::Draft;
+use app::AppDraft;
 use notes::{Notes, Topic};
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ impl Translation {
 ///
 /// # Errors
 /// There is no such command, or Docker would reject it.
-pub fn run_line(line: &str) -> Result<Translation, FormError> {
+pub fn run_line(line: &str) -> Result<Translation, TranslateError> {
     run::lines(plain(line)?)
 }
 
@@ -81,7 +81,7 @@ pub fn run_line(line: &str) -> Result<Translation, FormError> {
 ///
 /// # Errors
 /// Docker itself would refuse them.
-pub fn run_words(words: &[String]) -> Result<Translation, FormError> {
+pub fn run_words(words: &[String]) -> Result<Translation, TranslateError> {
     run::words(words)
 }
 
@@ -98,7 +98,7 @@ pub struct RunWords {
 ///
 /// # Errors
 /// Docker itself would refuse them.
-pub fn split_run(words: &[String]) -> Result<RunWords, FormError> {
+pub fn split_run(words: &[String]) -> Result<RunWords, TranslateError> {
     run::split(words)
 }
 
@@ -109,7 +109,7 @@ pub fn split_run(words: &[String]) -> Result<RunWords, FormError> {
 pub fn project_name(
     text: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Option<String>, FormError> {
+) -> Result<Option<String>, TranslateError> {
     let mut root = yaml::read(plain(text)?)?;
     variables::Variables::new(variable).fill(&mut root)?;
     Ok(root
@@ -133,7 +133,7 @@ pub fn compose(
     text: &str,
     project: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Translation, FormError> {
+) -> Result<Translation, TranslateError> {
     compose::translate(plain(text)?, project, variable)
 }
 
@@ -144,22 +144,22 @@ pub fn looks_like_run(text: &str) -> bool {
 }
 
 /// Checks the input size and strips a byte order mark.
-fn plain(text: &str) -> Result<&str, FormError> {
+fn plain(text: &str) -> Result<&str, TranslateError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(FormError::Long);
+        return Err(TranslateError::TooLong);
     }
     Ok(text.trim_start_matches('\u{feff}'))
 }
 
 /// The last step for all apps together.
-fn finish(mut drafts: Vec<Draft>, mut notes: Notes) -> Translation {
+fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Translation {
     reach::connect(&mut drafts, &mut notes);
-    directories::compare(&drafts, &mut notes);
-    drafts.iter_mut().for_each(Draft::add_routes);
-    let apps = drafts.iter().map(Draft::json).collect();
+    directories::note_volume_problems(&drafts, &mut notes);
+    drafts.iter_mut().for_each(AppDraft::add_routes);
+    let apps = drafts.iter().map(AppDraft::json).collect();
     for draft in drafts {
         if draft.health.command.is_some() {
-            notes.list(Topic::Checked, format!("health check of {}", draft.name));
+            notes.list(Topic::HealthChecks, format!("health check of {}", draft.name));
         }
         notes.append(draft.notes);
     }

@@ -6,27 +6,27 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     /// Databases without a volume.
-    Lost,
+    DataNotPersisted,
     /// Ports that belong to bramble.
-    Taken,
+    ApiPortConflict,
     /// Variables without a value.
     Unset,
     /// Files that the text refers to.
-    Unread,
+    ExternalFiles,
     /// Commands that upload files as secrets.
-    Given,
+    RequiredSecrets,
     /// Directories that a volume of the app replaces.
-    Kept,
+    ReplacedByVolume,
     /// Host directories, files and devices.
-    Machine,
+    HostPaths,
     /// Privileges that the node must allow.
     Privileged,
     /// The machine's time zone.
-    Zone,
+    TimeZone,
     /// Docker's networks.
     Networks,
     /// Names by which apps find each other, with their ports.
-    Reached,
+    ServiceNames,
     /// Apps that others wait for, with unknown ports.
     Portless,
     /// Volumes that several containers use.
@@ -34,40 +34,40 @@ pub(crate) enum Topic {
     /// Host names of web apps.
     Routed,
     /// Ports that shall be hidden from the network.
-    Hidden,
+    InternalPorts,
     /// Containers that are meant to exit.
-    Once,
+    OneOff,
     /// Health checks.
-    Checked,
+    HealthChecks,
 }
 
 impl Topic {
     /// What follows the list.
     fn sentence(self) -> &'static str {
         match self {
-            Topic::Lost => {
+            Topic::DataNotPersisted => {
                 "data is lost when the task stops, including on reboot; Docker would keep \
                  it until the container is removed. Add a volume for the data"
             }
-            Topic::Taken => {
+            Topic::ApiPortConflict => {
                 "port 8080 is used by bramble's API on every node, unless --http is \
                  changed. Choose another hostPort and servicePort"
             }
             Topic::Unset => "these variables are not set: set them or use literal values",
-            Topic::Unread => {
+            Topic::ExternalFiles => {
                 "other files are not read. Use `docker compose config` to merge them into \
                  one file"
             }
-            Topic::Given => {
+            Topic::RequiredSecrets => {
                 "run these commands once to upload the files (at most 64 KiB each). The \
                  apps wait until the files exist"
             }
-            Topic::Kept => {
+            Topic::ReplacedByVolume => {
                 "these directories do not exist on the nodes. Each app gets a persistent \
                  volume instead, initialized from the image. To mount files from a node, use \
                  an absolute path as hostPath"
             }
-            Topic::Machine => {
+            Topic::HostPaths => {
                 "host paths and devices require the allow-host-volumes setting on the node. \
                  With several nodes, pin the app to one: \"constraints\": [[\"hostname\", \
                  \"IS\", \"NAME\"]]"
@@ -76,12 +76,12 @@ impl Topic {
                 "the app only runs on nodes with the allow-privileged setting. Remove this \
                  option if the app does not need it"
             }
-            Topic::Zone => "ignored: set the TZ variable instead, for example to Europe/Berlin",
+            Topic::TimeZone => "ignored: set the TZ variable instead, for example to Europe/Berlin",
             Topic::Networks => {
                 "custom networks are not supported. All containers on a node share one \
                  network, and bramble assigns their addresses"
             }
-            Topic::Reached => {
+            Topic::ServiceNames => {
                 "the other apps in this input reach these names as in Docker, through \
                  service ports on every node. Service ports are unique in the cluster: \
                  `bramble why APP` reports conflicts"
@@ -97,15 +97,15 @@ impl Topic {
                 "every node routes requests for these hosts to the app on ports 80 and 443. \
                  Traefik and nginx-proxy are not needed and would conflict on these ports"
             }
-            Topic::Hidden => {
+            Topic::InternalPorts => {
                 "these service ports are open on every node, but only to nodes and their \
                  containers"
             }
-            Topic::Once => {
+            Topic::OneOff => {
                 "bramble restarts a container whenever it exits, even on success. For a \
                  one-off command, use `bramble exec` in a running app"
             }
-            Topic::Checked => {
+            Topic::HealthChecks => {
                 "bramble replaces unhealthy containers, whereas Docker only reports them"
             }
         }

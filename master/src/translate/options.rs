@@ -2,15 +2,15 @@
 
 /// How an option is translated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Handling {
     /// It is written into a field of the app.
     Field,
     /// It goes to `container.docker.parameters` as it is.
     Parameter,
     /// It matches bramble's behavior or has no effect on the app.
-    Nothing,
+    NoOp,
     /// Unsupported; holds the note for the user.
-    Instead(&'static str),
+    Unsupported(&'static str),
 }
 
 const FIELDS: [&str; 34] = [
@@ -72,7 +72,7 @@ const PARAMETERS: [&str; 21] = [
     "user",
     "workdir",
 ];
-const NOTHING: [&str; 40] = [
+const NO_OPS: [&str; 40] = [
     "annotation",
     "attach",
     "authfile",
@@ -120,7 +120,7 @@ const IMAGE: &str = "ignored: each node pulls the image for its own architecture
 const NAMES: &str = "ignored: DNS resolution follows the host's settings";
 const PROCESSORS: &str = "ignored: apps share CPUs in proportion to their cpus";
 const ROOT: &str = "ignored: root in a container is the host's root with reduced capabilities";
-const INSTEAD: [(&str, &str); 36] = [
+const UNSUPPORTED: [(&str, &str); 36] = [
     ("arch", IMAGE),
     ("blkio-weight", DISKS),
     ("blkio-weight-device", DISKS),
@@ -205,13 +205,13 @@ const SHORT: [(char, &str); 15] = [
 ];
 
 /// `None`: there is no such option.
-pub(crate) fn way(name: &str) -> Option<Way> {
-    let instead = INSTEAD.iter().find(|(known, _)| *known == name);
+pub(crate) fn handling(name: &str) -> Option<Handling> {
+    let instead = UNSUPPORTED.iter().find(|(known, _)| *known == name);
     match name {
-        _ if FIELDS.contains(&name) => Some(Way::Field),
-        _ if PARAMETERS.contains(&name) => Some(Way::Parameter),
-        _ if NOTHING.contains(&name) => Some(Way::Nothing),
-        _ => instead.map(|(_, text)| Way::Instead(text)),
+        _ if FIELDS.contains(&name) => Some(Handling::Field),
+        _ if PARAMETERS.contains(&name) => Some(Handling::Parameter),
+        _ if NO_OPS.contains(&name) => Some(Handling::NoOp),
+        _ => instead.map(|(_, text)| Handling::Unsupported(text)),
     }
 }
 

@@ -1,15 +1,15 @@
 //! Validates options for `container.docker.parameters`, and drops values that only Docker supports.
 
 use crate::translate::amounts::{bytes, flag};
-use crate::translate::app::Draft;
-use crate::translate::error::FormError;
+use crate::translate::app::AppDraft;
+use crate::translate::error::TranslateError;
 use crate::translate::notes::Topic;
 use std::net::IpAddr;
 
 /// Most parameters of an app. More are a mistake.
 const PARAMETERS_MAX: usize = 500;
 /// Capabilities that are granted by default or allowed on every node.
-const USUAL: [&str; 13] = [
+const DEFAULT_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",
@@ -25,23 +25,24 @@ const USUAL: [&str; 13] = [
     "SYS_CHROOT",
 ];
 /// Prefixes of namespaced sysctls.
-const OWN: [&str; 5] = ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
+const NAMESPACED_SYSCTLS: [&str; 5] =
+    ["net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem"];
 
-impl Draft {
+impl AppDraft {
     pub(crate) fn parameter(
         &mut self,
         name: &str,
         value: &str,
         place: &str,
-    ) -> Result<(), FormError> {
+    ) -> Result<(), TranslateError> {
         let value = value.trim();
-        if says_nothing(name, value) {
+        if is_default_value(name, value) {
             return Ok(());
         }
-        if let Some(problem) = wrong(name, value) {
-            return Err(FormError::at(place, format!("invalid value {value:?}: {problem}")));
+        if let Some(problem) = format_error(name, value) {
+            return Err(TranslateError::at(place, format!("invalid value {value:?}: {problem}")));
         }
-        if let Some(reason) = refused(name, value) {
+        if let Some(reason) = unsupported_reason(name, value) {
             self.notes.add(format!("{place} {value}: ignored: {reason}"));
             return Ok(());
         }
@@ -58,7 +59,7 @@ impl Draft {
         }
         if self.parameters.len() > PARAMETERS_MAX {
             let problem = format!("an app has at most {PARAMETERS_MAX} such options");
-            return Err(FormError::at(place, problem));
+            return Err(TranslateError::at(place, problem));
         }
         let given = (name.to_string(), value);
         if !self.parameters.contains(&given) {
@@ -72,8 +73,10 @@ impl Draft {
         let capability = upper.strip_prefix("CAP_").unwrap_or(&upper);
         let item = format!("{} ({name} {value})", self.name);
         match name {
-            "device" => self.notes.list(Topic::Machine, item),
-            "cap-add" if !USUAL.contains(&capability) => self.notes.list(Topic::Privileged, item),
+            "device" => self.notes.list(Topic::HostPaths, item),
+            "cap-add" if !DEFAULT_CAPABILITIES.contains(&capability) => {
+                self.notes.list(Topic::Privileged, item)
+            }
             "security-opt" if value.starts_with("seccomp") => {
                 self.notes.list(Topic::Privileged, item);
             }
@@ -88,7 +91,7 @@ fn is_list(name: &str) -> bool {
 }
 
 /// Values that stand for Docker's default.
-fn says_nothing(name: &str, value: &str) -> bool {
+fn is_default_value(name: &str, value: &str) -> bool {
     match name {
         "init" | "read-only" => flag(value) == Some(false),
         "memory-swap" | "oom-score-adj" | "pids-limit" | "shm-size" => ["", "0"].contains(&value),
@@ -97,7 +100,7 @@ fn says_nothing(name: &str, value: &str) -> bool {
 }
 
 /// Returns the expected format if Docker would also reject the value.
-fn wrong(name: &str, value: &str) -> Option<&'static str> {
+fn format_error(name: &str, value: &str) -> Option<&'static str> {
     let (fits, form) = match name {
         "init" | "read-only" => (flag(value).is_some(), "use true or false"),
         "shm-size" => (bytes(value).is_some(), "use a size like 64m"),
@@ -113,10 +116,10 @@ fn wrong(name: &str, value: &str) -> Option<&'static str> {
 }
 
 /// Returns the reason if only Docker supports the value.
-fn refused(name: &str, value: &str) -> Option<&'static str> {
+fn unsupported_reason(name: &str, value: &str) -> Option<&'static str> {
     let (fits, reason) = match name {
         "sysctl" => (
-            OWN.iter().any(|own| value.starts_with(own)),
+            NAMESPACED_SYSCTLS.iter().any(|own| value.starts_with(own)),
             "this sysctl affects the whole host; set it there with `sysctl -w`",
         ),
         "oom-score-adj" => (!value.starts_with('-'), "bramble allows 0 to 1000"),

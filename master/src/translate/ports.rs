@@ -7,17 +7,17 @@ const RANGE_MAX: u16 = 100;
 
 /// Why a port specification cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum PortError {
     /// Docker would refuse it, too.
-    Wrong(String),
+    Invalid(String),
     /// Only Docker supports it.
-    Unlike(String),
+    Unsupported(String),
 }
 
 /// A port of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Port {
-    pub inside: u16,
+    pub container_port: u16,
     /// 0: any.
     pub host: u16,
     pub protocol: &'static str,
@@ -33,14 +33,14 @@ impl Port {
 }
 
 /// The ports that a text publishes.
-pub(crate) fn published(text: &str) -> Result<Vec<Port>, Trouble> {
+pub(crate) fn published(text: &str) -> Result<Vec<Port>, PortError> {
     let (text, protocol) = with_protocol(text.trim())?;
     let (outside, inside) = text.rsplit_once(':').unwrap_or(("", text));
     let (address, host) = outside.rsplit_once(':').unwrap_or(("", outside));
     let address = match address.trim_start_matches('[').trim_end_matches(']') {
         "" => None,
         address => {
-            let wrong = |_| Trouble::Wrong(format!("invalid IP address {address:?}"));
+            let wrong = |_| PortError::Invalid(format!("invalid IP address {address:?}"));
             Some(address.parse().map_err(wrong)?)
         }
     };
@@ -48,12 +48,12 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, Trouble> {
     let (host_first, host_last) = if host.is_empty() { (0, 0) } else { range(host)? };
     let count = last - first;
     if host_first != 0 && host_last - host_first != count && count != 0 {
-        return Err(Trouble::Wrong(
+        return Err(PortError::Invalid(
             "host and container port ranges must have the same length".into(),
         ));
     }
     let at = |offset: u16| Port {
-        inside: first + offset,
+        container_port: first + offset,
         host: if host_first == 0 { 0 } else { host_first + offset },
         protocol,
         address,
@@ -62,35 +62,37 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, Trouble> {
 }
 
 /// The ports that a text names without publishing them: `80`, `53/udp`, `8000-8002`.
-pub(crate) fn exposed(text: &str) -> Result<Vec<Port>, Trouble> {
+pub(crate) fn exposed(text: &str) -> Result<Vec<Port>, PortError> {
     let (text, protocol) = with_protocol(text.trim())?;
     let (first, last) = range(text)?;
-    let port = |inside| Port { inside, host: 0, protocol, address: None };
+    let port = |inside| Port { container_port: inside, host: 0, protocol, address: None };
     Ok((first..=last).map(port).collect())
 }
 
-fn with_protocol(text: &str) -> Result<(&str, &'static str), Trouble> {
+fn with_protocol(text: &str) -> Result<(&str, &'static str), PortError> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     match protocol.to_ascii_lowercase().as_str() {
         "tcp" => Ok((ports, "tcp")),
         "udp" => Ok((ports, "udp")),
-        other => Err(Trouble::Unlike(format!("unsupported protocol {other}: use tcp or udp"))),
+        other => {
+            Err(PortError::Unsupported(format!("unsupported protocol {other}: use tcp or udp")))
+        }
     }
 }
 
-fn range(text: &str) -> Result<(u16, u16), Trouble> {
+fn range(text: &str) -> Result<(u16, u16), PortError> {
     let port = |text: &str| {
         let port = text.trim().parse::<u16>().ok().filter(|port| *port != 0);
         let wrong = || format!("invalid port {text:?}: expected numeric HOST:CONTAINER");
-        port.ok_or_else(|| Trouble::Wrong(wrong()))
+        port.ok_or_else(|| PortError::Invalid(wrong()))
     };
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
     match last.checked_sub(first) {
-        None => {
-            Err(Trouble::Wrong(format!("invalid port range {text}: the end is before the start")))
-        }
-        Some(more) if more >= RANGE_MAX => Err(Trouble::Unlike(format!(
+        None => Err(PortError::Invalid(format!(
+            "invalid port range {text}: the end is before the start"
+        ))),
+        Some(more) if more >= RANGE_MAX => Err(PortError::Unsupported(format!(
             "the range has more than {RANGE_MAX} ports: use host networking instead"
         ))),
         Some(_) => Ok((first, last)),
@@ -114,7 +116,8 @@ mod tests {
             ("90-95:80", vec![(80, 90, "tcp")]),
         ] {
             let ports = published(text).unwrap();
-            let ports: Vec<_> = ports.iter().map(|p| (p.inside, p.host, p.protocol)).collect();
+            let ports: Vec<_> =
+                ports.iter().map(|p| (p.container_port, p.host, p.protocol)).collect();
             assert_eq!(ports, want, "{text}");
         }
         assert!(published("127.0.0.1:81:80").unwrap()[0].is_local());

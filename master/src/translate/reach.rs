@@ -3,7 +3,7 @@
 //! In Docker, a container reaches another as `db:5432`. In bramble, the name resolves to the local
 //! node, which proxies service port 5432 to the app wherever its task runs.
 
-use crate::translate::app::{Door, Draft};
+use crate::translate::app::{AppDraft, PortMapping};
 use crate::translate::ids;
 use crate::translate::mentions::{self, Ports, known_port};
 use crate::translate::notes::{Notes, Topic};
@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 8;
 type Taken = BTreeSet<(u16, &'static str)>;
 
 /// Adds port mappings to each app, and host entries for the other apps.
-pub(crate) fn connect(drafts: &mut [Draft], notes: &mut Notes) {
+pub(crate) fn connect(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mentioned = mentions::ports(drafts);
     let several = drafts.len() > 1;
     let waited: BTreeSet<String> = drafts.iter().flat_map(|d| d.dependencies.clone()).collect();
@@ -28,25 +28,26 @@ pub(crate) fn connect(drafts: &mut [Draft], notes: &mut Notes) {
         let is_waited = waited.contains(&draft.id());
         let needed = draft.needed(&mentioned, several, is_waited);
         draft.open_inner(&needed, &mut taken, several);
-        if is_waited && draft.doors.is_empty() && !draft.host_network {
+        if is_waited && draft.port_mappings.is_empty() && !draft.host_network {
             notes.list(Topic::Portless, &draft.name);
         }
     }
     if several {
-        introduce(drafts, notes);
+        add_host_entries(drafts, notes);
     }
-    let names: BTreeSet<String> = drafts.iter().flat_map(Draft::names).cloned().collect();
+    let names: BTreeSet<String> = drafts.iter().flat_map(AppDraft::names).cloned().collect();
     for draft in drafts.iter_mut() {
         draft.add_links(&names);
     }
 }
 
 /// Adds host entries to each app for the other apps that have a port.
-fn introduce(drafts: &mut [Draft], notes: &mut Notes) {
+fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
     let mut known = Vec::new();
     for draft in drafts.iter().filter(|draft| !draft.host_network) {
-        let inner = draft.doors.iter().filter(|door| door.service == Some(door.inside));
-        let ports: Vec<u16> = inner.map(|door| door.inside).collect();
+        let inner =
+            draft.port_mappings.iter().filter(|door| door.service == Some(door.container_port));
+        let ports: Vec<u16> = inner.map(|door| door.container_port).collect();
         if !ports.is_empty() {
             let names: Vec<String> = draft.names().take(NAMES_MAX).cloned().collect();
             known.push((draft.id(), names, ports));
@@ -62,16 +63,16 @@ fn introduce(drafts: &mut [Draft], notes: &mut Notes) {
             if quiet && !asked {
                 continue;
             }
-            names.iter().for_each(|name| draft.knows(name));
+            names.iter().for_each(|name| draft.add_host_entry(name));
             used.extend(ports.iter().filter_map(|port| Some((names.first()?.clone(), *port))));
         }
     }
     for (name, port) in used {
-        notes.list(Topic::Reached, format!("{name}:{port}"));
+        notes.list(Topic::ServiceNames, format!("{name}:{port}"));
     }
 }
 
-impl Draft {
+impl AppDraft {
     /// The names by which other containers call it.
     fn names(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(&self.aliases)
@@ -85,14 +86,14 @@ impl Draft {
             let service = service.filter(|host| taken.insert((*host, port.protocol)));
             let cluster = port.is_local();
             if cluster {
-                self.notes.list(Topic::Hidden, format!("{} of {}", port.host, self.name));
+                self.notes.list(Topic::InternalPorts, format!("{} of {}", port.host, self.name));
             }
             // A host port fits only one instance per node, and would be open to the whole network.
             let host = Some(port.host).filter(|_| !many && !cluster);
-            let (inside, protocol) = (port.inside, port.protocol);
-            let door = Door { inside, protocol, host, service, cluster };
-            if !self.doors.contains(&door) {
-                self.doors.push(door);
+            let (inside, protocol) = (port.container_port, port.protocol);
+            let door = PortMapping { container_port: inside, protocol, host, service, cluster };
+            if !self.port_mappings.contains(&door) {
+                self.port_mappings.push(door);
             }
         }
     }
@@ -100,16 +101,17 @@ impl Draft {
     /// The ports that other containers want.
     fn needed(&self, mentioned: &Ports, several: bool, is_waited: bool) -> Taken {
         let mut needed: Taken =
-            self.exposed.iter().map(|port| (port.inside, port.protocol)).collect();
+            self.exposed.iter().map(|port| (port.container_port, port.protocol)).collect();
         if several {
             let texts = self.names().filter_map(|name| mentioned.get(name)).flatten();
             needed.extend(texts.map(|port| (*port, "tcp")));
         }
         if is_waited {
-            needed.extend(self.doors.iter().map(|door| (door.inside, door.protocol)));
+            needed
+                .extend(self.port_mappings.iter().map(|door| (door.container_port, door.protocol)));
         }
         let known = known_port(ids::of_image(&self.image));
-        if let Some(port) = known.filter(|_| several || self.doors.is_empty()) {
+        if let Some(port) = known.filter(|_| several || self.port_mappings.is_empty()) {
             needed.insert((port, "tcp"));
         }
         needed
@@ -118,8 +120,9 @@ impl Draft {
     /// Adds cluster-internal port mappings for the other apps.
     fn open_inner(&mut self, needed: &Taken, taken: &mut Taken, several: bool) {
         for (port, protocol) in needed {
-            let reached = |door: &Door| door.inside == *port && door.service == Some(*port);
-            if self.host_network || self.doors.iter().any(reached) {
+            let reached =
+                |door: &PortMapping| door.container_port == *port && door.service == Some(*port);
+            if self.host_network || self.port_mappings.iter().any(reached) {
                 continue;
             }
             let free = taken.insert((*port, protocol));
@@ -141,12 +144,19 @@ impl Draft {
 
     /// Assigns a service port to a mapping that has none yet, or to a new mapping.
     fn open(&mut self, inside: u16, protocol: &'static str, service: Option<u16>) {
-        let same = |door: &&mut Door| door.inside == inside && door.protocol == protocol;
-        let mut doors = self.doors.iter_mut().filter(same);
+        let same =
+            |door: &&mut PortMapping| door.container_port == inside && door.protocol == protocol;
+        let mut doors = self.port_mappings.iter_mut().filter(same);
         match doors.find(|door| door.service.is_none() || service.is_none()) {
             Some(door) => door.service = door.service.or(service),
             None => {
-                self.doors.push(Door { inside, protocol, host: None, service, cluster: true });
+                self.port_mappings.push(PortMapping {
+                    container_port: inside,
+                    protocol,
+                    host: None,
+                    service,
+                    cluster: true,
+                });
             }
         }
     }
@@ -158,7 +168,7 @@ impl Draft {
         format!("{}.marathon.mesos", parts.join("-"))
     }
 
-    fn knows(&mut self, name: &str) {
+    fn add_host_entry(&mut self, name: &str) {
         let known = |(key, value): &(String, String)| {
             key == "add-host" && value.split(':').next() == Some(name)
         };
@@ -170,7 +180,7 @@ impl Draft {
     /// `--link OTHER:NAME`. The other container may be from another text.
     fn add_links(&mut self, names: &BTreeSet<String>) {
         for (other, name) in std::mem::take(&mut self.links) {
-            self.knows(&name);
+            self.add_host_entry(&name);
             if !names.contains(&other) {
                 self.notes.add(format!(
                     "--link {other}: {name} resolves to the node's service ports. The app \

@@ -1,21 +1,21 @@
 //! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, by which every node
 //! routes HTTP requests.
 
-use crate::translate::app::{Door, Draft, Setting};
+use crate::translate::app::{AppDraft, EnvValue, PortMapping};
 use crate::translate::notes::Topic;
 use crate::translate::ports::exposed;
 use crate::translate::traefik::{self, Restrictions};
 
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
 
-impl Draft {
+impl AppDraft {
     /// Write the host names into labels that bramble knows.
     pub(crate) fn add_routes(&mut self) {
         let traefik = traefik::Labels::of(&self.labels);
         let (hosts, path) = match traefik.rule() {
             Some(rule) => (arguments(rule, "Host("), arguments(rule, "PathPrefix(")),
             None => match self.env.get("VIRTUAL_HOST") {
-                Some(Setting::Text(hosts)) => {
+                Some(EnvValue::Text(hosts)) => {
                     (hosts.split(',').map(str::to_string).collect(), vec![])
                 }
                 _ => return,
@@ -37,11 +37,11 @@ impl Draft {
         };
         let port = self.labels.iter().find(|(key, _)| key.ends_with(".loadbalancer.server.port"));
         let port = port.map(|(_, port)| port.as_str()).or(match self.env.get("VIRTUAL_PORT") {
-            Some(Setting::Text(port)) => Some(port),
+            Some(EnvValue::Text(port)) => Some(port),
             _ => None,
         });
-        let port = port.and_then(|port| exposed(port).ok()?.pop()).map(|port| port.inside);
-        let at = self.door(port);
+        let port = port.and_then(|port| exposed(port).ok()?.pop()).map(|port| port.container_port);
+        let at = self.public_mapping_index(port);
         let hosts = hosts.join(",");
         self.notes.list(Topic::Routed, format!("{hosts} ({})", self.name));
         self.labels.insert(format!("HAPROXY_{at}_VHOST"), hosts);
@@ -56,28 +56,38 @@ impl Draft {
     /// nginx-proxy limits a host to private networks if `NETWORK_ACCESS` is `internal`.
     fn nginx_restrictions(&self) -> Restrictions {
         let access = self.env.get("NETWORK_ACCESS");
-        let internal = matches!(access, Some(Setting::Text(access)) if access == "internal");
+        let internal = matches!(access, Some(EnvValue::Text(access)) if access == "internal");
         Restrictions { auth: None, networks: internal.then(|| PRIVATE_NETWORKS.into()) }
     }
 
     /// Returns the index of the mapping for `port`, defaulting to the first mapping's port and then
     /// to 80, like nginx-proxy. Adds a public mapping if only a cluster-internal one exists.
-    fn door(&mut self, port: Option<u16>) -> usize {
-        let inside = port.or(self.doors.first().map(|door| door.inside)).unwrap_or_else(|| {
-            self.notes.add(format!(
-                "{}: no port is known for its hostname, so requests go to container port \
+    fn public_mapping_index(&mut self, port: Option<u16>) -> usize {
+        let inside = port
+            .or(self.port_mappings.first().map(|door| door.container_port))
+            .unwrap_or_else(|| {
+                self.notes.add(format!(
+                    "{}: no port is known for its hostname, so requests go to container port \
                  80. Use `expose` to choose another",
-                self.name
-            ));
-            80
-        });
-        let open = |door: &Door| door.inside == inside && door.protocol == "tcp" && !door.cluster;
-        if let Some(at) = self.doors.iter().position(open) {
+                    self.name
+                ));
+                80
+            });
+        let open = |door: &PortMapping| {
+            door.container_port == inside && door.protocol == "tcp" && !door.cluster
+        };
+        if let Some(at) = self.port_mappings.iter().position(open) {
             return at;
         }
         let protocol = "tcp";
-        self.doors.push(Door { inside, protocol, host: None, service: None, cluster: false });
-        self.doors.len() - 1
+        self.port_mappings.push(PortMapping {
+            container_port: inside,
+            protocol,
+            host: None,
+            service: None,
+            cluster: false,
+        });
+        self.port_mappings.len() - 1
     }
 }
 

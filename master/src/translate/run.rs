@@ -1,10 +1,10 @@
 //! `docker run` lines: finds them in a pasted text, and reads their options.
 
-use crate::translate::app::{Draft, id};
-use crate::translate::error::FormError;
+use crate::translate::app::{AppDraft, id};
+use crate::translate::error::TranslateError;
 use crate::translate::ids;
 use crate::translate::notes::{Notes, Topic};
-use crate::translate::options::{is_flag, long, way};
+use crate::translate::options::{handling, is_flag, long};
 use crate::translate::words::{self, Command, Word};
 use crate::translate::{RunWords, Translation, finish};
 
@@ -12,9 +12,9 @@ const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
 /// What follows a prompt.
 const COMMANDS: [&str; 4] = ["docker ", "podman ", "nerdctl ", "sudo "];
 /// Commands that may stand before it.
-const BEFORE: [&str; 5] = ["sudo", "time", "exec", "nohup", "env"];
+const COMMAND_PREFIXES: [&str; 5] = ["sudo", "time", "exec", "nohup", "env"];
 /// Options that take a value between `docker` and `run`.
-const OF_ENGINE: [&str; 8] =
+const ENGINE_OPTIONS: [&str; 8] =
     ["-H", "--host", "-c", "--context", "--config", "-l", "--log-level", "--namespace"];
 /// Ends of prompts.
 const PROMPTS: [char; 4] = ['$', '#', '%', '>'];
@@ -26,16 +26,16 @@ const LINES_MAX: usize = 100;
 const FIRST_MAX: usize = 50;
 
 /// Translate all `docker run` lines of a text.
-pub(crate) fn lines(text: &str) -> Result<Translation, FormError> {
-    let runs = found(&without_prompts(text))?;
+pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
+    let runs = find_runs(&without_prompts(text))?;
     if runs.is_empty() {
-        return Err(FormError::NoRun);
+        return Err(TranslateError::NoRun);
     }
     if runs.len() > LINES_MAX {
         let problem = format!("more than {LINES_MAX} containers: paste fewer at once");
-        return Err(FormError::at("the text", problem));
+        return Err(TranslateError::at("the text", problem));
     }
-    let mut drafts: Vec<Draft> = Vec::new();
+    let mut drafts: Vec<AppDraft> = Vec::new();
     for run in &runs {
         let mut draft = draft(run)?;
         // Containers without a name may have the same image.
@@ -51,15 +51,15 @@ pub(crate) fn lines(text: &str) -> Result<Translation, FormError> {
 }
 
 /// Translate the words after `run`.
-pub(crate) fn words(words: &[String]) -> Result<Translation, FormError> {
-    let word = |text: &String| Word { text: text.clone(), open: None };
+pub(crate) fn words(words: &[String]) -> Result<Translation, TranslateError> {
+    let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let words: Vec<Word> = words.iter().map(word).collect();
     Ok(finish(vec![draft(&words)?], Notes::default()))
 }
 
 /// The options among the words after `run`, and the words without a `--` after the image.
-pub(crate) fn split(words: &[String]) -> Result<RunWords, FormError> {
-    let word = |text: &String| Word { text: text.clone(), open: None };
+pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
+    let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let read: Vec<Word> = words.iter().map(word).collect();
     let mut given = Vec::new();
     let rest = options(&read, &mut |option| {
@@ -95,14 +95,14 @@ pub(crate) fn begins(text: &str) -> bool {
 }
 
 /// The words after `run`, for each such command.
-fn found(text: &str) -> Result<Vec<Vec<Word>>, FormError> {
+fn find_runs(text: &str) -> Result<Vec<Vec<Word>>, TranslateError> {
     let mut runs = Vec::new();
     let mut commands = words::commands(text)?.into_iter().peekable();
     while let Some(mut command) = commands.next() {
-        let Some(mut words) = of_run(&command).map(<[Word]>::to_vec) else { continue };
+        let Some(mut words) = run_arguments(&command).map(<[Word]>::to_vec) else { continue };
         // Some pages lose the `\` at the ends of lines.
         while command.line_end && !has_image(&words) {
-            let Some(next) = commands.next_if(|next| of_run(next).is_none()) else { break };
+            let Some(next) = commands.next_if(|next| run_arguments(next).is_none()) else { break };
             words.extend(next.words.iter().cloned());
             command = next;
         }
@@ -111,7 +111,7 @@ fn found(text: &str) -> Result<Vec<Vec<Word>>, FormError> {
     Ok(runs)
 }
 
-fn of_run(command: &Command) -> Option<&[Word]> {
+fn run_arguments(command: &Command) -> Option<&[Word]> {
     let words = after_prefixes(&command.words, |word| &word.text);
     let (first, rest) = words.split_first()?;
     is_engine(&first.text).then_some(())?;
@@ -127,7 +127,7 @@ fn is_engine(word: &str) -> bool {
 fn after_prefixes<W>(words: &[W], text: impl Fn(&W) -> &str) -> &[W] {
     let needless = |word: &W| {
         let word = text(word);
-        BEFORE.contains(&word) || word.starts_with('-') || word.contains('=')
+        COMMAND_PREFIXES.contains(&word) || word.starts_with('-') || word.contains('=')
     };
     let from = words.iter().position(|word| !needless(word)).unwrap_or(words.len());
     &words[from..]
@@ -141,7 +141,7 @@ fn after_run<W>(words: &[W], text: impl Fn(&W) -> &str) -> Option<&[W]> {
         match text(first) {
             "run" | "create" => return Some(more),
             "container" => rest = more,
-            option if OF_ENGINE.contains(&option) => rest = more.get(1..)?,
+            option if ENGINE_OPTIONS.contains(&option) => rest = more.get(1..)?,
             option if option.starts_with('-') => rest = more,
             _ => return None,
         }
@@ -183,22 +183,22 @@ fn dashes(word: &str) -> String {
 /// Whether the words are a whole `docker run`.
 fn has_image(words: &[Word]) -> bool {
     let read = options(words, &mut |_| Ok(()));
-    !matches!(read, Err(FormError::NoImage | FormError::NoValue(_)))
+    !matches!(read, Err(TranslateError::NoImage | TranslateError::NoValue(_)))
 }
 
 /// An option with its value.
-struct Given {
+struct ParsedOption {
     name: String,
     value: String,
     /// An unexpanded variable or placeholder in the value.
-    open: Option<String>,
+    placeholder: Option<String>,
 }
 
 /// Passes each option to `take`, and returns the image and its arguments.
 fn options<'a>(
     words: &'a [Word],
-    take: &mut dyn FnMut(Given) -> Result<(), FormError>,
-) -> Result<&'a [Word], FormError> {
+    take: &mut dyn FnMut(ParsedOption) -> Result<(), TranslateError>,
+) -> Result<&'a [Word], TranslateError> {
     let mut rest = words;
     while let Some((word, more)) = rest.split_first() {
         let text = dashes(&word.text);
@@ -211,36 +211,36 @@ fn options<'a>(
         }
         for (name, value) in parts(&text)? {
             let (value, open) = match value {
-                Some(value) => (value, &word.open),
+                Some(value) => (value, &word.placeholder),
                 None => {
                     let next = rest.split_first();
-                    let (next, more) = next.ok_or_else(|| FormError::NoValue(name.clone()))?;
+                    let (next, more) = next.ok_or_else(|| TranslateError::NoValue(name.clone()))?;
                     rest = more;
-                    (next.text.clone(), &next.open)
+                    (next.text.clone(), &next.placeholder)
                 }
             };
-            take(Given { name, value, open: open.clone() })?;
+            take(ParsedOption { name, value, placeholder: open.clone() })?;
         }
     }
-    if rest.is_empty() { Err(FormError::NoImage) } else { Ok(rest) }
+    if rest.is_empty() { Err(TranslateError::NoImage) } else { Ok(rest) }
 }
 
 /// The options in one word, such as `--name=web`, `-dit` or `-p80:80`. Without a value, it is the
 /// next word.
-fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, FormError> {
+fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, TranslateError> {
     let usual = |name: &str| is_flag(name).then(|| "true".to_string());
     if let Some(long) = text.strip_prefix("--") {
         let (name, value) = match long.split_once('=') {
             Some((name, value)) => (name, Some(value.to_string())),
             None => (long, usual(long)),
         };
-        way(name).ok_or_else(|| FormError::UnknownOption(format!("--{name}")))?;
+        handling(name).ok_or_else(|| TranslateError::UnknownOption(format!("--{name}")))?;
         return Ok(vec![(name.into(), value)]);
     }
     let mut found = Vec::new();
     let mut rest = text[1..].chars();
     while let Some(letter) = rest.next() {
-        let name = long(letter).ok_or_else(|| FormError::UnknownOption(text.into()))?;
+        let name = long(letter).ok_or_else(|| TranslateError::UnknownOption(text.into()))?;
         let tail = rest.as_str();
         if is_flag(name) && !tail.starts_with('=') {
             found.push((name.into(), usual(name)));
@@ -253,21 +253,21 @@ fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, FormError> {
     Ok(found)
 }
 
-fn draft(words: &[Word]) -> Result<Draft, FormError> {
+fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
     let mut given = Vec::new();
     let rest = options(words, &mut |option| {
         given.push(option);
         Ok(())
     })?;
-    let (image, args) = rest.split_first().ok_or(FormError::NoImage)?;
-    if let Some(open) = &image.open {
+    let (image, args) = rest.split_first().ok_or(TranslateError::NoImage)?;
+    if let Some(open) = &image.placeholder {
         let problem = format!("replace {open} with its value");
-        return Err(FormError::at(&image.text, problem));
+        return Err(TranslateError::at(&image.text, problem));
     }
     // The notes about other options use the name.
-    let named = given
-        .iter()
-        .rfind(|option| option.name == "name" && option.open.is_none() && !option.value.is_empty());
+    let named = given.iter().rfind(|option| {
+        option.name == "name" && option.placeholder.is_none() && !option.value.is_empty()
+    });
     let name = named.map_or(ids::of_image(&image.text), |option| &option.value);
     // Docker names cannot contain `/`, so anything before it is the group.
     let (group, name) = name.trim_matches('/').rsplit_once('/').unwrap_or(("", name));
@@ -275,41 +275,41 @@ fn draft(words: &[Word]) -> Result<Draft, FormError> {
         .split('/')
         .filter(|part| !part.is_empty())
         .fold(String::new(), |group, part| format!("{group}/{}", ids::part(part)));
-    let mut draft = Draft { name: name.into(), group, ..Draft::default() };
+    let mut draft = AppDraft { name: name.into(), group, ..AppDraft::default() };
     draft.set_image(&image.text, "the image")?;
     for option in given.iter().filter(|option| option.name != "name") {
-        draft.give(option)?;
+        draft.apply_parsed(option)?;
     }
-    draft.ends(&given);
-    if let Some(open) = args.iter().find_map(|word| word.open.as_ref()) {
+    draft.note_foreground_options(&given);
+    if let Some(open) = args.iter().find_map(|word| word.placeholder.as_ref()) {
         draft.notes.add(format!("{open} in the command: replace it with its value"));
     }
     draft.args = args.iter().map(|word| word.text.clone()).collect();
     Ok(draft)
 }
 
-impl Draft {
-    fn give(&mut self, option: &Given) -> Result<(), FormError> {
+impl AppDraft {
+    fn apply_parsed(&mut self, option: &ParsedOption) -> Result<(), TranslateError> {
         let place = format!("--{}", option.name);
         let is_path = ["volume", "mount"].contains(&option.name.as_str());
-        match &option.open {
+        match &option.placeholder {
             Some(open) if !is_path => {
                 let text = &option.value;
                 self.notes.add(format!("{place} {text}: ignored: replace {open} with its value"));
                 Ok(())
             }
-            _ => self.take(&option.name, &option.value, &place),
+            _ => self.apply_option(&option.name, &option.value, &place),
         }
     }
 
     /// Adds notes for foreground containers, which behave differently as apps.
-    fn ends(&mut self, given: &[Given]) {
+    fn note_foreground_options(&mut self, given: &[ParsedOption]) {
         let has = |name: &str| given.iter().any(|o| o.name == name && o.value == "true");
         if has("detach") {
             return;
         }
         if has("rm") {
-            self.notes.list(Topic::Once, "--rm");
+            self.notes.list(Topic::OneOff, "--rm");
         }
         if has("interactive") {
             self.notes.add(format!(

@@ -1,13 +1,13 @@
 //! A service of a compose file. Most of its keys are options of `docker run` under another name.
 
 use crate::translate::amounts::{cpus, flag};
-use crate::translate::app::{Draft, id};
-use crate::translate::compose::File;
-use crate::translate::error::FormError;
+use crate::translate::app::{AppDraft, id};
+use crate::translate::compose::ComposeFile;
+use crate::translate::error::TranslateError;
 use crate::translate::health;
 use crate::translate::long::{pairs, text};
 use crate::translate::notes::Topic;
-use crate::translate::options::{Way, way};
+use crate::translate::options::{Handling, handling};
 use crate::translate::words;
 use crate::translate::yaml::{Node, Value};
 
@@ -32,7 +32,7 @@ const RENAMED: [(&str, &str); 17] = [
     ("blkio_config", "blkio-weight"),
 ];
 /// Keys without a meaning for an app that runs.
-const NOTHING: [&str; 8] = [
+const IGNORED_KEYS: [&str; 8] = [
     "annotations",
     "attach",
     "develop",
@@ -43,16 +43,21 @@ const NOTHING: [&str; 8] = [
     "dockerfile",
 ];
 
-pub(crate) fn draft(name: &str, service: &Node, file: &File<'_>) -> Result<Draft, FormError> {
+pub(crate) fn draft(
+    name: &str,
+    service: &Node,
+    file: &ComposeFile<'_>,
+) -> Result<AppDraft, TranslateError> {
     let place = format!("services.{name}");
     let Some(entries) = service.table() else {
         let problem =
             format!("expected a mapping with keys such as `image: ...`, found {}", service.kind());
-        return Err(FormError::at(&place, problem));
+        return Err(TranslateError::at(&place, problem));
     };
-    let mut draft = Draft { name: name.into(), group: file.group.clone(), ..Draft::default() };
+    let mut draft =
+        AppDraft { name: name.into(), group: file.group.clone(), ..AppDraft::default() };
     for (key, value) in entries {
-        if key.starts_with("x-") || value.value == Value::Nothing {
+        if key.starts_with("x-") || value.value == Value::Null {
             continue;
         }
         draft.key(key, value, &format!("{place}.{key}"), file)?;
@@ -66,11 +71,11 @@ pub(crate) fn draft(name: &str, service: &Node, file: &File<'_>) -> Result<Draft
             }
             false => "missing image",
         };
-        return Err(FormError::at(&place, problem));
+        return Err(TranslateError::at(&place, problem));
     }
     let empty = ("entrypoint".to_string(), String::new());
     if draft.args.is_empty() && draft.parameters.contains(&empty) {
-        return Err(FormError::at(&place, "an empty entrypoint needs a command"));
+        return Err(TranslateError::at(&place, "an empty entrypoint needs a command"));
     }
     // Compose starts linked services first, too.
     for (other, _) in &draft.links {
@@ -83,14 +88,14 @@ pub(crate) fn draft(name: &str, service: &Node, file: &File<'_>) -> Result<Draft
     Ok(draft)
 }
 
-impl Draft {
+impl AppDraft {
     fn key(
         &mut self,
         key: &str,
         value: &Node,
         place: &str,
-        file: &File<'_>,
-    ) -> Result<(), FormError> {
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
         match key {
             "image" => self.set_image(text(value, place)?, place),
             "build" => self.built(place, file),
@@ -106,10 +111,10 @@ impl Draft {
             "environment" => self.environment(value, place, file),
             "labels" => {
                 let pairs = pairs(value, place, "=")?;
-                pairs.iter().try_for_each(|pair| self.take("label", pair, place))
+                pairs.iter().try_for_each(|pair| self.apply_option("label", pair, place))
             }
             "env_file" | "label_file" => {
-                self.notes.list(Topic::Unread, place);
+                self.notes.list(Topic::ExternalFiles, place);
                 Ok(())
             }
             "ports" => self.listed(value, place, |draft, port| draft.port(port, place)),
@@ -118,37 +123,39 @@ impl Draft {
             }
             "devices" => self.listed(value, place, |draft, device| draft.device(device, place)),
             "secrets" | "configs" => {
-                self.listed(value, place, |draft, given| draft.given_file(key, given, place, file))
+                self.listed(value, place, |draft, given| draft.secret_file(key, given, place, file))
             }
             "networks" => {
-                self.join_as(value);
+                self.add_network_aliases(value);
                 Ok(())
             }
             "depends_on" => self.depends_on(value, place, file),
             "extra_hosts" | "sysctls" | "ulimits" => self.pairs_of(key, value, place),
             "healthcheck" => self.healthcheck(value, place),
             "deploy" => self.deploy(value, place),
-            "scale" => self.copies(text(value, place)?, place),
-            _ if NOTHING.contains(&key) => Ok(()),
+            "scale" => self.set_replicas(text(value, place)?, place),
+            _ if IGNORED_KEYS.contains(&key) => Ok(()),
             _ => self.option(key, value, place),
         }
     }
 
     /// A key that is an option, once or as a list.
-    fn option(&mut self, key: &str, value: &Node, place: &str) -> Result<(), FormError> {
+    fn option(&mut self, key: &str, value: &Node, place: &str) -> Result<(), TranslateError> {
         let renamed = RENAMED.iter().find(|(known, _)| *known == key);
         let option = renamed.map_or_else(|| key.replace('_', "-"), |(_, option)| (*option).into());
-        match way(&option) {
+        match handling(&option) {
             None => {
                 self.notes.add(format!("{place}: unknown Compose key: ignored"));
                 Ok(())
             }
-            Some(Way::Nothing | Way::Instead(_)) => self.take(&option, "", place),
+            Some(Handling::NoOp | Handling::Unsupported(_)) => {
+                self.apply_option(&option, "", place)
+            }
             Some(_) => match &value.value {
-                Value::List(items) => {
-                    items.iter().try_for_each(|item| self.take(&option, text(item, place)?, place))
-                }
-                _ => self.take(&option, text(value, place)?, place),
+                Value::List(items) => items
+                    .iter()
+                    .try_for_each(|item| self.apply_option(&option, text(item, place)?, place)),
+                _ => self.apply_option(&option, text(value, place)?, place),
             },
         }
     }
@@ -158,18 +165,18 @@ impl Draft {
         &mut self,
         value: &Node,
         place: &str,
-        take: impl Fn(&mut Draft, &Node) -> Result<(), FormError>,
-    ) -> Result<(), FormError> {
+        take: impl Fn(&mut AppDraft, &Node) -> Result<(), TranslateError>,
+    ) -> Result<(), TranslateError> {
         let Value::List(items) = &value.value else {
             let problem =
                 format!("expected a list (lines that start with `- `), found {}", value.kind());
-            return Err(FormError::at(place, problem));
+            return Err(TranslateError::at(place, problem));
         };
         items.iter().try_for_each(|item| take(self, item))
     }
 
     /// Handles `build`, using the image name that Compose would generate.
-    fn built(&mut self, place: &str, file: &File<'_>) -> Result<(), FormError> {
+    fn built(&mut self, place: &str, file: &ComposeFile<'_>) -> Result<(), TranslateError> {
         if self.image.is_empty() {
             self.image = format!("{}-{}", file.group.trim_start_matches('/'), self.name);
         }
@@ -182,10 +189,10 @@ impl Draft {
     }
 
     /// The words of a command, which no shell reads.
-    fn command(&mut self, value: &Node, place: &str) -> Result<Vec<String>, FormError> {
+    fn command(&mut self, value: &Node, place: &str) -> Result<Vec<String>, TranslateError> {
         let Value::Text(line) = &value.value else { return strings(value, place) };
         let (words, cut) =
-            words::split(line).map_err(|error| FormError::at(place, error.to_string()))?;
+            words::split(line).map_err(|error| TranslateError::at(place, error.to_string()))?;
         if cut {
             self.notes.add(format!(
                 "{place}: the text after {words:?} requires a shell. Use [\"sh\", \"-c\", \
@@ -195,45 +202,57 @@ impl Draft {
         Ok(words)
     }
 
-    fn entrypoint(&mut self, value: &Node, place: &str) -> Result<(), FormError> {
+    fn entrypoint(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
         let mut words = self.command(value, place)?.into_iter();
-        self.take("entrypoint", &words.next().unwrap_or_default(), place)?;
+        self.apply_option("entrypoint", &words.next().unwrap_or_default(), place)?;
         self.entrypoint = words.collect();
         Ok(())
     }
 
-    fn environment(&mut self, value: &Node, place: &str, file: &File<'_>) -> Result<(), FormError> {
+    fn environment(
+        &mut self,
+        value: &Node,
+        place: &str,
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
         for pair in pairs(value, place, "=")? {
             let known = if pair.contains('=') { None } else { (file.variable)(&pair) };
             let pair = known.map_or(pair.clone(), |value| format!("{pair}={value}"));
-            self.take("env", &pair, place)?;
+            self.apply_option("env", &pair, place)?;
         }
         Ok(())
     }
 
-    fn pairs_of(&mut self, key: &str, value: &Node, place: &str) -> Result<(), FormError> {
+    fn pairs_of(&mut self, key: &str, value: &Node, place: &str) -> Result<(), TranslateError> {
         let (option, separator) = match key {
             "extra_hosts" => ("add-host", ":"),
             "sysctls" => ("sysctl", "="),
             _ => ("ulimit", "="),
         };
-        pairs(value, place, separator)?.iter().try_for_each(|pair| self.take(option, pair, place))
+        pairs(value, place, separator)?
+            .iter()
+            .try_for_each(|pair| self.apply_option(option, pair, place))
     }
 
     /// The names that it has in its networks.
-    fn join_as(&mut self, value: &Node) {
+    fn add_network_aliases(&mut self, value: &Node) {
         let named = value.table().unwrap_or_default();
         for aliases in named.iter().filter_map(|(_, network)| network.get("aliases")) {
             self.aliases.extend(aliases.texts().into_iter().map(str::to_string));
         }
     }
 
-    fn depends_on(&mut self, value: &Node, place: &str, file: &File<'_>) -> Result<(), FormError> {
+    fn depends_on(
+        &mut self,
+        value: &Node,
+        place: &str,
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
         let table = value.table().unwrap_or_default();
         let names = value.texts().into_iter().chain(table.iter().map(|(name, _)| name.as_str()));
         for name in names {
             if file.shared("services", name).is_none() {
-                return Err(FormError::at(place, format!("unknown service {name}")));
+                return Err(TranslateError::at(place, format!("unknown service {name}")));
             }
             // Compose does not start it either.
             if !file.services.contains(name) {
@@ -241,11 +260,11 @@ impl Draft {
             }
             let ends = value.get(name).and_then(|how| how.get("condition")?.text());
             if ends == Some("service_completed_successfully") {
-                self.notes.list(Topic::Once, format!("services.{name}"));
+                self.notes.list(Topic::OneOff, format!("services.{name}"));
             }
             let id = id(&file.group, name);
             if id == self.id() {
-                return Err(FormError::at(place, "a service cannot depend on itself"));
+                return Err(TranslateError::at(place, "a service cannot depend on itself"));
             }
             if !self.dependencies.contains(&id) {
                 self.dependencies.push(id);
@@ -254,14 +273,14 @@ impl Draft {
         Ok(())
     }
 
-    fn healthcheck(&mut self, value: &Node, place: &str) -> Result<(), FormError> {
+    fn healthcheck(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
         for (key, value) in value.table().unwrap_or_default() {
             let place = format!("{place}.{key}");
             match key.as_str() {
                 "test" => self.test(value, &place)?,
                 "interval" | "timeout" | "retries" | "start_period" => {
                     let option = format!("health-{}", key.replace('_', "-"));
-                    self.take(&option, text(value, &place)?, &place)?;
+                    self.apply_option(&option, text(value, &place)?, &place)?;
                 }
                 "disable" if flag(text(value, &place)?) == Some(true) => {
                     self.health.command = None;
@@ -273,7 +292,7 @@ impl Draft {
         Ok(())
     }
 
-    fn test(&mut self, value: &Node, place: &str) -> Result<(), FormError> {
+    fn test(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
         let line = match &value.value {
             Value::Text(line) => line.clone(),
             _ => {
@@ -283,7 +302,7 @@ impl Draft {
                     Some((kind, rest)) if kind == "CMD-SHELL" => rest.join(" "),
                     Some((kind, rest)) if kind == "CMD" => health::line(rest),
                     _ => {
-                        return Err(FormError::at(
+                        return Err(TranslateError::at(
                             place,
                             "the list must start with CMD or CMD-SHELL",
                         ));
@@ -291,12 +310,12 @@ impl Draft {
                 }
             }
         };
-        self.take("health-cmd", &line, place)
+        self.apply_option("health-cmd", &line, place)
     }
 
-    fn deploy(&mut self, value: &Node, place: &str) -> Result<(), FormError> {
+    fn deploy(&mut self, value: &Node, place: &str) -> Result<(), TranslateError> {
         if let Some(replicas) = value.get("replicas") {
-            self.copies(text(replicas, place)?, &format!("{place}.replicas"))?;
+            self.set_replicas(text(replicas, place)?, &format!("{place}.replicas"))?;
         }
         if value.get("mode").and_then(Node::text) == Some("global") {
             self.notes.add(format!(
@@ -312,13 +331,13 @@ impl Draft {
         }
         let condition = value.get("restart_policy").and_then(|policy| policy.get("condition"));
         if let Some(condition @ ("none" | "on-failure")) = condition.and_then(Node::text) {
-            self.notes.list(Topic::Once, format!("{place}.restart_policy {condition}"));
+            self.notes.list(Topic::OneOff, format!("{place}.restart_policy {condition}"));
         }
         let Some(resources) = value.get("resources") else { return Ok(()) };
         self.resources(resources, &format!("{place}.resources"))
     }
 
-    fn resources(&mut self, resources: &Node, place: &str) -> Result<(), FormError> {
+    fn resources(&mut self, resources: &Node, place: &str) -> Result<(), TranslateError> {
         for (kind, key, size) in [
             ("limits", "memory", "memory"),
             ("limits", "cpus", "cpus"),
@@ -327,7 +346,7 @@ impl Draft {
         ] {
             if let Some(value) = resources.get(kind).and_then(|kind| kind.get(key)) {
                 let place = format!("{place}.{kind}.{key}");
-                self.take(size, text(value, &place)?, &place)?;
+                self.apply_option(size, text(value, &place)?, &place)?;
             }
         }
         let reserved = resources.get("reservations");
@@ -335,22 +354,23 @@ impl Draft {
             self.cpus.reserved = cpus(value);
         }
         if reserved.is_some_and(|reserved| reserved.get("devices").is_some()) {
-            self.take("gpus", "", &format!("{place}.reservations.devices"))?;
+            self.apply_option("gpus", "", &format!("{place}.reservations.devices"))?;
         }
         Ok(())
     }
 
-    fn copies(&mut self, text: &str, place: &str) -> Result<(), FormError> {
-        let count = text.trim().parse().map_err(|_| FormError::at(place, "expected a number"))?;
+    fn set_replicas(&mut self, text: &str, place: &str) -> Result<(), TranslateError> {
+        let count =
+            text.trim().parse().map_err(|_| TranslateError::at(place, "expected a number"))?;
         self.instances = Some(count);
         Ok(())
     }
 }
 
 /// All items of a list, which have to be texts.
-fn strings(node: &Node, place: &str) -> Result<Vec<String>, FormError> {
+fn strings(node: &Node, place: &str) -> Result<Vec<String>, TranslateError> {
     let Value::List(items) = &node.value else {
-        return Err(FormError::at(
+        return Err(TranslateError::at(
             place,
             format!("expected a string or a list, found {}", node.kind()),
         ));

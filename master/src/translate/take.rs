@@ -1,12 +1,12 @@
 //! Applies one `docker run` option to an app. Compose keys are mapped to the same options.
 
 use crate::translate::amounts::{cpus, flag, mib, seconds};
-use crate::translate::app::{Draft, Setting};
+use crate::translate::app::{AppDraft, EnvValue};
 use crate::translate::directories::Mount;
-use crate::translate::error::FormError;
+use crate::translate::error::TranslateError;
 use crate::translate::notes::Topic;
-use crate::translate::options::{Way, way};
-use crate::translate::ports::{self, Port, Trouble};
+use crate::translate::options::{Handling, handling};
+use crate::translate::ports::{self, Port, PortError};
 
 /// Microseconds in which `--cpu-quota` counts unless `--cpu-period` says another time.
 const PERIOD: f64 = 100_000.0;
@@ -15,24 +15,29 @@ const PORTS_MAX: usize = 500;
 /// The port of bramble's own API on every machine.
 const API_PORT: u16 = 8080;
 
-impl Draft {
+impl AppDraft {
     /// `place` names the option as it was written.
-    pub(crate) fn take(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
-        match way(name) {
-            None => return Err(FormError::UnknownOption(place.into())),
-            Some(Way::Nothing) => return Ok(()),
-            Some(Way::Instead(instead)) => {
+    pub(crate) fn apply_option(
+        &mut self,
+        name: &str,
+        value: &str,
+        place: &str,
+    ) -> Result<(), TranslateError> {
+        match handling(name) {
+            None => return Err(TranslateError::UnknownOption(place.into())),
+            Some(Handling::NoOp) => return Ok(()),
+            Some(Handling::Unsupported(instead)) => {
                 let value = if value == "true" { "" } else { value };
                 self.notes.add(format!("{place} {value}").trim_end().to_string() + ": " + instead);
                 return Ok(());
             }
-            Some(Way::Parameter) => return self.parameter(name, value, place),
-            Some(Way::Field) => {}
+            Some(Handling::Parameter) => return self.parameter(name, value, place),
+            Some(Handling::Field) => {}
         }
         match name {
             "name" => self.name = value.trim_start_matches('/').into(),
             "env" => self.variable(value, place)?,
-            "tz" => drop(self.env.insert("TZ".into(), Setting::Text(value.into()))),
+            "tz" => drop(self.env.insert("TZ".into(), EnvValue::Text(value.into()))),
             "label" => {
                 let (key, value) = value.split_once('=').unwrap_or((value, ""));
                 self.labels.insert(key.into(), value.into());
@@ -54,24 +59,29 @@ impl Draft {
             "net" | "network" => self.join(value),
             "net-alias" | "network-alias" => self.aliases.push(value.into()),
             "entrypoint" => self.parameters.push(("entrypoint".into(), value.into())),
-            _ => return self.take_size(name, value, place),
+            _ => return self.apply_typed_option(name, value, place),
         }
         Ok(())
     }
 
-    pub(crate) fn set_image(&mut self, image: &str, place: &str) -> Result<(), FormError> {
+    pub(crate) fn set_image(&mut self, image: &str, place: &str) -> Result<(), TranslateError> {
         let image = image.trim();
         let broken = image.is_empty() || image.ends_with([':', '/', '@']) || image.starts_with(':');
         if broken || image.contains(char::is_whitespace) || image.contains("//") {
-            return Err(FormError::at(place, format!("invalid image name {image:?}")));
+            return Err(TranslateError::at(place, format!("invalid image name {image:?}")));
         }
         self.image = image.into();
         Ok(())
     }
 
-    fn take_size(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
+    fn apply_typed_option(
+        &mut self,
+        name: &str,
+        value: &str,
+        place: &str,
+    ) -> Result<(), TranslateError> {
         let wrong =
-            |form: &str| FormError::at(place, format!("invalid value {value:?}: use {form}"));
+            |form: &str| TranslateError::at(place, format!("invalid value {value:?}: use {form}"));
         let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
         let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
         let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
@@ -96,7 +106,7 @@ impl Draft {
             }
             "pull" => self.pull = value == "always",
             "restart" if value == "no" || value.starts_with("on-failure") => {
-                self.notes.list(Topic::Once, format!("{place} {value}"));
+                self.notes.list(Topic::OneOff, format!("{place} {value}"));
             }
             "restart" => {}
             _ => self.switch(name, flag(value).ok_or_else(|| wrong("true or false"))?),
@@ -124,11 +134,13 @@ impl Draft {
     }
 
     /// Sets `NAME=VALUE`. A bare name refers to the author's shell, so it is reported as unset.
-    fn variable(&mut self, text: &str, place: &str) -> Result<(), FormError> {
+    fn variable(&mut self, text: &str, place: &str) -> Result<(), TranslateError> {
         match text.split_once('=') {
-            Some(("", _)) => return Err(FormError::at(place, format!("{text:?} has no name"))),
+            Some(("", _)) => {
+                return Err(TranslateError::at(place, format!("{text:?} has no name")));
+            }
             Some((name, value)) => {
-                self.env.insert(name.into(), Setting::Text(value.into()));
+                self.env.insert(name.into(), EnvValue::Text(value.into()));
             }
             None => self.notes.list(Topic::Unset, text),
         }
@@ -137,21 +149,21 @@ impl Draft {
 
     fn ports(
         &mut self,
-        read: Result<Vec<Port>, Trouble>,
+        read: Result<Vec<Port>, PortError>,
         place: &str,
-    ) -> Result<Vec<Port>, FormError> {
+    ) -> Result<Vec<Port>, TranslateError> {
         match read {
             Ok(ports) => {
                 if ports.iter().any(|port| port.host == API_PORT) {
-                    self.notes.list(Topic::Taken, place);
+                    self.notes.list(Topic::ApiPortConflict, place);
                 }
                 match self.published.len() + self.exposed.len() > PORTS_MAX {
-                    true => Err(FormError::at(place, format!("more than {PORTS_MAX} ports"))),
+                    true => Err(TranslateError::at(place, format!("more than {PORTS_MAX} ports"))),
                     false => Ok(ports),
                 }
             }
-            Err(Trouble::Wrong(problem)) => Err(FormError::at(place, problem)),
-            Err(Trouble::Unlike(reason)) => {
+            Err(PortError::Invalid(problem)) => Err(TranslateError::at(place, problem)),
+            Err(PortError::Unsupported(reason)) => {
                 self.notes.add(format!("{place}: ignored: {reason}"));
                 Ok(Vec::new())
             }
@@ -190,10 +202,10 @@ impl Draft {
     }
 
     /// Converts `--cpu-quota` and `--cpu-period` into a CPU limit.
-    fn quota(&mut self, name: &str, value: &str, place: &str) -> Result<(), FormError> {
+    fn quota(&mut self, name: &str, value: &str, place: &str) -> Result<(), TranslateError> {
         let number = value.trim().parse::<i64>();
         let number =
-            number.map_err(|_| FormError::at(place, format!("invalid number {value:?}")))?;
+            number.map_err(|_| TranslateError::at(place, format!("invalid number {value:?}")))?;
         match name {
             "cpu-quota" if number > 0 => self.quota = Some(number as f64),
             "cpu-period" if number > 0 => self.period = Some(number as f64),

@@ -4,7 +4,7 @@ mod compose;
 mod files;
 mod run;
 
-use crate::translate::{FormError, Translation};
+use crate::translate::{TranslateError, Translation};
 use serde_json::{Value, json};
 
 /// Builds an app with the common defaults. `more` is merged in recursively.
@@ -17,11 +17,11 @@ fn app(id: &str, image: &str, more: Value) -> Value {
         "networks": [{ "mode": "container/bridge" }],
         "container": { "type": "DOCKER", "docker": { "image": image }, "portMappings": [] },
     });
-    lay(&mut app, more);
+    merge_json(&mut app, more);
     app
 }
 
-fn lay(under: &mut Value, over: Value) {
+fn merge_json(under: &mut Value, over: Value) {
     let Value::Object(entries) = over else {
         *under = over;
         return;
@@ -29,7 +29,7 @@ fn lay(under: &mut Value, over: Value) {
     for (key, value) in entries {
         match value {
             Value::Null => drop(under.as_object_mut().unwrap().remove(&key)),
-            value => lay(&mut under[key], value),
+            value => merge_json(&mut under[key], value),
         }
     }
 }
@@ -48,7 +48,7 @@ fn published(ports: &[(u16, u16)]) -> Value {
 
 /// Merges `second` into `first`.
 fn with(mut first: Value, second: Value) -> Value {
-    lay(&mut first, second);
+    merge_json(&mut first, second);
     first
 }
 
@@ -58,7 +58,7 @@ fn parameters(given: &[(&str, &str)]) -> Value {
     json!({ "container": { "docker": { "parameters": given } } })
 }
 
-fn kept(path: &str) -> Value {
+fn persistent_volume_json(path: &str) -> Value {
     json!({ "containerPath": path, "persistent": { "size": 1024 } })
 }
 
@@ -68,7 +68,7 @@ fn noted(done: &Translation, words: &[&str]) {
     assert!(done.notes.iter().any(fits), "{words:?} in {:#?}", done.notes);
 }
 
-fn refused(done: Result<Translation, FormError>, text: &str, want: &str) {
+fn refused(done: Result<Translation, TranslateError>, text: &str, want: &str) {
     let said = done.map(|done| done.apps).unwrap_err().to_string();
     assert!(said.contains(want), "{text:?} says {said:?}, not {want:?}");
 }

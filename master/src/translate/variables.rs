@@ -1,6 +1,6 @@
 //! Variables in compose files: `$NAME`, `${NAME:-default}` and their other forms.
 
-use crate::translate::error::FormError;
+use crate::translate::error::TranslateError;
 use crate::translate::yaml::{Node, Value};
 use std::collections::BTreeSet;
 
@@ -22,13 +22,14 @@ impl<'a> Variables<'a> {
     }
 
     /// Fill in the values below a node, but not below keys `x-...`, which mean nothing.
-    pub(crate) fn fill(&mut self, node: &mut Node) -> Result<(), FormError> {
+    pub(crate) fn fill(&mut self, node: &mut Node) -> Result<(), TranslateError> {
         let line = node.line;
         match &mut node.value {
-            Value::Nothing => {}
+            Value::Null => {}
             Value::Text(text) if text.contains('$') => {
-                *text =
-                    self.filled(text, 0).map_err(|problem| FormError::Line { line, problem })?;
+                *text = self
+                    .filled(text, 0)
+                    .map_err(|problem| TranslateError::Line { line, problem })?;
             }
             Value::Text(_) => {}
             Value::List(items) => items.iter_mut().try_for_each(|item| self.fill(item))?,

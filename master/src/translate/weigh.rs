@@ -3,8 +3,8 @@
 //! The library limits how many nodes aliases may add, but not their size or the content of keys. So
 //! the text is first parsed into nodes that only record their size, which is cheap for any input.
 
-use crate::translate::error::FormError;
-use crate::translate::yaml::broken;
+use crate::translate::error::TranslateError;
+use crate::translate::yaml::syntax_error;
 use saphyr::{AnnotatedMapping, LoadableYamlNode, Marker, Scalar, Tag, Yaml};
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -18,16 +18,19 @@ const NODE_BYTES: u64 = 32;
 const DEPTH_MAX: usize = 64;
 
 /// Refuse a text that would become too large or too deep.
-pub(crate) fn check(text: &str) -> Result<(), FormError> {
-    let deep = || FormError::at("the file", "nested too deeply");
+pub(crate) fn check(text: &str) -> Result<(), TranslateError> {
+    let deep = || TranslateError::at("the file", "nested too deeply");
     if written_depth(text) > DEPTH_MAX {
         return Err(deep());
     }
-    let documents = Weight::load_from_str(text).map_err(|error| broken(text, &error))?;
+    let documents = SizedNode::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
     let bytes = documents.iter().fold(0_u64, |sum, document| sum.saturating_add(document.bytes));
     let depth = documents.iter().map(|document| document.depth).max().unwrap_or_default();
     if bytes > BYTES_MAX {
-        return Err(FormError::at("the file", "its aliases (*name) expand to more than 4 MiB"));
+        return Err(TranslateError::at(
+            "the file",
+            "its aliases (*name) expand to more than 4 MiB",
+        ));
     }
     if depth > DEPTH_MAX { Err(deep()) } else { Ok(()) }
 }
@@ -64,34 +67,34 @@ enum Kind {
 
 /// A node that forgets its content as soon as it is complete.
 #[derive(Clone, Debug, Default)]
-struct Weight {
+struct SizedNode {
     kind: Kind,
     bytes: u64,
     depth: usize,
-    items: Vec<Weight>,
-    entries: AnnotatedMapping<'static, Weight>,
+    items: Vec<SizedNode>,
+    entries: AnnotatedMapping<'static, SizedNode>,
     /// Makes each node equal only to itself. Duplicate keys are detected in the real parse.
     own: Rc<u8>,
 }
 
-impl PartialEq for Weight {
-    fn eq(&self, other: &Weight) -> bool {
+impl PartialEq for SizedNode {
+    fn eq(&self, other: &SizedNode) -> bool {
         Rc::ptr_eq(&self.own, &other.own)
     }
 }
 
-impl Eq for Weight {}
+impl Eq for SizedNode {}
 
-impl Hash for Weight {
+impl Hash for SizedNode {
     fn hash<H: Hasher>(&self, state: &mut H) {
         Rc::as_ptr(&self.own).hash(state);
     }
 }
 
-impl<'input> LoadableYamlNode<'input> for Weight {
-    type HashKey = Weight;
+impl<'input> LoadableYamlNode<'input> for SizedNode {
+    type HashKey = SizedNode;
 
-    fn from_bare_yaml(yaml: Yaml<'input>) -> Weight {
+    fn from_bare_yaml(yaml: Yaml<'input>) -> SizedNode {
         let (kind, length) = match &yaml {
             Yaml::Sequence(_) => (Kind::List, 0),
             Yaml::Mapping(_) => (Kind::Table, 0),
@@ -99,7 +102,7 @@ impl<'input> LoadableYamlNode<'input> for Weight {
             Yaml::Value(Scalar::String(text)) => (Kind::Scalar, text.len()),
             _ => (Kind::Scalar, 0),
         };
-        Weight { kind, bytes: NODE_BYTES + length as u64, depth: 1, ..Weight::default() }
+        SizedNode { kind, bytes: NODE_BYTES + length as u64, depth: 1, ..SizedNode::default() }
     }
 
     fn is_sequence(&self) -> bool {
@@ -114,23 +117,23 @@ impl<'input> LoadableYamlNode<'input> for Weight {
         self.kind == Kind::Bad
     }
 
-    fn sequence_mut(&mut self) -> &mut Vec<Weight> {
+    fn sequence_mut(&mut self) -> &mut Vec<SizedNode> {
         &mut self.items
     }
 
-    fn mapping_mut(&mut self) -> &mut AnnotatedMapping<'static, Weight> {
+    fn mapping_mut(&mut self) -> &mut AnnotatedMapping<'static, SizedNode> {
         &mut self.entries
     }
 
-    fn into_tagged(self, _: Cow<'input, Tag>) -> Weight {
+    fn into_tagged(self, _: Cow<'input, Tag>) -> SizedNode {
         self
     }
 
-    fn take(&mut self) -> Weight {
+    fn take(&mut self) -> SizedNode {
         std::mem::take(self)
     }
 
-    fn with_end_marker(mut self, _: Marker) -> Weight {
+    fn with_end_marker(mut self, _: Marker) -> SizedNode {
         let items = std::mem::take(&mut self.items);
         let entries = std::mem::take(&mut self.entries);
         let entries = entries.into_iter().flat_map(|(key, value)| [key, value]);

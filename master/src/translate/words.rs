@@ -3,7 +3,7 @@
 //! Nothing is executed or expanded: expressions such as `$(pwd)` stay in the text and are marked on
 //! the word. Windows line continuations and typographic quotes are also accepted.
 
-use crate::translate::error::FormError;
+use crate::translate::error::TranslateError;
 
 /// Quotation marks that word processors make of `'` and `"`.
 const CURLY_SINGLE: [char; 4] = ['‘', '’', '‚', '‛'];
@@ -17,7 +17,7 @@ const PLACEHOLDER_MAX: usize = 60;
 pub(crate) struct Word {
     pub text: String,
     /// The first unexpanded expression or placeholder: `$(pwd)`, `$HOME`, `<your token>`.
-    pub open: Option<String>,
+    pub placeholder: Option<String>,
 }
 
 /// The words up to the end of a line, or up to `;`, `|` or `&`.
@@ -32,11 +32,11 @@ pub(crate) struct Command {
 ///
 /// # Errors
 /// A quotation mark or parenthesis has no second one.
-pub(crate) fn commands(text: &str) -> Result<Vec<Command>, FormError> {
+pub(crate) fn commands(text: &str) -> Result<Vec<Command>, TranslateError> {
     read(text, true)
 }
 
-fn read(text: &str, has_comments: bool) -> Result<Vec<Command>, FormError> {
+fn read(text: &str, has_comments: bool) -> Result<Vec<Command>, TranslateError> {
     let mut reader = Reader { rest: text, has_comments, ..Reader::default() };
     while let Some(next) = reader.rest.chars().next() {
         reader.step(next)?;
@@ -47,7 +47,7 @@ fn read(text: &str, has_comments: bool) -> Result<Vec<Command>, FormError> {
 
 /// The words of a command in a compose file, where ends of lines are blanks. Also whether something
 /// was cut off that only a shell could do.
-pub(crate) fn split(text: &str) -> Result<(Vec<String>, bool), FormError> {
+pub(crate) fn split(text: &str) -> Result<(Vec<String>, bool), TranslateError> {
     let commands = read(text, false)?;
     let whole = commands.iter().position(|command| !command.line_end);
     let end = whole.map_or(commands.len(), |last| last + 1);
@@ -69,7 +69,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn step(&mut self, next: char) -> Result<(), FormError> {
+    fn step(&mut self, next: char) -> Result<(), TranslateError> {
         if let Some(rest) = continued(self.rest) {
             self.end_word();
             self.rest = rest;
@@ -150,16 +150,16 @@ impl Reader<'_> {
         }
     }
 
-    fn single(&mut self, mark: char, closing: &[char]) -> Result<(), FormError> {
+    fn single(&mut self, mark: char, closing: &[char]) -> Result<(), TranslateError> {
         self.skip(mark);
-        let end = self.rest.find(closing).ok_or_else(|| FormError::Open(mark.into()))?;
+        let end = self.rest.find(closing).ok_or_else(|| TranslateError::Unclosed(mark.into()))?;
         self.word.get_or_insert_default().text.push_str(&self.rest[..end]);
         self.rest = &self.rest[end..];
         self.rest.chars().next().into_iter().for_each(|mark| self.skip(mark));
         Ok(())
     }
 
-    fn double(&mut self, mark: char, closing: &[char]) -> Result<(), FormError> {
+    fn double(&mut self, mark: char, closing: &[char]) -> Result<(), TranslateError> {
         self.skip(mark);
         self.word.get_or_insert_default();
         while let Some(next) = self.rest.chars().next() {
@@ -179,11 +179,11 @@ impl Reader<'_> {
                 _ => self.keep(next),
             }
         }
-        Err(FormError::Open(mark.into()))
+        Err(TranslateError::Unclosed(mark.into()))
     }
 
     /// `$NAME`, `${NAME}`, `$(command)` and the same with backquotes.
-    fn expansion(&mut self, next: char) -> Result<(), FormError> {
+    fn expansion(&mut self, next: char) -> Result<(), TranslateError> {
         let length = match next {
             '`' => self.rest[1..].find(['`', '\n']).map_or(0, |end| end + 2),
             _ => expansion_length(self.rest)?,
@@ -192,21 +192,21 @@ impl Reader<'_> {
             self.keep(next);
             return Ok(());
         };
-        self.add_open(part);
+        self.add_placeholder(part);
         Ok(())
     }
 
-    fn add_open(&mut self, part: &str) {
+    fn add_placeholder(&mut self, part: &str) {
         let word = self.word.get_or_insert_default();
         word.text.push_str(part);
-        word.open.get_or_insert_with(|| part.into());
+        word.placeholder.get_or_insert_with(|| part.into());
         self.rest = &self.rest[part.len()..];
     }
 
     /// `<your token>` in a published command, or a file for input or output.
     fn angle(&mut self, next: char) {
         if let Some(part) = placeholder(self.rest) {
-            self.add_open(part);
+            self.add_placeholder(part);
             return;
         }
         // The 2 of `2>` is no word.
@@ -226,15 +226,15 @@ fn continued(text: &str) -> Option<&str> {
 }
 
 /// The length of what begins with `$`; 0 if it is only a dollar.
-fn expansion_length(text: &str) -> Result<usize, FormError> {
+fn expansion_length(text: &str) -> Result<usize, TranslateError> {
     let name = |text: &str| {
         let other = |c: char| !c.is_ascii_alphanumeric() && c != '_';
         text.find(other).unwrap_or(text.len())
     };
     let after = &text[1..];
     match after.chars().next() {
-        Some('(') => closed(text, '(', ')').ok_or_else(|| FormError::Open("$(".into())),
-        Some('{') => closed(text, '{', '}').ok_or_else(|| FormError::Open("${".into())),
+        Some('(') => closed(text, '(', ')').ok_or_else(|| TranslateError::Unclosed("$(".into())),
+        Some('{') => closed(text, '{', '}').ok_or_else(|| TranslateError::Unclosed("${".into())),
         Some('?' | '!' | '$' | '@' | '*') => Ok(2),
         _ => Ok(name(after) + 1),
     }
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_shell_knows_is_marked() {
+    fn unexpanded_expressions_are_marked() {
         for (text, want) in [
             ("$PWD/data", "$PWD"),
             ("\"$(pwd)/a b\"", "$(pwd)"),
@@ -307,16 +307,16 @@ mod tests {
         ] {
             let commands = commands(text).unwrap();
             assert_eq!(commands[0].words.len(), 1, "{text}");
-            assert_eq!(commands[0].words[0].open.as_deref(), Some(want), "{text}");
+            assert_eq!(commands[0].words[0].placeholder.as_deref(), Some(want), "{text}");
         }
         let literal = commands(r"'$a' \$b").unwrap();
-        assert!(literal[0].words.iter().all(|word| word.open.is_none()));
+        assert!(literal[0].words.iter().all(|word| word.placeholder.is_none()));
     }
 
     #[test]
-    fn an_open_mark_is_named() {
+    fn unclosed_delimiter_is_reported() {
         for (text, mark) in [("a 'b", "'"), ("a \"b", "\""), ("$(a", "$("), ("\"${a\"", "${")] {
-            assert_eq!(commands(text), Err(FormError::Open(mark.into())), "{text}");
+            assert_eq!(commands(text), Err(TranslateError::Unclosed(mark.into())), "{text}");
         }
     }
 

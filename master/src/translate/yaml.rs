@@ -1,6 +1,6 @@
 //! Parses YAML into a tree that preserves scalar text and line numbers.
 
-use crate::translate::error::FormError;
+use crate::translate::error::TranslateError;
 use crate::translate::weigh;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, ScanError, YamlData};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ pub(crate) struct Node {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
-    Nothing,
+    Null,
     /// Also numbers: `022` and `1.10` would lose digits. `true` and `false` are in lower case.
     Text(String),
     List(Vec<Node>),
@@ -43,7 +43,7 @@ impl Node {
 
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         let entry = self.table()?.iter().find(|(name, _)| name == key);
-        entry.map(|(_, node)| node).filter(|node| node.value != Value::Nothing)
+        entry.map(|(_, node)| node).filter(|node| node.value != Value::Null)
     }
 
     /// The texts of a list, or the one text.
@@ -58,7 +58,7 @@ impl Node {
     /// Returns the approximate size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let size = match &self.value {
-            Value::Nothing => 0,
+            Value::Null => 0,
             Value::Text(text) => text.len(),
             Value::List(items) => items.iter().map(Node::bytes).sum(),
             Value::Table(entries) => entries.iter().map(|(k, v)| k.len() + v.bytes()).sum(),
@@ -69,7 +69,7 @@ impl Node {
     /// What it is, for messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self.value {
-            Value::Nothing => "nothing",
+            Value::Null => "nothing",
             Value::Text(_) => "a string",
             Value::List(_) => "a list",
             Value::Table(_) => "a mapping",
@@ -78,16 +78,16 @@ impl Node {
 }
 
 /// Read the first document of a text.
-pub(crate) fn read(text: &str) -> Result<Node, FormError> {
+pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
     weigh::check(text)?;
-    let documents = MarkedYaml::load_from_str(text).map_err(|error| broken(text, &error))?;
+    let documents = MarkedYaml::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
     let lines: Vec<&str> = text.lines().collect();
     let first = documents.into_iter().next();
-    first.map_or(Ok(Node { line: 1, value: Value::Nothing }), |first| node(first, &lines))
+    first.map_or(Ok(Node { line: 1, value: Value::Null }), |first| node(first, &lines))
 }
 
 /// Converts a scanner error into an error that quotes the offending line.
-pub(crate) fn broken(text: &str, error: &ScanError) -> FormError {
+pub(crate) fn syntax_error(text: &str, error: &ScanError) -> TranslateError {
     let line = error.marker().line();
     let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
     let problem = if content.trim_start_matches(' ').starts_with('\t') {
@@ -97,22 +97,26 @@ pub(crate) fn broken(text: &str, error: &ScanError) -> FormError {
     } else {
         format!("{} in {:?}", error.info(), content.trim())
     };
-    FormError::Line { line, problem }
+    TranslateError::Line { line, problem }
 }
 
-fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, FormError> {
+fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, TranslateError> {
     let (line, column) = (yaml.span.start.line(), yaml.span.start.col());
     let value = match yaml.data {
-        YamlData::Value(Scalar::Null) => Value::Nothing,
+        YamlData::Value(Scalar::Null) => Value::Null,
         YamlData::Value(Scalar::String(text)) => Value::Text(text.into_owned()),
         YamlData::Value(Scalar::Boolean(yes)) => Value::Text(yes.to_string()),
         YamlData::Value(Scalar::Integer(number)) => {
             let same = |text: &str| text.parse() == Ok(number);
-            Value::Text(written(lines, line, column, same).unwrap_or_else(|| number.to_string()))
+            Value::Text(
+                source_number(lines, line, column, same).unwrap_or_else(|| number.to_string()),
+            )
         }
         YamlData::Value(Scalar::FloatingPoint(number)) => {
             let same = |text: &str| text.parse() == Ok(number.into_inner());
-            Value::Text(written(lines, line, column, same).unwrap_or_else(|| number.to_string()))
+            Value::Text(
+                source_number(lines, line, column, same).unwrap_or_else(|| number.to_string()),
+            )
         }
         YamlData::Sequence(items) => {
             let items = items.into_iter().map(|item| node(item, lines));
@@ -125,19 +129,19 @@ fn node(yaml: MarkedYaml<'_>, lines: &[&str]) -> Result<Node, FormError> {
                 let name = node(key, lines)?;
                 let problem = || format!("{} cannot be a key: use a string", name.kind());
                 let name =
-                    name.text().ok_or_else(|| FormError::Line { line, problem: problem() })?;
+                    name.text().ok_or_else(|| TranslateError::Line { line, problem: problem() })?;
                 read.push((name.to_string(), value?));
             }
             Value::Table(merged(read)?)
         }
         YamlData::Tagged(_, inner) => return node(*inner, lines),
-        _ => return Err(FormError::Line { line, problem: "unsupported value".into() }),
+        _ => return Err(TranslateError::Line { line, problem: "unsupported value".into() }),
     };
     Ok(Node { line, value })
 }
 
 /// Returns a number as written in the source, or `None` if an alias is at that position.
-fn written(
+fn source_number(
     lines: &[&str],
     line: usize,
     column: usize,
@@ -153,7 +157,7 @@ fn written(
 
 /// Put the tables of the key `<<` in its place. Keys beside it win, then the first table that has
 /// one.
-fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, FormError> {
+fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, TranslateError> {
     let (merges, mut entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(name, _)| name == "<<");
     let mut known: BTreeSet<String> = match merges.is_empty() {
@@ -169,7 +173,7 @@ fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, FormError
         for table in tables {
             let Value::Table(more) = table.value else {
                 let problem = "<< requires an alias (*name) of a mapping, or a list of them".into();
-                return Err(FormError::Line { line, problem });
+                return Err(TranslateError::Line { line, problem });
             };
             for (name, value) in more {
                 if known.insert(name.clone()) {

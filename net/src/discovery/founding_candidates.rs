@@ -3,7 +3,7 @@
 //!
 //! Candidates use a separate service type, so that joining nodes do not mistake them for members.
 
-use super::{Announced, Discovery, DiscoveryError, again, id_digits};
+use super::{AnnouncementGuard, Discovery, DiscoveryError, id_digits, retry_while_busy};
 use bramble_core::model::NodeId;
 use mdns_sd::{Receiver, ResolvedService, ServiceDaemon, ServiceEvent, ServiceInfo};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 /// The service type of candidates.
 const CANDIDACY_TYPE: &str = "_bramble-found._udp.local.";
 /// How long a candidate has to respond to a liveness query.
-const DOUBT_MAX: Duration = Duration::from_secs(3);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of candidates. There should be only one; this limits what unknown hosts can
 /// announce.
 const CANDIDATES_MAX: usize = 64;
@@ -24,26 +24,26 @@ const YES: &str = "yes";
 /// A node that is about to bootstrap a cluster, or has bootstrapped one that no other node has
 /// joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundingCandidate {
+pub struct BootstrapCandidate {
     pub cluster: String,
     pub node_id: NodeId,
     /// Whether this node has already bootstrapped the cluster.
-    pub founded: bool,
+    pub bootstrapped: bool,
 }
 
 /// The currently announced candidates.
-pub struct FoundingCandidates {
+pub struct BootstrapCandidates {
     daemon: ServiceDaemon,
     events: Receiver<ServiceEvent>,
     /// Keyed by announcement name.
-    standing: BTreeMap<String, FoundingCandidate>,
+    candidates: BTreeMap<String, BootstrapCandidate>,
 }
 
-impl FoundingCandidate {
+impl BootstrapCandidate {
     /// Returns whether this candidate wins over `other`: a node that has already bootstrapped wins,
     /// then the smaller ID. Never true in both directions.
-    pub fn precedes(&self, other: &FoundingCandidate) -> bool {
-        let rank = |one: &FoundingCandidate| (!one.founded, one.node_id.clone());
+    pub fn precedes(&self, other: &BootstrapCandidate) -> bool {
+        let rank = |one: &BootstrapCandidate| (!one.bootstrapped, one.node_id.clone());
         rank(self) < rank(other)
     }
 }
@@ -57,15 +57,15 @@ impl Discovery {
     ///
     /// # Errors
     /// When the text does not fit in a DNS record or the daemon has stopped.
-    pub async fn stand(
+    pub async fn announce_candidacy(
         &self,
-        own: &FoundingCandidate,
+        own: &BootstrapCandidate,
         port: u16,
-    ) -> Result<Announced, DiscoveryError> {
+    ) -> Result<AnnouncementGuard, DiscoveryError> {
         let name = id_digits(&own.node_id).to_string();
         let failed = |source| DiscoveryError::Announce { name: name.clone(), source };
         let host = format!("bramble-{name}.local.");
-        let founded = if own.founded { YES } else { "no" };
+        let founded = if own.bootstrapped { YES } else { "no" };
         let text =
             [("cluster", own.cluster.as_str()), ("id", own.node_id.as_str()), ("founded", founded)];
         let service =
@@ -74,41 +74,42 @@ impl Discovery {
     }
 
     /// Returns when the candidacy was first announced on a network; the value is `None` until then.
-    pub fn said(&self) -> watch::Receiver<Option<Instant>> {
-        self.said.clone()
+    pub fn announced_at(&self) -> watch::Receiver<Option<Instant>> {
+        self.announced_at.clone()
     }
 
     /// Browses for candidates.
     ///
     /// # Errors
     /// When the daemon has stopped.
-    pub async fn candidates(&self) -> Result<FoundingCandidates, DiscoveryError> {
-        let events =
-            again(|| self.daemon.browse(CANDIDACY_TYPE)).await.map_err(DiscoveryError::Browse)?;
-        Ok(FoundingCandidates { daemon: self.daemon.clone(), events, standing: BTreeMap::new() })
+    pub async fn candidates(&self) -> Result<BootstrapCandidates, DiscoveryError> {
+        let events = retry_while_busy(|| self.daemon.browse(CANDIDACY_TYPE))
+            .await
+            .map_err(DiscoveryError::Browse)?;
+        Ok(BootstrapCandidates { daemon: self.daemon.clone(), events, candidates: BTreeMap::new() })
     }
 }
 
-impl FoundingCandidates {
+impl BootstrapCandidates {
     /// Waits for the next event. Never returns once discovery has stopped. This method is cancel
     /// safe.
     pub async fn changed(&mut self) {
         match self.events.recv_async().await {
             Ok(ServiceEvent::ServiceResolved(service)) => {
-                let full = self.standing.len() >= CANDIDATES_MAX;
+                let full = self.candidates.len() >= CANDIDATES_MAX;
                 let name = service.get_fullname().to_string();
                 if let Some(found) = read(&service)
-                    && (!full || self.standing.contains_key(&name))
+                    && (!full || self.candidates.contains_key(&name))
                 {
-                    self.standing.insert(name, found);
+                    self.candidates.insert(name, found);
                 }
             }
             Ok(ServiceEvent::ServiceRemoved(_, name)) => {
-                self.standing.remove(&name);
+                self.candidates.remove(&name);
             }
             Ok(_) => {}
             // The daemon drops slow readers. Browse again to get the results from its cache.
-            Err(_) => match again(|| self.daemon.browse(CANDIDACY_TYPE)).await {
+            Err(_) => match retry_while_busy(|| self.daemon.browse(CANDIDACY_TYPE)).await {
                 Ok(events) => self.events = events,
                 Err(_) => std::future::pending().await,
             },
@@ -116,27 +117,27 @@ impl FoundingCandidates {
     }
 
     /// Returns a candidate that wins over `own`, if there is one.
-    pub fn ahead_of(&self, own: &FoundingCandidate) -> Option<&FoundingCandidate> {
-        let rivals = self.standing.values().filter(|other| other.cluster == own.cluster);
+    pub fn ahead_of(&self, own: &BootstrapCandidate) -> Option<&BootstrapCandidate> {
+        let rivals = self.candidates.values().filter(|other| other.cluster == own.cluster);
         rivals.filter(|other| other.node_id != own.node_id).find(|other| other.precedes(own))
     }
 
     /// Checks that the candidates still exist, since a node that lost power cannot withdraw its
     /// announcement.
-    pub async fn doubt(&self) {
-        for name in self.standing.keys() {
+    pub async fn verify(&self) {
+        for name in self.candidates.keys() {
             // If the daemon does not respond, the records time out.
-            let _ = again(|| self.daemon.verify(name.clone(), DOUBT_MAX)).await;
+            let _ = retry_while_busy(|| self.daemon.verify(name.clone(), VERIFY_TIMEOUT)).await;
         }
     }
 }
 
 /// Parses an announcement. Returns `None` if it is incomplete.
-fn read(service: &ResolvedService) -> Option<FoundingCandidate> {
-    Some(FoundingCandidate {
+fn read(service: &ResolvedService) -> Option<BootstrapCandidate> {
+    Some(BootstrapCandidate {
         cluster: service.get_property_val_str("cluster")?.to_string(),
         node_id: NodeId::new(service.get_property_val_str("id")?),
-        founded: service.get_property_val_str("founded") == Some(YES),
+        bootstrapped: service.get_property_val_str("founded") == Some(YES),
     })
 }
 
@@ -145,11 +146,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_candidates_exactly_one_founds() {
-        let stand = |id: &str, founded| FoundingCandidate {
+    fn exactly_one_of_two_candidates_bootstraps() {
+        let stand = |id: &str, founded| BootstrapCandidate {
             cluster: "c".into(),
             node_id: NodeId::new(id),
-            founded,
+            bootstrapped: founded,
         };
         let all = [stand("a", false), stand("b", false), stand("a1", true), stand("b", true)];
         for (n, one) in all.iter().enumerate() {

@@ -12,7 +12,7 @@ const BOTH: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 7443
 const IPV4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7443);
 
 /// Timeout that makes a hanging test fail. It is longer than probing and announcing take.
-const HANG: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn skip(why: &str) {
     eprintln!("SKIPPED: {why}");
@@ -81,7 +81,7 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
         let (one, two) = (one.expect("starts"), two.expect("starts"));
         let mut browse = two.browse().await.expect("browses");
         let announced = one.announce(announcement("pi-7")).await.expect("announces");
-        let found = tokio::time::timeout(HANG, async {
+        let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 // The first response may contain only a link-local IPv6 address.
                 let found = browse.next().await.expect("discovery goes on");
@@ -103,14 +103,15 @@ fn an_announced_node_is_found_without_loopback_and_skipped_interfaces() {
 }
 
 #[test]
-fn who_listens_on_ipv4_alone_is_found_there_and_finds_nothing_else() {
+fn an_ipv4_only_node_announces_and_discovers_only_ipv4() {
     on_a_host(LAN, || async {
         for (told, asks) in [(IPV4, BOTH), (BOTH, IPV4)] {
             let one = Discovery::start(told, |_| false).await.expect("starts");
             let two = Discovery::start(asks, |_| false).await.expect("starts");
             let mut browse = two.browse().await.expect("browses");
             let announced = one.announce(announcement("pi-7")).await.expect("announces");
-            let found = tokio::time::timeout(HANG, browse.next()).await.expect("found in time");
+            let found =
+                tokio::time::timeout(TEST_TIMEOUT, browse.next()).await.expect("found in time");
             let found = found.expect("discovery goes on");
             assert_eq!(found.addresses, ["192.0.2.7:7443".parse().expect("an address")]);
             drop(announced);
@@ -121,37 +122,37 @@ fn who_listens_on_ipv4_alone_is_found_there_and_finds_nothing_else() {
 }
 
 #[test]
-fn candidates_are_heard_until_they_go_and_are_no_nodes() {
+fn bootstrap_candidates_are_discovered_separately_from_nodes() {
     on_a_host(LAN, || async {
         let (one, two) =
             (Discovery::start(BOTH, |_| false).await, Discovery::start(BOTH, |_| false).await);
         let (one, two) = (one.expect("starts"), two.expect("starts"));
-        let stand = |id: &str| FoundingCandidate {
+        let stand = |id: &str| BootstrapCandidate {
             cluster: "c1".into(),
             node_id: NodeId::new(id.repeat(32)),
-            founded: false,
+            bootstrapped: false,
         };
         let (own, later) = (stand("ab"), stand("cd"));
         let mut nodes = two.browse().await.expect("browses");
         let mut candidates = two.candidates().await.expect("listens");
-        assert!(candidates.ahead_of(&later).is_none() && one.said().borrow().is_none());
-        let standing = one.stand(&own, 7443).await.expect("stands");
-        let heard = tokio::time::timeout(HANG, async {
+        assert!(candidates.ahead_of(&later).is_none() && one.announced_at().borrow().is_none());
+        let standing = one.announce_candidacy(&own, 7443).await.expect("stands");
+        let heard = tokio::time::timeout(TEST_TIMEOUT, async {
             while candidates.ahead_of(&later).is_none() {
                 candidates.changed().await;
             }
         });
         heard.await.expect("heard in time");
         assert_eq!(candidates.ahead_of(&later), Some(&own));
-        let foreign = FoundingCandidate { cluster: "c2".into(), ..later.clone() };
+        let foreign = BootstrapCandidate { cluster: "c2".into(), ..later.clone() };
         for other in [&own, &stand("aa"), &foreign] {
             assert_eq!(candidates.ahead_of(other), None, "{other:?}");
         }
-        let mut said = one.said();
-        let known = tokio::time::timeout(HANG, said.wait_for(Option::is_some)).await;
+        let mut said = one.announced_at();
+        let known = tokio::time::timeout(TEST_TIMEOUT, said.wait_for(Option::is_some)).await;
         assert!(known.is_ok_and(|said| said.is_ok()), "the announcement is confirmed");
         drop(standing);
-        let gone = tokio::time::timeout(HANG, async {
+        let gone = tokio::time::timeout(TEST_TIMEOUT, async {
             while candidates.ahead_of(&later).is_some() {
                 candidates.changed().await;
             }
@@ -164,13 +165,13 @@ fn candidates_are_heard_until_they_go_and_are_no_nodes() {
 }
 
 #[test]
-fn a_node_with_a_page_answers_for_its_name() {
+fn a_node_with_a_web_ui_responds_to_its_mdns_name() {
     on_a_host(LAN, || async {
         let one = Discovery::start(IPV4, |_| false).await.expect("starts");
-        let _page = one.announce_page("pi-7", 8080).await.expect("announces");
+        let _page = one.announce_web_ui("pi-7", 8080).await.expect("announces");
         let client = ServiceDaemon::new().expect("starts");
         let answers = client.resolve_hostname("pi-7.local.", None).expect("asks");
-        let found = tokio::time::timeout(HANG, async {
+        let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 if let HostnameResolutionEvent::AddressesFound(_, found) =
                     answers.recv_async().await.expect("the client goes on")

@@ -1,9 +1,9 @@
 //! An endpoint's identity and its trust store: CAs and pinned master keys.
 
-use super::{Alpn, Dialler, Endpoint, EndpointError};
+use super::{Alpn, ClientConfigs, Endpoint, EndpointError};
 use crate::durable::write_private;
 use crate::identity::Identity;
-use crate::tls::{self, Believed, Trust};
+use crate::tls::{self, NodeTrustStore, Trust};
 use crate::transport;
 use bramble_core::model::NodeId;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ impl Endpoint {
     /// # Errors
     /// When the identity is invalid.
     pub fn set_identity(&self, identity: Identity) -> Result<(), EndpointError> {
-        let mut believed = self.believed.read().expect("no holder of this lock panics").clone();
+        let mut believed = self.trust_store.read().expect("no holder of this lock panics").clone();
         if !believed.cas.contains(&identity.ca) {
             believed.cas.insert(0, identity.ca.clone());
         }
@@ -31,7 +31,7 @@ impl Endpoint {
             |alpn| self.client_config(Some(&identity), alpn, Trust::Nodes(believed.clone()));
         let (agent, raft) = (client(Alpn::Agent)?, client(Alpn::Raft)?);
         let (api, peer) = (client(Alpn::Api)?, client(Alpn::Peer)?);
-        let dialler = Arc::new(Dialler { identity, agent, raft, api, peer });
+        let dialler = Arc::new(ClientConfigs { identity, agent, raft, api, peer });
         *self.identity.write().expect("no holder of this lock panics") = Some(dialler);
         self.quic.set_server_config(Some(server));
         Ok(())
@@ -42,7 +42,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// When the identity is invalid.
-    pub fn keep_in(&self, directory: &Path) -> Result<(), EndpointError> {
+    pub fn persist_in(&self, directory: &Path) -> Result<(), EndpointError> {
         // The directory never changes: a node has one identity.
         let _ = self.directory.set(directory.to_path_buf());
         let pinned = std::fs::read_to_string(directory.join(PINNED_FILE)).unwrap_or_default();
@@ -54,10 +54,10 @@ impl Endpoint {
     /// # Errors
     /// When the identity is invalid.
     pub fn pin(&self, masters: BTreeSet<NodeId>) -> Result<(), EndpointError> {
-        let _one_at_a_time = self.believing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
         let text: String = masters.iter().map(|id| format!("{id}\n")).collect();
-        let cas = self.believed.read().expect("no holder of this lock panics").cas.clone();
-        if self.believe(Believed { cas, pinned: masters })?
+        let cas = self.trust_store.read().expect("no holder of this lock panics").cas.clone();
+        if self.set_trust_store(NodeTrustStore { cas, pinned: masters })?
             && let Some(directory) = self.directory.get()
             && let Err(error) = write_private(&directory.join(PINNED_FILE), text.as_bytes())
         {
@@ -70,16 +70,16 @@ impl Endpoint {
     ///
     /// # Errors
     /// When one of them is invalid.
-    pub fn believe_also(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
-        let _one_at_a_time = self.believing.lock().unwrap_or_else(PoisonError::into_inner);
-        let pinned = self.believed.read().expect("no holder of this lock panics").pinned.clone();
-        self.believe(Believed { cas, pinned }).map(drop)
+    pub fn set_extra_cas(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
+        let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
+        let pinned = self.trust_store.read().expect("no holder of this lock panics").pinned.clone();
+        self.set_trust_store(NodeTrustStore { cas, pinned }).map(drop)
     }
 
     /// Replaces the trust store and returns whether it changed.
-    fn believe(&self, believed: Believed) -> Result<bool, EndpointError> {
+    fn set_trust_store(&self, believed: NodeTrustStore) -> Result<bool, EndpointError> {
         {
-            let mut known = self.believed.write().expect("no holder of this lock panics");
+            let mut known = self.trust_store.write().expect("no holder of this lock panics");
             if *known == believed {
                 return Ok(false);
             }
@@ -96,7 +96,7 @@ impl Endpoint {
     /// # Errors
     /// When the certificate is for another key, was not issued by that CA, or cannot be written.
     pub fn renew(&self, certificate: Vec<u8>, ca: Vec<u8>) -> Result<(), EndpointError> {
-        let _one_at_a_time = self.believing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
         let known = self.identity().ok_or(EndpointError::NoIdentity)?;
         if known.certificate == certificate && known.ca == ca {
             return Ok(());

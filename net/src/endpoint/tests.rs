@@ -25,7 +25,7 @@ fn addr(endpoint: &Endpoint) -> SocketAddr {
 }
 
 fn ca() -> ClusterCa {
-    ClusterCa::mint("c1").expect("mints")
+    ClusterCa::generate("c1").expect("mints")
 }
 
 /// The error code with which the other side closed a link.
@@ -93,7 +93,7 @@ async fn another_cluster_is_refused_by_both_sides() {
 }
 
 #[tokio::test]
-async fn roles_are_held_to_on_both_sides() {
+async fn roles_are_enforced_on_both_sides() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Master);
     let (agent, _) = endpoint(&ca, NodeRole::Agent);
@@ -131,24 +131,24 @@ async fn roles_are_held_to_on_both_sides() {
 }
 
 #[tokio::test]
-async fn only_joining_goes_without_a_certificate() {
+async fn only_joining_works_without_a_certificate() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let bare = Endpoint::bind(ANY_PORT.into(), None).expect("binds");
     let refused = bare.connect(addr(&master), Alpn::Agent, None).await;
     assert!(matches!(refused, Err(EndpointError::NoIdentity)), "{refused:?}");
     for alpn in [Alpn::Agent, Alpn::Raft] {
-        let trust = Trust::Nodes(Arc::new(Believed {
+        let trust = Trust::Nodes(Arc::new(NodeTrustStore {
             cas: vec![ca.certificate().to_vec()],
-            ..Believed::default()
+            ..NodeTrustStore::default()
         }));
         let config = bare.client_config(None, alpn, trust).expect("configures");
         let link = bare.dial(addr(&master), alpn, config, None).await.expect("TLS lets it in");
         assert_eq!(closed_by_peer(&link).await, CLOSE_NO_CERTIFICATE);
     }
-    let trust = Trust::Nodes(Arc::new(Believed {
+    let trust = Trust::Nodes(Arc::new(NodeTrustStore {
         cas: vec![ca.certificate().to_vec()],
-        ..Believed::default()
+        ..NodeTrustStore::default()
     }));
     let config = bare.client_config(None, Alpn::Join, trust).expect("configures");
     let link = bare.dial(addr(&master), Alpn::Join, config, None).await.expect("connects");
@@ -158,7 +158,7 @@ async fn only_joining_goes_without_a_certificate() {
 }
 
 #[tokio::test]
-async fn joiners_are_few_at_a_time() {
+async fn concurrent_joins_are_limited() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let (joiner, _) = endpoint(&ca, NodeRole::Agent);
@@ -233,7 +233,7 @@ async fn the_wall_clock_is_not_consulted() {
 
 /// A node that stops in the middle of its handshake does not delay others.
 #[tokio::test]
-async fn a_stalled_handshake_holds_up_nobody() {
+async fn a_stalled_handshake_does_not_block_others() {
     let ca = ca();
     let (master, _) = endpoint(&ca, NodeRole::Full);
     let (slow, _) = endpoint(&ca, NodeRole::Agent);
@@ -261,19 +261,20 @@ fn certified(ca: &ClusterCa, key: &NodeKey) -> Identity {
 /// A node that was off while the CA was replaced still trusts its pinned masters, and no others.
 /// They trust the node as long as they know the previous CA, and issue it a new certificate.
 #[tokio::test]
-async fn a_master_is_believed_by_its_key_after_the_ca_was_replaced() {
-    let (old, new) = (ClusterCa::mint("c1").expect("mints"), ClusterCa::mint("c1").expect("mints"));
+async fn a_pinned_master_is_trusted_after_the_ca_was_replaced() {
+    let (old, new) =
+        (ClusterCa::generate("c1").expect("mints"), ClusterCa::generate("c1").expect("mints"));
     let keys: Vec<NodeKey> = (0..3).map(|_| NodeKey::generate().expect("a key")).collect();
     let [sleeper, known, stranger] = [&keys[0], &keys[1], &keys[2]];
     let local = || (std::net::Ipv4Addr::LOCALHOST, 0).into();
     let slept = Endpoint::bind(local(), Some(certified(&old, sleeper))).expect("binds");
     let home = tempfile::tempdir().expect("a directory");
-    slept.keep_in(home.path()).expect("keeps");
+    slept.persist_in(home.path()).expect("keeps");
     slept.pin([known.node_id()].into()).expect("pins");
 
     for (master, believed) in [(known, true), (stranger, false)] {
         let master = Endpoint::bind(local(), Some(certified(&new, master))).expect("binds");
-        master.believe_also(vec![old.certificate().to_vec()]).expect("believes");
+        master.set_extra_cas(vec![old.certificate().to_vec()]).expect("believes");
         let at = master.local_addr().expect("bound");
         let dialled = slept.connect(at, Alpn::Raft, None).await;
         assert_eq!(dialled.is_ok(), believed, "{dialled:?}");
@@ -292,15 +293,15 @@ async fn a_master_is_believed_by_its_key_after_the_ca_was_replaced() {
     let foreign = certified(&new, stranger);
     assert!(slept.renew(foreign.certificate, foreign.ca).is_err(), "another's certificate");
     let again = Endpoint::bind(local(), Some(certified(&new, sleeper))).expect("binds");
-    again.keep_in(home.path()).expect("keeps");
+    again.persist_in(home.path()).expect("keeps");
     let master = Endpoint::bind(local(), Some(certified(&old, known))).expect("binds");
-    master.believe_also(vec![new.certificate().to_vec()]).expect("believes");
+    master.set_extra_cas(vec![new.certificate().to_vec()]).expect("believes");
     let at = master.local_addr().expect("bound");
     again.connect(at, Alpn::Raft, None).await.expect("the pins were kept");
 }
 
 #[tokio::test]
-async fn the_links_of_a_killed_process_end_when_it_is_back() {
+async fn links_of_a_killed_process_are_reset_when_it_restarts() {
     let ca = ca();
     let identity = identity(&ca, NodeRole::Master);
     let seed = Some(identity.key.link_seed());

@@ -18,42 +18,42 @@ use tokio::net::UdpSocket;
 
 /// A client, and the local address that it sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Asker {
+pub struct UdpClient {
     pub client: SocketAddr,
-    pub at: IpAddr,
+    pub local_ip: IpAddr,
 }
 
 /// A UDP port on all IPv4 or all IPv6 addresses of the host.
 #[derive(Debug)]
-pub struct AnsweringSocket {
+pub struct WildcardUdpSocket {
     socket: UdpSocket,
 }
 
-impl AnsweringSocket {
+impl WildcardUdpSocket {
     /// Binds `port` on every IPv4 address; 0 selects an ephemeral port.
     ///
     /// # Errors
     /// When the port is in use.
-    pub fn bind(port: u16) -> io::Result<AnsweringSocket> {
+    pub fn bind(port: u16) -> io::Result<WildcardUdpSocket> {
         let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
         setsockopt(&socket, Ipv4PacketInfo, &true)?;
-        Self::bound(&socket, (Ipv4Addr::UNSPECIFIED, port).into())?;
-        Ok(AnsweringSocket { socket: UdpSocket::from_std(socket.into())? })
+        Self::bind_nonblocking(&socket, (Ipv4Addr::UNSPECIFIED, port).into())?;
+        Ok(WildcardUdpSocket { socket: UdpSocket::from_std(socket.into())? })
     }
 
     /// Binds `port` on every IPv6 address; 0 selects an ephemeral port.
     ///
     /// # Errors
     /// When the port is in use, or the host has no IPv6.
-    pub fn bind_ipv6(port: u16) -> io::Result<AnsweringSocket> {
+    pub fn bind_ipv6(port: u16) -> io::Result<WildcardUdpSocket> {
         let socket = Socket::new(Domain::IPV6, Type::DGRAM, Some(Protocol::UDP))?;
         socket.set_only_v6(true)?;
         setsockopt(&socket, Ipv6RecvPacketInfo, &true)?;
-        Self::bound(&socket, (Ipv6Addr::UNSPECIFIED, port).into())?;
-        Ok(AnsweringSocket { socket: UdpSocket::from_std(socket.into())? })
+        Self::bind_nonblocking(&socket, (Ipv6Addr::UNSPECIFIED, port).into())?;
+        Ok(WildcardUdpSocket { socket: UdpSocket::from_std(socket.into())? })
     }
 
-    fn bound(socket: &Socket, address: SocketAddr) -> io::Result<()> {
+    fn bind_nonblocking(socket: &Socket, address: SocketAddr) -> io::Result<()> {
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())
     }
@@ -70,11 +70,11 @@ impl AnsweringSocket {
     ///
     /// # Errors
     /// On socket errors, including ICMP errors caused by earlier replies.
-    pub async fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, Asker)> {
+    pub async fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, UdpClient)> {
         self.socket.async_io(Interest::READABLE, || self.receive_now(buffer)).await
     }
 
-    fn receive_now(&self, buffer: &mut [u8]) -> io::Result<(usize, Asker)> {
+    fn receive_now(&self, buffer: &mut [u8]) -> io::Result<(usize, UdpClient)> {
         let mut slices = [IoSliceMut::new(buffer)];
         let mut control = cmsg_space!(in_pktinfo, in6_pktinfo);
         let message = recvmsg::<SockaddrStorage>(
@@ -92,8 +92,8 @@ impl AnsweringSocket {
             }
             _ => None,
         });
-        match (message.address.as_ref().and_then(plain), at) {
-            (Some(client), Some(at)) => Ok((message.bytes, Asker { client, at })),
+        match (message.address.as_ref().and_then(to_socket_addr), at) {
+            (Some(client), Some(at)) => Ok((message.bytes, UdpClient { client, local_ip: at })),
             _ => Err(io::Error::from(io::ErrorKind::InvalidData)),
         }
     }
@@ -102,9 +102,9 @@ impl AnsweringSocket {
     ///
     /// # Errors
     /// When the send fails.
-    pub async fn answer(&self, to: Asker, datagram: &[u8]) -> io::Result<()> {
+    pub async fn reply(&self, to: UdpClient, datagram: &[u8]) -> io::Result<()> {
         let (v4, v6);
-        let control = match to.at {
+        let control = match to.local_ip {
             IpAddr::V4(at) => {
                 v4 = in_pktinfo {
                     ipi_ifindex: 0,
@@ -128,7 +128,7 @@ impl AnsweringSocket {
     }
 }
 
-fn plain(address: &SockaddrStorage) -> Option<SocketAddr> {
+fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::from((v4.ip(), v4.port())));
     let v6 = || {
         let v6 = address.as_sockaddr_in6()?;
@@ -142,10 +142,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_come_from_where_was_asked() {
+    async fn replies_come_from_the_destination_address_of_the_request() {
         for (server, own, asked) in [
-            (AnsweringSocket::bind(0), "127.0.0.1", "127.0.0.7"),
-            (AnsweringSocket::bind_ipv6(0), "::1", "::1"),
+            (WildcardUdpSocket::bind(0), "127.0.0.1", "127.0.0.7"),
+            (WildcardUdpSocket::bind_ipv6(0), "::1", "::1"),
         ] {
             let server = server.expect("binds");
             let (own, asked): (IpAddr, IpAddr) =
@@ -155,8 +155,8 @@ mod tests {
             client.send_to(b"who?", (asked, port)).await.expect("sends");
             let mut buffer = [0; 16];
             let (length, asker) = server.receive(&mut buffer).await.expect("receives");
-            assert_eq!((&buffer[..length], asker.at), (&b"who?"[..], asked));
-            server.answer(asker, b"me").await.expect("answers");
+            assert_eq!((&buffer[..length], asker.local_ip), (&b"who?"[..], asked));
+            server.reply(asker, b"me").await.expect("answers");
             let (length, from) = client.recv_from(&mut buffer).await.expect("receives");
             assert_eq!((&buffer[..length], from.ip()), (&b"me"[..], asked));
         }

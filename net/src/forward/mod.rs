@@ -4,6 +4,6 @@ mod datagram;
 mod tcp;
 mod udp;
 
-pub use datagram::AnsweringSocket;
+pub use datagram::WildcardUdpSocket;
 pub use tcp::{forward_tcp, listen_at};
 pub use udp::forward_udp;

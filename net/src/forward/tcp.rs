@@ -11,11 +11,11 @@ use tokio::net::{TcpListener, TcpStream};
 /// Length of the accept queue.
 const BACKLOG: i32 = 1024;
 /// Maximum number of bytes copied at once.
-const PIECE_BYTES: usize = 64 * 1024;
+const BUFFER_BYTES: usize = 64 * 1024;
 
 thread_local! {
     /// One buffer shared by all connections, so that idle connections hold none.
-    static PIECE: RefCell<Box<[u8]>> = RefCell::new(vec![0; PIECE_BYTES].into());
+    static PIECE: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_BYTES].into());
 }
 
 /// Copies both directions of a connection until both have closed.
@@ -75,7 +75,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     #[tokio::test]
-    async fn both_directions_end_on_their_own() {
+    async fn each_direction_closes_independently() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound");
         let pair = || async {

@@ -1,6 +1,6 @@
 //! UDP proxy that forwards datagrams between many clients and their servers.
 
-use super::datagram::{AnsweringSocket, Asker};
+use super::datagram::{UdpClient, WildcardUdpSocket};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
@@ -16,8 +16,8 @@ const CLIENTS_MAX: usize = 4096;
 /// Maximum number of queued datagrams per client. Further ones are dropped, as UDP allows.
 const QUEUE_MAX: usize = 64;
 /// Idle timeouts of a client: in general, and after a single request that got its reply.
-const IDLE_MAX: Duration = Duration::from_secs(60);
-const ANSWERED_MAX: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const SINGLE_REQUEST_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Largest UDP payload, in bytes.
 const DATAGRAM_BYTES_MAX: usize = 65_507;
 
@@ -29,11 +29,11 @@ thread_local! {
 /// Forwards every datagram that arrives at `socket`, and the replies. `server` selects a client's
 /// destination, given its previous one. If it returns `None`, the datagram is dropped.
 pub async fn forward_udp(
-    socket: AnsweringSocket,
+    socket: WildcardUdpSocket,
     server: impl Fn(SocketAddr, Option<SocketAddr>) -> Option<SocketAddr>,
 ) {
     let socket = Arc::new(socket);
-    let mut clients: HashMap<Asker, (SocketAddr, mpsc::Sender<Vec<u8>>)> = HashMap::new();
+    let mut clients: HashMap<UdpClient, (SocketAddr, mpsc::Sender<Vec<u8>>)> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
@@ -51,7 +51,7 @@ pub async fn forward_udp(
             }
             let (queue, datagrams) = mpsc::channel(QUEUE_MAX);
             clients.insert(from, (to, queue));
-            tasks.spawn(carry(socket.clone(), from, to, datagrams));
+            tasks.spawn(forward_client(socket.clone(), from, to, datagrams));
         }
         if let Some((_, queue)) = clients.get(&from) {
             // A full queue drops the datagram, as UDP allows.
@@ -61,16 +61,16 @@ pub async fn forward_udp(
 }
 
 /// Copies one client's datagrams in both directions until the idle timeout.
-async fn carry(
-    socket: Arc<AnsweringSocket>,
-    client: Asker,
+async fn forward_client(
+    socket: Arc<WildcardUdpSocket>,
+    client: UdpClient,
     to: SocketAddr,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) {
     let Ok(upstream) = connect(to).await else { return };
     let (mut sent, mut answered) = (0_u32, false);
     loop {
-        let idle = if sent == 1 && answered { ANSWERED_MAX } else { IDLE_MAX };
+        let idle = if sent == 1 && answered { SINGLE_REQUEST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         // Lost datagrams and rejections (ICMP) are normal for UDP: only a timeout ends this loop.
         tokio::select! {
             datagram = datagrams.recv() => match datagram {
@@ -86,7 +86,7 @@ async fn carry(
                 });
                 if let Ok(answer) = answer {
                     answered = true;
-                    let _ = socket.answer(client, &answer).await;
+                    let _ = socket.reply(client, &answer).await;
                 }
             }
             () = tokio::time::sleep(idle) => return,

@@ -1,35 +1,35 @@
 use super::*;
 
-fn parsed(text: &str) -> Result<FoundingFile, FoundingFileError> {
-    FoundingFile::parse(Path::new("/boot/f"), text.as_bytes())
+fn parsed(text: &str) -> Result<BootstrapFile, BootstrapFileError> {
+    BootstrapFile::parse(Path::new("/boot/f"), text.as_bytes())
 }
 
-fn text(file: &FoundingFile) -> String {
+fn text(file: &BootstrapFile) -> String {
     String::from_utf8(file.render().expose().to_vec()).expect("a founding file is text")
 }
 
 #[test]
-fn a_founding_file_survives_its_text() {
-    let made = FoundingFile::mint("home").expect("mints");
+fn a_bootstrap_file_round_trips() {
+    let made = BootstrapFile::generate("home").expect("mints");
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("any name.at all");
     let written = text(&made);
     assert!(written.contains("exactly ONE node") && written.contains("\"home\""), "{written}");
     std::fs::write(&path, &written).expect("writes");
-    let read = FoundingFile::read(&path).expect("reads");
+    let read = BootstrapFile::read(&path).expect("reads");
     assert_eq!((&read.name, &read.cluster_id), (&made.name, &made.cluster_id));
     assert_eq!(read.ca.certificate(), made.ca.certificate());
     assert_eq!(read.ca.private_key(), made.ca.private_key());
     assert!(read.token == made.token && read.cluster_id.len() == 36);
     // Windows line endings are accepted.
     parsed(&written.replace('\n', "\r\n")).expect("whole");
-    let other = FoundingFile::mint("home").expect("mints");
+    let other = BootstrapFile::generate("home").expect("mints");
     assert!(other.cluster_id != made.cluster_id && other.token != made.token);
 }
 
 /// This format must stay readable, because users keep bootstrap files on SD cards.
 #[test]
-fn the_format_stays() {
+fn the_format_is_stable() {
     let golden = include_str!("golden.founding");
     let read = parsed(golden).expect("reads");
     assert_eq!(read.name, "home");
@@ -37,9 +37,9 @@ fn the_format_stays() {
 }
 
 #[test]
-fn what_is_wrong_is_named_with_the_file_and_the_fix() {
-    let good = text(&FoundingFile::mint("home").expect("mints"));
-    let other = text(&FoundingFile::mint("home").expect("mints"));
+fn errors_name_the_file_the_problem_and_the_fix() {
+    let good = text(&BootstrapFile::generate("home").expect("mints"));
+    let other = text(&BootstrapFile::generate("home").expect("mints"));
     let line = |text: &str, field: &str| {
         let line = text.lines().find(|line| line.starts_with(&format!("{field}: ")));
         line.expect("it has the field").to_string()
@@ -65,17 +65,19 @@ fn what_is_wrong_is_named_with_the_file_and_the_fix() {
     }
     let mut bytes = good.into_bytes();
     bytes[200] = 0xff;
-    let said = FoundingFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
+    let said = BootstrapFile::parse(Path::new("/f"), &bytes).err().expect("no text").to_string();
     assert!(said.contains("not valid UTF-8"), "{said}");
-    let said = FoundingFile::read(Path::new("/nowhere/f")).err().expect("none").to_string();
+    let said = BootstrapFile::read(Path::new("/nowhere/f")).err().expect("none").to_string();
     assert!(said.contains("/nowhere/f"), "{said}");
 }
 
 #[test]
-fn parts_of_two_clusters_found_nothing() {
-    let (one, other) =
-        (FoundingFile::mint("a").expect("mints"), FoundingFile::mint("a").expect("mints"));
-    let mixed = FoundingFile { token: other.token, ..one };
+fn fields_from_two_clusters_are_rejected() {
+    let (one, other) = (
+        BootstrapFile::generate("a").expect("mints"),
+        BootstrapFile::generate("a").expect("mints"),
+    );
+    let mixed = BootstrapFile { token: other.token, ..one };
     let said = parsed(&text(&mixed)).err().expect("refused").to_string();
     assert!(said.contains("fields are inconsistent"), "{said}");
 }
@@ -83,10 +85,10 @@ fn parts_of_two_clusters_found_nothing() {
 #[test]
 fn names_can_be_file_names() {
     for bad in ["", ".", "..", "a/b", "-x", "a b", "ä", &"x".repeat(64)] {
-        let refused = FoundingFile::mint(bad);
-        assert!(matches!(refused, Err(FoundingFileError::Name(_))), "{bad:?}");
+        let refused = BootstrapFile::generate(bad);
+        assert!(matches!(refused, Err(BootstrapFileError::Name(_))), "{bad:?}");
     }
     for good in ["home", "2nd.floor_a-b", &"x".repeat(63)] {
-        FoundingFile::mint(good).expect(good);
+        BootstrapFile::generate(good).expect(good);
     }
 }

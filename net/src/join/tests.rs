@@ -7,14 +7,14 @@ use std::sync::Mutex;
 struct Cluster {
     ca: ClusterCa,
     token: JoinToken,
-    asked: Mutex<Vec<(Node, String)>>,
+    requests: Mutex<Vec<(Node, String)>>,
 }
 
 impl Admit for Cluster {
     fn admit(&self, candidate: Candidate) -> AdmitFuture<'_> {
         Box::pin(async move {
             let Candidate { node, secret_sha256, default_name, .. } = candidate;
-            self.asked.lock().expect("locks").push((node.clone(), secret_sha256.clone()));
+            self.requests.lock().expect("locks").push((node.clone(), secret_sha256.clone()));
             if !self.token.matches(&secret_sha256) {
                 return Err(Refusal::Never("the join token is not this cluster's".to_string()));
             }
@@ -33,38 +33,38 @@ fn identity(ca: &ClusterCa) -> Identity {
 }
 
 fn cluster() -> (Cluster, Endpoint, SocketAddr) {
-    let ca = ClusterCa::mint("c1").expect("mints");
+    let ca = ClusterCa::generate("c1").expect("mints");
     let endpoint = listening(identity(&ca));
-    let token = JoinToken::mint(ca.certificate()).expect("mints");
+    let token = JoinToken::generate(ca.certificate()).expect("mints");
     let addr = endpoint.local_addr().expect("bound");
-    (Cluster { ca, token, asked: Mutex::default() }, endpoint, addr)
+    (Cluster { ca, token, requests: Mutex::default() }, endpoint, addr)
 }
 
-fn agent<'a>(key: &'a NodeKey, name: &'a str) -> Applicant<'a> {
-    Applicant { key, name, default_name: false, role: NodeRole::Agent }
+fn agent<'a>(key: &'a NodeKey, name: &'a str) -> JoiningNode<'a> {
+    JoiningNode { key, name, default_name: false, role: NodeRole::Agent }
 }
 
 fn listening(identity: Identity) -> Endpoint {
     Endpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), Some(identity)).expect("binds")
 }
 
-async fn answer_next(endpoint: &Endpoint, cluster: &Cluster) {
+async fn serve_next_join(endpoint: &Endpoint, cluster: &Cluster) {
     let link = endpoint.accept().await.expect("a joiner");
-    answer_join(link, cluster).await.expect("answers");
+    serve_join(link, cluster).await.expect("answers");
 }
 
 #[tokio::test]
-async fn a_machine_with_the_token_becomes_a_node() {
+async fn a_host_with_the_token_becomes_a_node() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
     let (joined, ()) = tokio::join!(
         join(addr, &cluster.token, agent(&key, "pi-7")),
-        answer_next(&endpoint, &cluster)
+        serve_next_join(&endpoint, &cluster)
     );
     let joined = joined.expect("joins");
     assert_eq!(joined.cluster_id, "c1");
     assert_eq!(joined.ca, cluster.ca.certificate());
-    let asked = cluster.asked.lock().expect("locks").pop().expect("was asked");
+    let asked = cluster.requests.lock().expect("locks").pop().expect("was asked");
     assert_eq!(asked.1, cluster.token.secret_sha256());
     assert_eq!((asked.0.name.as_str(), asked.0.role), ("pi-7", NodeRole::Agent));
     assert_eq!((asked.0.id, asked.0.public_key.as_slice()), (key.node_id(), key.public_key()));
@@ -77,13 +77,13 @@ async fn a_machine_with_the_token_becomes_a_node() {
 }
 
 #[tokio::test]
-async fn a_name_that_nobody_chose_may_be_replaced() {
+async fn a_default_name_may_be_replaced() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
     for (default_name, expected) in [(false, "pi"), (true, "pi-2")] {
-        let applicant = Applicant { default_name, ..agent(&key, "pi") };
+        let applicant = JoiningNode { default_name, ..agent(&key, "pi") };
         let joining = join(addr, &cluster.token, applicant);
-        let (joined, ()) = tokio::join!(joining, answer_next(&endpoint, &cluster));
+        let (joined, ()) = tokio::join!(joining, serve_next_join(&endpoint, &cluster));
         assert_eq!(joined.expect("joins").name, expected);
     }
 }
@@ -92,7 +92,7 @@ async fn a_name_that_nobody_chose_may_be_replaced() {
 async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
     let (cluster, endpoint, addr) = cluster();
     let key = NodeKey::generate().expect("a key");
-    let stale = JoinToken::mint(cluster.ca.certificate()).expect("mints");
+    let stale = JoinToken::generate(cluster.ca.certificate()).expect("mints");
     let long = "x".repeat(64);
     for (token, name, reason) in [
         (&stale, "pi-7", "not this cluster's"),
@@ -100,8 +100,10 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
         (&cluster.token, long.as_str(), "not 64"),
         (&cluster.token, "pi 7\n", "not ' '"),
     ] {
-        let (joined, ()) =
-            tokio::join!(join(addr, token, agent(&key, name)), answer_next(&endpoint, &cluster));
+        let (joined, ()) = tokio::join!(
+            join(addr, token, agent(&key, name)),
+            serve_next_join(&endpoint, &cluster)
+        );
         match joined {
             Err(JoinError::Refused { reason: given }) => assert!(given.contains(reason), "{given}"),
             other => panic!("{name:?}: {other:?}"),
@@ -112,10 +114,10 @@ async fn a_wrong_secret_or_name_is_refused_with_the_reason() {
 /// The joining node never connects, and so never sends its secret, to a node of another cluster or
 /// to one that presents our CA certificate without being certified by it.
 #[tokio::test]
-async fn nothing_is_said_to_another_cluster() {
+async fn the_secret_is_not_sent_to_another_cluster() {
     let (cluster, honest, honest_addr) = cluster();
     let key = NodeKey::generate().expect("a key");
-    let foreign = ClusterCa::mint("c1").expect("mints");
+    let foreign = ClusterCa::generate("c1").expect("mints");
     let stranger = listening(identity(&foreign));
     let mut lying = identity(&foreign);
     lying.ca = cluster.ca.certificate().to_vec();
@@ -127,14 +129,14 @@ async fn nothing_is_said_to_another_cluster() {
             matches!(refused, Err(JoinError::Connect(EndpointError::Handshake { .. }))),
             "{refused:?}"
         );
-        assert_eq!(refused.unwrap_err().is_of_another_ca(), honest);
+        assert_eq!(refused.unwrap_err().is_ca_mismatch(), honest);
         // `accept` still gives links that were opened before the close; there must be none.
         endpoint.close().await;
         assert!(endpoint.accept().await.is_none(), "a joiner spoke to a stranger");
     }
     let (joined, ()) = tokio::join!(
         join(honest_addr, &cluster.token, agent(&key, "pi-7")),
-        answer_next(&honest, &cluster)
+        serve_next_join(&honest, &cluster)
     );
     joined.expect("joins the right one");
 }
@@ -148,11 +150,12 @@ async fn a_proof_of_another_session_or_key_is_refused() {
     let joiner = Endpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), None).expect("binds");
     let earlier = joiner.connect_to_join(addr, cluster.token.ca_sha256).await.expect("connects");
     drop(endpoint.accept().await.expect("accepts"));
-    let replayed = key.sign(&exported(&earlier.connection, key.public_key()).expect("exports"));
+    let replayed =
+        key.sign(&session_binding(&earlier.connection, key.public_key()).expect("exports"));
     for forged in [false, true] {
         let link = joiner.connect_to_join(addr, cluster.token.ca_sha256).await.expect("connects");
         let proof = if forged {
-            other.sign(&exported(&link.connection, key.public_key()).expect("exports"))
+            other.sign(&session_binding(&link.connection, key.public_key()).expect("exports"))
         } else {
             replayed.clone()
         };
@@ -172,7 +175,7 @@ async fn a_proof_of_another_session_or_key_is_refused() {
             link.connection.close(VarInt::from_u32(0), b"done");
             reply.expect("reads").expect("an answer")
         };
-        let (reply, ()) = tokio::join!(ask, answer_next(&endpoint, &cluster));
+        let (reply, ()) = tokio::join!(ask, serve_next_join(&endpoint, &cluster));
         match reply {
             JoinReply::Refused { reason } => {
                 assert!(reason.contains("signature of the node's key is invalid"), "{reason}")
@@ -180,15 +183,15 @@ async fn a_proof_of_another_session_or_key_is_refused() {
             other => panic!("{other:?} (forged: {forged})"),
         }
     }
-    assert!(cluster.asked.lock().expect("locks").is_empty());
+    assert!(cluster.requests.lock().expect("locks").is_empty());
 }
 
 #[tokio::test]
-async fn other_links_are_not_answered_as_joins() {
+async fn other_links_are_not_served_as_joins() {
     let (cluster, endpoint, addr) = cluster();
     let agent = listening(identity(&cluster.ca));
     let _dialled = agent.connect(addr, Alpn::Agent, None).await.expect("connects");
     let link = endpoint.accept().await.expect("accepts");
-    let answered = answer_join(link, &cluster).await;
+    let answered = serve_join(link, &cluster).await;
     assert!(matches!(answered, Err(JoinError::NotAJoin(Alpn::Agent))), "{answered:?}");
 }

@@ -4,27 +4,27 @@ use crate::identity::{Identity, NodeKey};
 use bramble_core::model::NodeRole;
 use std::net::Ipv4Addr;
 
-struct Side {
+struct TestNode {
     endpoint: Arc<Endpoint>,
     node_id: NodeId,
 }
 
-fn side(ca: &ClusterCa, role: NodeRole) -> Side {
+fn side(ca: &ClusterCa, role: NodeRole) -> TestNode {
     let key = NodeKey::generate().expect("a key");
     let node_id = key.node_id();
     let certificate = ca.issue(key.public_key(), &node_id, role).expect("issues");
     let identity = Identity::new(key, certificate, ca.certificate().to_vec()).expect("fits");
     let endpoint = Endpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), Some(identity)).expect("binds");
-    Side { endpoint: Arc::new(endpoint), node_id }
+    TestNode { endpoint: Arc::new(endpoint), node_id }
 }
 
-impl Side {
+impl TestNode {
     fn address(&self) -> SocketAddr {
         self.endpoint.local_addr().expect("bound")
     }
 
     /// Responds to every call with twice its number.
-    fn answer(&self) {
+    fn serve(&self) {
         let endpoint = self.endpoint.clone();
         tokio::spawn(async move {
             while let Some(link) = endpoint.accept().await {
@@ -40,40 +40,41 @@ impl Side {
     }
 }
 
-fn links(of: &Side) -> Links {
+fn links(of: &TestNode) -> Links {
     Links::new(of.endpoint.clone(), Arc::new(Directory::default()))
 }
 
 #[tokio::test]
 async fn calls_share_a_link_and_find_the_node_behind_wrong_addresses() {
-    let ca = ClusterCa::mint("c").expect("mints");
+    let ca = ClusterCa::generate("c").expect("mints");
     let [one, other, third] = [0; 3].map(|_| side(&ca, NodeRole::Full));
-    other.answer();
-    third.answer();
+    other.serve();
+    third.serve();
     let links = links(&one);
     let missing = links.call::<u64, u64>(&other.node_id, Alpn::Raft, &1).await;
     assert!(matches!(missing, Err(LinkError::NoAddress(_))), "{missing:?}");
     // Another node is at this address now: it is skipped.
     links.directory().seed(other.address());
-    links.directory().note(&other.node_id, NodeRole::Full, third.address());
+    links.directory().record(&other.node_id, NodeRole::Full, third.address());
     let (links, other) = (&links, &other);
     let ask = |n: u64| async move { links.call::<u64, u64>(&other.node_id, Alpn::Raft, &n).await };
     let answers = futures_util::future::join_all((1..20).map(ask)).await;
     assert!(answers.into_iter().zip(1..20).all(|(answer, n)| answer.expect("answers") == n * 2));
-    let first = links.to(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
-    let second = links.to(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
+    let first = links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
+    let second =
+        links.get_or_connect(&other.node_id, Alpn::Raft).await.expect("stands").stable_id();
     assert_eq!(first, second);
     assert_eq!(links.directory().addresses(&other.node_id)[0], other.address());
 }
 
 #[tokio::test]
-async fn a_link_that_broke_is_dialled_anew() {
-    let ca = ClusterCa::mint("c").expect("mints");
+async fn a_broken_link_reconnects() {
+    let ca = ClusterCa::generate("c").expect("mints");
     let [one, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
-    other.answer();
+    other.serve();
     let links = links(&one);
     links.directory().seed(other.address());
-    let link = links.to(&other.node_id, Alpn::Peer).await.expect("stands");
+    let link = links.get_or_connect(&other.node_id, Alpn::Peer).await.expect("stands");
     link.close(0u32.into(), b"cut");
     let answer = links.call::<u64, u64>(&other.node_id, Alpn::Peer, &4).await;
     assert_eq!(answer.expect("a fresh link"), 8);
@@ -82,14 +83,14 @@ async fn a_link_that_broke_is_dialled_anew() {
 }
 
 #[tokio::test]
-async fn whoever_stops_waiting_does_not_stop_the_dial() {
-    let ca = ClusterCa::mint("c").expect("mints");
+async fn cancelling_a_call_does_not_cancel_the_dial() {
+    let ca = ClusterCa::generate("c").expect("mints");
     let [one, other] = [0; 2].map(|_| side(&ca, NodeRole::Full));
-    other.answer();
+    other.serve();
     let links = links(&one);
     links.directory().seed(other.address());
     {
-        let call = links.to(&other.node_id, Alpn::Raft);
+        let call = links.get_or_connect(&other.node_id, Alpn::Raft);
         let begun = tokio::time::timeout(std::time::Duration::ZERO, call).await;
         assert!(begun.is_err(), "a dial takes longer than nothing");
     }
@@ -98,10 +99,10 @@ async fn whoever_stops_waiting_does_not_stop_the_dial() {
 }
 
 #[tokio::test]
-async fn agents_answer_agents_but_lead_nobody() {
-    let ca = ClusterCa::mint("c").expect("mints");
+async fn agents_serve_only_the_peer_protocol() {
+    let ca = ClusterCa::generate("c").expect("mints");
     let [one, other] = [0; 2].map(|_| side(&ca, NodeRole::Agent));
-    other.answer();
+    other.serve();
     let links = links(&one);
     links.directory().seed(other.address());
     assert_eq!(links.call::<u64, u64>(&other.node_id, Alpn::Peer, &3).await.expect("a peer"), 6);

@@ -1,6 +1,6 @@
 //! Users and their tokens.
 
-use bramble_core::model::Rights;
+use bramble_core::model::Permissions;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub struct WhoAmI {
     pub user: Option<String>,
     /// By group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub rights: Rights,
+    pub rights: Permissions,
 }
 
 /// Response to `GET /v1/bramble/users`.
@@ -25,7 +25,7 @@ pub struct Users {
 #[serde(rename_all = "camelCase")]
 pub struct UserView {
     pub name: String,
-    pub rights: Rights,
+    pub rights: Permissions,
     pub has_password: bool,
     pub tokens: Vec<TokenView>,
     pub created_at: String,

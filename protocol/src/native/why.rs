@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 pub struct ForecastView {
     pub app: String,
-    /// Instances that need a place; only [`considered`](Self::considered) of them were tried.
+    /// Instances that need a place; only [`simulate`](Self::considered) of them were tried.
     pub wanted: u32,
     pub considered: u32,
     pub placements: Vec<PlacementView>,
@@ -52,7 +52,7 @@ pub struct ReasonView {
 pub struct Why {
     /// Set if no leader responds; the other fields are then the last known state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outage: Option<super::AttentionView>,
+    pub outage: Option<super::AlertView>,
     pub app: String,
     pub instances: u32,
     pub running: u32,
@@ -71,13 +71,13 @@ pub struct Why {
     pub progress: Vec<(String, String)>,
     /// Recent tasks that exited unexpectedly, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ends: Vec<EndView>,
+    pub ends: Vec<TaskExitView>,
     /// Agents where the app failed so often lately that others are preferred.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<AvoidedView>,
     /// Set if the current version was restored by a rollback after a failed change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub taken_back: Option<TakenBackView>,
+    pub taken_back: Option<RolledBackView>,
     /// The most recent autoscaling decision and its reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scaled: Option<String>,
@@ -86,11 +86,11 @@ pub struct Why {
     pub unread_metric: Option<String>,
     /// The version that `rollback` would restore: the last other one that worked.
     #[serde(default)]
-    pub way_back: Option<WayBackView>,
+    pub way_back: Option<RollbackTargetView>,
     pub outlook: ForecastView,
     /// The app's service ports that some nodes cannot serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lost_ports: Vec<LostPortView>,
+    pub lost_ports: Vec<PortConflictView>,
     /// Nodes that cannot reach its tasks on other nodes, a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<String>,
@@ -99,7 +99,7 @@ pub struct Why {
 /// A service port that belongs to another app, or to other processes on some nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct LostPortView {
+pub struct PortConflictView {
     pub port: u16,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
@@ -110,7 +110,7 @@ pub struct LostPortView {
 /// An unexpected task exit; also an item of `GET /v1/bramble/ended`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct EndView {
+pub struct TaskExitView {
     #[serde(default)]
     pub app: String,
     pub task_id: String,
@@ -143,7 +143,7 @@ pub struct AvoidedView {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TakenBackView {
+pub struct RolledBackView {
     /// The version that was rolled back.
     pub version: String,
     pub at: String,
@@ -152,7 +152,7 @@ pub struct TakenBackView {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct WayBackView {
+pub struct RollbackTargetView {
     pub version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,

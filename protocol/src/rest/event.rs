@@ -276,7 +276,7 @@ impl EventBody {
     }
 
     /// Whether this event type is specific to bramble.
-    pub fn is_own(&self) -> bool {
+    pub fn is_native(&self) -> bool {
         matches!(self, EventBody::AppScaled { .. } | EventBody::JobRun { .. })
     }
 

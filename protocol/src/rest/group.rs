@@ -25,7 +25,7 @@ pub struct GroupUpdate {
 impl GroupUpdate {
     /// Whether the request has only `id` and at most one of the exclusive keys `version` and
     /// `scaleBy`.
-    pub fn goes_alone(&self) -> bool {
+    pub fn has_only_exclusive_key(&self) -> bool {
         let others = GroupUpdate {
             id: Field::Absent,
             scale_by_ppm: Field::Absent,
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_asked_for_leaves_no_key() {
+    fn omits_lists_that_were_not_requested() {
         let mut group: GroupJson<u8> = GroupJson::bare(&GroupId::root(), &GroupRecord::default());
         let text = |group: &GroupJson<u8>| serde_json::to_string(group).unwrap();
         assert_eq!(

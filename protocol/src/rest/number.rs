@@ -17,7 +17,7 @@ const MIB_DIGITS_MAX: u32 = 7;
 
 /// Why a number cannot be converted to the integers of `core`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Misfit {
+pub enum ConversionError {
     Negative,
     TooLarge,
     NotWhole,
@@ -27,33 +27,35 @@ pub enum Misfit {
 ///
 /// # Errors
 /// The number is below zero, or the result is above `u64::MAX`.
-pub fn scaled(number: &Number, factor: u64) -> Result<u64, Misfit> {
+pub fn scaled(number: &Number, factor: u64) -> Result<u64, ConversionError> {
     let (digits, exponent) = decimal(number)?;
-    let product = digits.checked_mul(u128::from(factor)).ok_or(Misfit::TooLarge)?;
+    let product = digits.checked_mul(u128::from(factor)).ok_or(ConversionError::TooLarge)?;
     let result = match power_of_ten(exponent.unsigned_abs()) {
         _ if product == 0 => 0,
-        Some(power) if exponent >= 0 => product.checked_mul(power).ok_or(Misfit::TooLarge)?,
+        Some(power) if exponent >= 0 => {
+            product.checked_mul(power).ok_or(ConversionError::TooLarge)?
+        }
         Some(power) => product / power + u128::from(product % power >= power.div_ceil(2)),
-        None if exponent >= 0 => return Err(Misfit::TooLarge),
+        None if exponent >= 0 => return Err(ConversionError::TooLarge),
         None => 0,
     };
-    u64::try_from(result).map_err(|_| Misfit::TooLarge)
+    u64::try_from(result).map_err(|_| ConversionError::TooLarge)
 }
 
 /// Convert a number that must be whole; `3.0` is accepted.
 ///
 /// # Errors
 /// The number is below zero, above `u64::MAX`, or has a fraction.
-pub fn whole(number: &Number) -> Result<u64, Misfit> {
+pub fn whole(number: &Number) -> Result<u64, ConversionError> {
     let (digits, exponent) = decimal(number)?;
     let has_fraction = exponent < 0
         && power_of_ten(exponent.unsigned_abs()).is_none_or(|p| digits % p != 0)
         && digits != 0;
-    if has_fraction { Err(Misfit::NotWhole) } else { scaled(number, 1) }
+    if has_fraction { Err(ConversionError::NotWhole) } else { scaled(number, 1) }
 }
 
 /// Split a number into its digits and a power of ten.
-fn decimal(number: &Number) -> Result<(u128, i32), Misfit> {
+fn decimal(number: &Number) -> Result<(u128, i32), ConversionError> {
     let text = number.to_string();
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse().unwrap_or(i32::MAX / 2)),
@@ -66,10 +68,10 @@ fn decimal(number: &Number) -> Result<(u128, i32), Misfit> {
         digits = digits
             .checked_mul(10)
             .and_then(|d| d.checked_add(u128::from(digit - b'0')))
-            .ok_or(Misfit::TooLarge)?;
+            .ok_or(ConversionError::TooLarge)?;
     }
     if is_negative && digits != 0 {
-        return Err(Misfit::Negative);
+        return Err(ConversionError::Negative);
     }
     Ok((digits, exponent - i32::try_from(fraction.len()).unwrap_or(0)))
 }
@@ -158,10 +160,10 @@ mod tests {
             ("0.5", MIB, Ok(MIB / 2)),
             ("1e3", MILLI, Ok(1_000_000)),
             ("-0.0", MILLI, Ok(0)),
-            ("-0.1", MILLI, Err(Misfit::Negative)),
-            ("-5", MIB, Err(Misfit::Negative)),
-            ("1e300", MIB, Err(Misfit::TooLarge)),
-            ("18446744073709551615", MIB, Err(Misfit::TooLarge)),
+            ("-0.1", MILLI, Err(ConversionError::Negative)),
+            ("-5", MIB, Err(ConversionError::Negative)),
+            ("1e300", MIB, Err(ConversionError::TooLarge)),
+            ("18446744073709551615", MIB, Err(ConversionError::TooLarge)),
         ];
         for (text, factor, expected) in cases {
             assert_eq!(scaled(&number(text), factor), expected, "{text} * {factor}");
@@ -175,10 +177,10 @@ mod tests {
             ("3.0", Ok(3)),
             ("3e0", Ok(3)),
             ("0.0", Ok(0)),
-            ("3.5", Err(Misfit::NotWhole)),
-            ("1e-3", Err(Misfit::NotWhole)),
-            ("-1", Err(Misfit::Negative)),
-            ("1e40", Err(Misfit::TooLarge)),
+            ("3.5", Err(ConversionError::NotWhole)),
+            ("1e-3", Err(ConversionError::NotWhole)),
+            ("-1", Err(ConversionError::Negative)),
+            ("1e40", Err(ConversionError::TooLarge)),
         ];
         for (text, expected) in cases {
             assert_eq!(whole(&number(text)), expected, "{text}");
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn decimals_round_trip() {
         for text in ["0.1", "128", "0.25", "65", "1.7", "0.000001", "4095.9999999", "333.333"] {
             let bytes = scaled(&number(text), MIB).unwrap();
             let written = serde_json::to_string(&Decimal::from_bytes(bytes)).unwrap();

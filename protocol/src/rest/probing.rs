@@ -1,7 +1,9 @@
 //! Results of the probes of tasks, in JSON (Marathon's contract, sections 5.2, 5.3 and 6).
 
 use crate::timestamp;
-use bramble_core::model::{CheckResult, HealthResult, HttpAnswer, Instance, ReadinessResult, Task};
+use bramble_core::model::{
+    CheckResult, HealthResult, Instance, ProbeResponse, ReadinessResult, Task,
+};
 use serde::Serialize;
 
 /// One entry of `healthCheckResults`. Times and counter are those of the last change of the result,
@@ -30,12 +32,12 @@ pub struct ReadinessCheckResultJson {
     pub task_id: String,
     pub ready: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_response: Option<HttpAnswerJson>,
+    pub last_response: Option<HttpResponseJson>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct HttpAnswerJson {
+pub struct HttpResponseJson {
     pub status: u16,
     pub content_type: String,
     pub body: String,
@@ -93,12 +95,12 @@ pub fn readiness_results(task: &Task) -> impl Iterator<Item = ReadinessCheckResu
         name: result.name.clone(),
         task_id: task.id.0.clone(),
         ready: result.ready,
-        last_response: result.last_response.as_ref().map(answer),
+        last_response: result.last_response.as_ref().map(http_response),
     })
 }
 
-fn answer(answer: &HttpAnswer) -> HttpAnswerJson {
-    HttpAnswerJson {
+fn http_response(answer: &ProbeResponse) -> HttpResponseJson {
+    HttpResponseJson {
         status: answer.status,
         content_type: answer.content_type.clone(),
         body: answer.body.clone(),

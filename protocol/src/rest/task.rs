@@ -86,7 +86,7 @@ pub fn task(instance: &Instance, task: &Task, checks: usize, service_ports: Vec<
     TaskJson {
         app_id: instance.app_id.0.clone(),
         id: task.id.0.clone(),
-        host: task.reached_at().to_string(),
+        host: task.advertised_host().to_string(),
         ports: task.ports.clone(),
         service_ports,
         ip_addresses: ip_addresses(task),

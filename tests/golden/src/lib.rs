@@ -157,7 +157,7 @@ mod tests {
         from_gateway: gateway::FromGateway,
         agent_peer_request: peer::PeerRequest,
         agent_peer_reply: peer::PeerReply,
-        usage: usage::Measured,
+        usage: usage::UsageReport,
         usage_step: usage::UsageStep,
         process_key: executor::ProcessKey,
         executor_spec: executor::ExecutorSpec,

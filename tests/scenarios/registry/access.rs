@@ -105,7 +105,7 @@ fn a_secret_of_the_app_is_its_login() {
 }
 
 #[test]
-fn a_registry_with_tokens_is_asked_with_and_without_a_login() {
+fn bearer_tokens_work_with_and_without_credentials() {
     if !can_run("bearer tokens") {
         return;
     }
@@ -151,7 +151,7 @@ fn openssl(directory: &Path, arguments: &str) {
 
 /// Create a CA called `name` and a certificate from it for `host`; returns the certificate and its
 /// key.
-fn authority(directory: &Path, name: &str, host: &str) -> (PathBuf, PathBuf) {
+fn create_ca(directory: &Path, name: &str, host: &str) -> (PathBuf, PathBuf) {
     let new_key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
     openssl(
         directory,
@@ -180,7 +180,7 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
     }
     let directory = tempfile::tempdir().expect("a directory can be made");
     let certificate = |name: &str, host: &str| Protection {
-        certificate: Some(authority(directory.path(), name, host)),
+        certificate: Some(create_ca(directory.path(), name, host)),
         ..Protection::default()
     };
     let known = certificate("known", ADDRESS);
@@ -215,7 +215,7 @@ fn https_trusts_the_cas_of_ssl_cert_file_and_no_other() {
 }
 
 #[test]
-fn a_configured_registry_is_spoken_to_by_http() {
+fn an_insecure_registry_uses_plain_http() {
     if !can_run("insecure registries") {
         return;
     }

@@ -86,7 +86,7 @@ fn load(node: &Node, archive: &Path, image: &str) {
 }
 
 /// Compress an archive with a program of the machine.
-fn packed(archive: &Path, program: &str, ending: &str) -> PathBuf {
+fn compressed(archive: &Path, program: &str, ending: &str) -> PathBuf {
     let target = PathBuf::from(format!("{}.{ending}", archive.display()));
     let mut pack = std::process::Command::new(program);
     pack.arg("-c").arg(archive);
@@ -97,7 +97,7 @@ fn packed(archive: &Path, program: &str, ending: &str) -> PathBuf {
 }
 
 #[test]
-fn layouts_load_however_they_and_their_layers_are_packed() {
+fn layouts_load_with_any_compression() {
     if !can_run("layout archives") {
         return;
     }
@@ -118,7 +118,7 @@ fn layouts_load_however_they_and_their_layers_are_packed() {
         let contents = contents.output().expect("tar runs").stdout;
         assert!(String::from_utf8_lossy(&contents).contains(&kind), "no layer is {kind}");
         let archive = match pack {
-            Some((program, ending)) => packed(&archive, program, ending),
+            Some((program, ending)) => compressed(&archive, program, ending),
             None => archive,
         };
         load(&node, &archive, &image);
@@ -128,7 +128,7 @@ fn layouts_load_however_they_and_their_layers_are_packed() {
 }
 
 #[test]
-fn a_layout_of_several_platforms_gives_this_machines() {
+fn a_multi_platform_layout_loads_the_host_platform() {
     if !can_run("multi-platform layout") {
         return;
     }

@@ -1,14 +1,14 @@
 //! A simulated agent: the real reconciler and session code, with an in-memory ledger and a
 //! simulated host. Only the connection loop is reimplemented, because there is no QUIC here.
 
-use crate::machine::Machine;
-use crate::net::{Net, Packet, Place};
+use crate::machine::SimulatedHost;
+use crate::net::{Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;
-use bramble_agent::ledger::simulated::Paper;
-use bramble_agent::reconciler::{Reconciler, Reconciling};
+use bramble_agent::ledger::simulated::MemoryStorage;
+use bramble_agent::reconciler::{Reconciler, ReconcilerHandle};
 use bramble_agent::session::SessionError;
-use bramble_agent::session::simulated::converse;
+use bramble_agent::session::simulated::run_session;
 use bramble_core::model::{Agent, NodeId};
 use bramble_net::Directory;
 use rand::Rng;
@@ -26,40 +26,41 @@ const REDIAL_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct AgentNode {
     pub record: Agent,
-    pub paper: Paper,
-    pub machine: Machine,
+    pub ledger_disk: MemoryStorage,
+    pub machine: SimulatedHost,
     /// Handles to the running agent, for the invariants to read.
-    pub seen: Arc<Mutex<Option<Reconciling>>>,
+    pub handles: Arc<Mutex<Option<ReconcilerHandle>>>,
 }
 
 impl AgentNode {
     pub fn new(record: Agent) -> Self {
-        let (paper, machine, seen) = (Paper::default(), Machine::new(), Arc::default());
-        Self { record, paper, machine, seen }
+        let (paper, machine, seen) =
+            (MemoryStorage::default(), SimulatedHost::new(), Arc::default());
+        Self { record, ledger_disk: paper, machine, handles: seen }
     }
 
-    pub fn reconciling(&self) -> Option<Reconciling> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn reconciling(&self) -> Option<ReconcilerHandle> {
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Runs until the runtime is dropped.
-    pub async fn live(
+    pub async fn run(
         self,
         net: Net,
-        me: Place,
+        me: NodeIndex,
         masters: Arc<Vec<NodeId>>,
         planted: Option<Planted>,
     ) {
         let port = Port::new(net, me);
         let (sender, mut inbox) = mpsc::unbounded_channel();
-        port.net.plug(me, sender);
-        let (ledger, contents) = self.paper.open().expect("its own ledger is readable");
+        port.net.connect(me, sender);
+        let (ledger, contents) = self.ledger_disk.open().expect("its own ledger is readable");
         let (performer, boot_id) = (Arc::new(self.machine.clone()), self.machine.boot_id());
         let (reconciler, reconciling) =
             Reconciler::recover(performer, ledger, contents, boot_id).await;
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(reconciling.clone());
+        *self.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(reconciling.clone());
         tokio::spawn(reconciler.run(CancellationToken::new()));
-        tokio::spawn(keep(self.record, reconciling, port.clone(), masters, planted));
+        tokio::spawn(maintain_session(self.record, reconciling, port.clone(), masters, planted));
         while let Some(packet) = inbox.recv().await {
             if let Some(Packet::Open { line, .. }) = port.take(packet) {
                 port.net.finish(line, me);
@@ -68,10 +69,10 @@ impl AgentNode {
     }
 }
 
-/// Maintains a session with one master at a time, like `agent::session::keep`.
-async fn keep(
+/// Maintains a session with one master at a time, like `agent::session::maintain_session`.
+async fn maintain_session(
     record: Agent,
-    reconciling: Reconciling,
+    reconciling: ReconcilerHandle,
     port: Arc<Port>,
     masters: Arc<Vec<NodeId>>,
     planted: Option<Planted>,
@@ -88,10 +89,10 @@ async fn keep(
         let (receive, send) = split(stream);
         let mut welcomed = false;
         let ended =
-            converse(&record, &reconciling, &directory, send, receive, || welcomed = true).await;
+            run_session(&record, &reconciling, &directory, send, receive, || welcomed = true).await;
         tracing::debug!(me = port.me, master = turn, welcomed, ?ended, "session ended");
         if welcomed {
-            reconciling.led(false).await;
+            reconciling.set_connected(false).await;
             pause = REDIAL_MIN;
         }
         turn = (turn + 1) % masters.len();

@@ -1,7 +1,7 @@
 //! The simulated client. Sends one command at a time to any master that responds, and records which
 //! were acknowledged.
 
-use crate::net::{Answer, Net, Packet, Place};
+use crate::net::{ClientResponse, Net, NodeIndex, Packet};
 use bramble_core::command::{AppChange, Command};
 use bramble_core::model::*;
 use rand::Rng;
@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// Longest wait for a response.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Pause between two commands, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 30..400;
 /// Pause before the next master is tried.
-const AGAIN: Duration = Duration::from_millis(120);
+const RETRY_DELAY: Duration = Duration::from_millis(120);
 /// Number of apps of each kind.
 const SLOTS: u32 = 2;
 
@@ -29,61 +29,61 @@ pub struct Acknowledged {
 
 /// The state that the client expects for an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum ExpectedApp {
     /// The instance count and command of the last acknowledged change, or `None` if it removed the
     /// app.
-    Surely(Option<(u32, Option<String>)>),
+    Confirmed(Option<(u32, Option<String>)>),
     /// The last change got no response.
-    Perhaps,
+    Indeterminate,
 }
 
-enum Wish {
+enum Intent {
     /// A bootstrap command. Each is retried until it has been applied.
-    Found,
+    Bootstrap,
     Marker(NodeId),
     App(AppId, Option<(u32, Option<String>)>),
 }
 
-struct Asked {
+struct PendingRequest {
     id: u64,
     since: Duration,
-    wish: Wish,
+    intent: Intent,
     command: Command,
     /// An earlier attempt got no response and may have been applied.
     lost: bool,
 }
 
 pub struct Client {
-    me: Place,
+    me: NodeIndex,
     masters: usize,
     net: Net,
     rng: StdRng,
     inbox: UnboundedReceiver<Packet>,
-    founding: Vec<Command>,
-    asked: Option<Asked>,
+    bootstrap_commands: Vec<Command>,
+    pending: Option<PendingRequest>,
     next_at: Duration,
     next_id: u64,
     turn: usize,
     pub acknowledged: Vec<Acknowledged>,
-    pub apps: BTreeMap<AppId, Known>,
+    pub apps: BTreeMap<AppId, ExpectedApp>,
     /// Whether the client may still change apps. Cleared when fault injection ends.
-    pub wishes_apps: bool,
+    pub changes_apps: bool,
     /// The log index of the latest write that was acknowledged.
     pub last_index: u64,
     /// When the last acknowledgement came.
-    pub answered_at: Duration,
+    pub acknowledged_at: Duration,
 }
 
 impl Client {
     pub fn new(
         net: Net,
-        me: Place,
+        me: NodeIndex,
         masters: usize,
         rng: StdRng,
         mut founding: Vec<Command>,
     ) -> Self {
         let (sender, inbox) = unbounded_channel();
-        net.plug(me, sender);
+        net.connect(me, sender);
         founding.reverse();
         Self {
             me,
@@ -91,108 +91,109 @@ impl Client {
             net,
             rng,
             inbox,
-            founding,
-            asked: None,
+            bootstrap_commands: founding,
+            pending: None,
             next_at: Duration::ZERO,
             next_id: 1,
             turn: 0,
             acknowledged: Vec::new(),
             apps: BTreeMap::new(),
-            wishes_apps: true,
+            changes_apps: true,
             last_index: 0,
-            answered_at: Duration::ZERO,
+            acknowledged_at: Duration::ZERO,
         }
     }
 
     /// Returns whether the cluster has been bootstrapped.
-    pub fn is_founded(&self) -> bool {
-        self.founding.is_empty()
+    pub fn is_bootstrapped(&self) -> bool {
+        self.bootstrap_commands.is_empty()
     }
 
     pub fn act(&mut self, now: Duration) {
         while let Ok(packet) = self.inbox.try_recv() {
-            if let Packet::Answer { id, answer } = packet {
-                self.hear(now, id, answer);
+            if let Packet::ClientResponse { id, answer } = packet {
+                self.handle_response(now, id, answer);
             }
         }
-        if self.asked.as_ref().is_some_and(|asked| now - asked.since >= PATIENCE) {
-            self.again(now, true);
+        if self.pending.as_ref().is_some_and(|asked| now - asked.since >= REQUEST_TIMEOUT) {
+            self.retry(now, true);
         }
-        if self.asked.is_none() && now >= self.next_at {
-            self.wish(now);
+        if self.pending.is_none() && now >= self.next_at {
+            self.send_next(now);
         }
     }
 
-    fn hear(&mut self, now: Duration, id: u64, answer: Answer) {
-        if self.asked.as_ref().is_none_or(|asked| asked.id != id) {
+    fn handle_response(&mut self, now: Duration, id: u64, answer: ClientResponse) {
+        if self.pending.as_ref().is_none_or(|asked| asked.id != id) {
             return;
         }
         match answer {
-            Answer::Committed(index) => {
-                let Some(asked) = self.asked.take() else { return };
-                self.answered_at = now;
+            ClientResponse::Committed(index) => {
+                let Some(asked) = self.pending.take() else { return };
+                self.acknowledged_at = now;
                 self.last_index = self.last_index.max(index);
-                match asked.wish {
-                    Wish::Found => drop(self.founding.pop()),
-                    Wish::Marker(marker) => {
+                match asked.intent {
+                    Intent::Bootstrap => drop(self.bootstrap_commands.pop()),
+                    Intent::Marker(marker) => {
                         self.acknowledged.push(Acknowledged { index, marker });
                     }
-                    Wish::App(id, wanted) => {
+                    Intent::App(id, wanted) => {
                         let known = match asked.lost {
-                            true => Known::Perhaps,
-                            false => Known::Surely(wanted),
+                            true => ExpectedApp::Indeterminate,
+                            false => ExpectedApp::Confirmed(wanted),
                         };
                         self.apps.insert(id, known);
                     }
                 }
-                self.rest(now);
+                self.schedule_next(now);
             }
-            Answer::Rejected(_) => {
-                let Some(asked) = self.asked.take() else { return };
-                if matches!(asked.wish, Wish::Found) {
+            ClientResponse::Rejected(_) => {
+                let Some(asked) = self.pending.take() else { return };
+                if matches!(asked.intent, Intent::Bootstrap) {
                     // An earlier attempt was accepted.
-                    self.founding.pop();
+                    self.bootstrap_commands.pop();
                 }
-                self.rest(now);
+                self.schedule_next(now);
             }
-            Answer::NotLeader => self.again(now, false),
-            Answer::Unknown(_) => self.again(now, true),
+            ClientResponse::NotLeader => self.retry(now, false),
+            ClientResponse::Unknown(_) => self.retry(now, true),
         }
     }
 
-    fn rest(&mut self, now: Duration) {
+    fn schedule_next(&mut self, now: Duration) {
         self.next_at = now + Duration::from_millis(self.rng.random_range(PAUSE_MS));
     }
 
     /// Moves on to the next master after a `NotLeader` response or an unknown outcome.
-    fn again(&mut self, now: Duration, lost: bool) {
+    fn retry(&mut self, now: Duration, lost: bool) {
         self.turn += 1;
-        let Some(mut asked) = self.asked.take() else { return };
-        self.next_at = now + AGAIN;
+        let Some(mut asked) = self.pending.take() else { return };
+        self.next_at = now + RETRY_DELAY;
         asked.lost |= lost;
-        if let Wish::App(id, _) = &asked.wish {
+        if let Intent::App(id, _) = &asked.intent {
             // Not retried: the first attempt could still be applied after the client's next change.
             if lost {
-                self.apps.insert(id.clone(), Known::Perhaps);
+                self.apps.insert(id.clone(), ExpectedApp::Indeterminate);
                 return;
             }
         }
-        self.ask(now, asked.wish, asked.command, asked.lost);
+        self.send_request(now, asked.intent, asked.command, asked.lost);
     }
 
-    fn ask(&mut self, since: Duration, wish: Wish, command: Command, lost: bool) {
+    fn send_request(&mut self, since: Duration, wish: Intent, command: Command, lost: bool) {
         let id = self.next_id;
         self.next_id += 1;
-        let packet = Packet::Ask { from: self.me, id, command: Box::new(command.clone()) };
+        let packet =
+            Packet::ClientRequest { from: self.me, id, command: Box::new(command.clone()) };
         self.net.send(self.me, self.turn % self.masters, packet);
-        self.asked = Some(Asked { id, since, wish, command, lost });
+        self.pending = Some(PendingRequest { id, since, intent: wish, command, lost });
     }
 
-    fn wish(&mut self, now: Duration) {
-        if let Some(command) = self.founding.last().cloned() {
-            return self.ask(now, Wish::Found, command, false);
+    fn send_next(&mut self, now: Duration) {
+        if let Some(command) = self.bootstrap_commands.last().cloned() {
+            return self.send_request(now, Intent::Bootstrap, command, false);
         }
-        if !self.wishes_apps || self.rng.random_ratio(2, 5) {
+        if !self.changes_apps || self.rng.random_ratio(2, 5) {
             let marker = NodeId::new(format!("marker-{}", self.next_id));
             let node = Node {
                 id: marker.clone(),
@@ -201,14 +202,19 @@ impl Client {
                 public_key: marker.as_str().as_bytes().to_vec(),
                 admitted_at: Time(0),
             };
-            return self.ask(now, Wish::Marker(marker), Command::AdmitNode { node }, false);
+            return self.send_request(
+                now,
+                Intent::Marker(marker),
+                Command::AdmitNode { node },
+                false,
+            );
         }
         let (id, change, wanted) = self.change();
         let deployment_id = DeploymentId::new(format!("deployment-{}", self.next_id));
         let command = Command::ChangeApps { deployment_id, changes: vec![change], force: true };
         // Indeterminate until the response arrives.
-        self.apps.insert(id.clone(), Known::Perhaps);
-        self.ask(now, Wish::App(id, wanted), command, false);
+        self.apps.insert(id.clone(), ExpectedApp::Indeterminate);
+        self.send_request(now, Intent::App(id, wanted), command, false);
     }
 
     /// A random change that the app's kind allows.
@@ -216,8 +222,8 @@ impl Client {
         let kind = Kind::ALL[self.rng.random_range(0..Kind::ALL.len())];
         let id = AppId::new(format!("/{}-{}", kind.name(), self.rng.random_range(0..SLOTS)));
         let exists = match self.apps.get(&id) {
-            Some(Known::Surely(Some(_))) => true,
-            Some(Known::Perhaps) => self.rng.random_bool(0.5),
+            Some(ExpectedApp::Confirmed(Some(_))) => true,
+            Some(ExpectedApp::Indeterminate) => self.rng.random_bool(0.5),
             _ => false,
         };
         if exists && kind.changes() && self.rng.random_ratio(1, 4) {

@@ -1,16 +1,16 @@
 //! Fault injection: crashes, reboots, partitions, packet delay and loss, and clock jumps. This
 //! module picks and schedules faults and their recovery; the world applies them.
 
-use crate::net::Weather;
+use crate::net::LinkQuality;
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::time::Duration;
 
 /// Pause between two faults, in milliseconds, for runs with many faults and with few.
-const ROUGH_MS: std::ops::Range<u64> = 150..1_500;
-const QUIET_MS: std::ops::Range<u64> = 800..4_000;
+const FREQUENT_MS: std::ops::Range<u64> = 150..1_500;
+const RARE_MS: std::ops::Range<u64> = 800..4_000;
 /// How long a partition or an outage lasts, in milliseconds.
-const LASTS_MS: std::ops::Range<u64> = 100..6_000;
+const DURATION_MS: std::ops::Range<u64> = 100..6_000;
 /// Farthest a wall clock jumps, in years.
 const YEARS_MAX: i64 = 12;
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
@@ -23,9 +23,9 @@ pub enum Fault {
     Reboot(usize),
     Restart(usize),
     /// Drops all packets from the first node to the second.
-    Cut(usize, usize),
-    Mend(usize, usize),
-    Weather(Weather),
+    Partition(usize, usize),
+    Heal(usize, usize),
+    LinkQuality(LinkQuality),
     /// Sets a node's wall clock skew, in milliseconds.
     Clock(usize, i64),
     /// A master's disk is full, or has space again.
@@ -54,7 +54,7 @@ pub struct Faults {
 
 impl Faults {
     pub fn new(mut rng: StdRng, masters: usize, nodes: usize) -> Self {
-        let pause_ms = if rng.random_bool(0.6) { ROUGH_MS } else { QUIET_MS };
+        let pause_ms = if rng.random_bool(0.6) { FREQUENT_MS } else { RARE_MS };
         let planned = Vec::new();
         Self { rng, nodes, masters, pause_ms, planned, next_at: Duration::ZERO }
     }
@@ -71,7 +71,7 @@ impl Faults {
             }
             2 => {
                 self.planned.push((at, Fault::RemoveMaster(master)));
-                let back = at + Duration::from_millis(rng.random_range(LASTS_MS));
+                let back = at + Duration::from_millis(rng.random_range(DURATION_MS));
                 self.planned.push((back, Fault::Restart(master)));
             }
             _ => {}
@@ -79,7 +79,7 @@ impl Faults {
         if rng.random_bool(0.5) {
             let (at, master) =
                 (rng.random_range(period.clone()), rng.random_range(0..self.masters));
-            let until = at + Duration::from_millis(rng.random_range(LASTS_MS));
+            let until = at + Duration::from_millis(rng.random_range(DURATION_MS));
             self.planned.push((at, Fault::DiskFull(master, true)));
             self.planned.push((until, Fault::DiskFull(master, false)));
         }
@@ -115,18 +115,18 @@ impl Faults {
         self.planned.push((back, Fault::Restart(voter)));
         for third in (0..self.masters).filter(|third| *third != voter && *third != candidate) {
             self.planned.push((back, Fault::Restart(third)));
-            self.planned.push((back, Fault::Mend(voter, third)));
-            self.planned.push((back, Fault::Mend(third, voter)));
+            self.planned.push((back, Fault::Heal(voter, third)));
+            self.planned.push((back, Fault::Heal(third, voter)));
         }
         self.isolate(alone, together, candidate);
     }
 
-    fn lasts(&mut self) -> Duration {
-        Duration::from_millis(self.rng.random_range(LASTS_MS))
+    fn random_duration(&mut self) -> Duration {
+        Duration::from_millis(self.rng.random_range(DURATION_MS))
     }
 
     fn plan(&mut self, now: Duration) {
-        let until = now + self.lasts();
+        let until = now + self.random_duration();
         let node = self.rng.random_range(0..self.nodes);
         match self.rng.random_range(0..12) {
             0..=2 => self.down(now, until, node),
@@ -150,12 +150,12 @@ impl Faults {
                 }
             }
             9..=10 => {
-                let weather = Weather {
+                let weather = LinkQuality {
                     delay_max_ms: [3, 10, 40, 120][self.rng.random_range(0..4)],
                     loss_percent: [0, 2, 10, 30][self.rng.random_range(0..4)],
                 };
-                self.planned.push((now, Fault::Weather(weather)));
-                self.planned.push((until, Fault::Weather(Weather::CALM)));
+                self.planned.push((now, Fault::LinkQuality(weather)));
+                self.planned.push((until, Fault::LinkQuality(LinkQuality::HEALTHY)));
             }
             _ => {
                 let years = self.rng.random_range(-YEARS_MAX..=YEARS_MAX);
@@ -183,8 +183,8 @@ impl Faults {
 
     fn cut(&mut self, now: Duration, until: Duration, from: usize, to: usize) {
         if from != to {
-            self.planned.push((now, Fault::Cut(from, to)));
-            self.planned.push((until, Fault::Mend(from, to)));
+            self.planned.push((now, Fault::Partition(from, to)));
+            self.planned.push((until, Fault::Heal(from, to)));
         }
     }
 }

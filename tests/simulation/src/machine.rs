@@ -2,8 +2,10 @@
 //! what is actually running, which the invariants compare with the cluster state.
 
 use crate::fate;
-use bramble_agent::checks::RunsCommands;
-use bramble_agent::reconciler::{Container, Ending, Found, Performer, Progress, TaskEnd};
+use bramble_agent::checks::CommandRunner;
+use bramble_agent::reconciler::{
+    Container, ContainerExit, Driver, Progress, RecoveredTask, TerminalStatus,
+};
 use bramble_core::model::{Assignment, Resources, TaskCommand, TaskId, TaskSpec, VolumeId};
 use bramble_net::SealError;
 use bramble_protocol::executor::ExitRecord;
@@ -39,14 +41,14 @@ pub struct Process {
 }
 
 impl Process {
-    pub fn lives(&self) -> bool {
+    pub fn is_alive(&self) -> bool {
         self.ended.is_none()
     }
 }
 
 /// A handle. Clones share the same host.
 #[derive(Clone)]
-pub struct Machine(Arc<Inner>);
+pub struct SimulatedHost(Arc<Inner>);
 
 struct Inner {
     processes: Mutex<BTreeMap<TaskId, Process>>,
@@ -56,7 +58,7 @@ struct Inner {
     changed: watch::Sender<u64>,
 }
 
-impl Machine {
+impl SimulatedHost {
     pub fn new() -> Self {
         let (processes, created, boots) = (Mutex::default(), Mutex::default(), Mutex::new(1));
         Self(Arc::new(Inner { processes, created, boots, changed: watch::Sender::new(0) }))
@@ -81,15 +83,19 @@ impl Machine {
     }
 
     /// The running containers, by task.
-    pub fn living(&self) -> BTreeMap<TaskId, Process> {
+    pub fn running_containers(&self) -> BTreeMap<TaskId, Process> {
         let processes = self.processes();
-        processes.iter().filter(|(_, b)| b.lives()).map(|(id, b)| (id.clone(), b.clone())).collect()
+        processes
+            .iter()
+            .filter(|(_, b)| b.is_alive())
+            .map(|(id, b)| (id.clone(), b.clone()))
+            .collect()
     }
 
     /// Terminates the containers whose exit time or lease expiry has passed.
     pub fn advance(&self, now: Duration) {
         let mut moved = false;
-        for b in self.processes().values_mut().filter(|b| b.lives()) {
+        for b in self.processes().values_mut().filter(|b| b.is_alive()) {
             if b.lease_ends.is_some_and(|due| due <= now) {
                 b.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
                 moved = true;
@@ -106,8 +112,8 @@ impl Machine {
 }
 
 /// A handle to one container on the host.
-pub struct Held {
-    machine: Machine,
+pub struct SimulatedContainer {
+    machine: SimulatedHost,
     id: TaskId,
 }
 
@@ -115,11 +121,11 @@ fn exit(code: i32, stopped: bool) -> ExitRecord {
     ExitRecord { code, oom: false, stopped, failure: None, lease_over: false }
 }
 
-impl Container for Held {
-    async fn start(&self) -> Result<(), TaskEnd> {
+impl Container for SimulatedContainer {
+    async fn start(&self) -> Result<(), TerminalStatus> {
         let mut processes = self.machine.processes();
         let Some(b) = processes.get_mut(&self.id) else {
-            return Err(TaskEnd::failed("it is gone"));
+            return Err(TerminalStatus::failed("it is gone"));
         };
         b.started = true;
         if let (Some(lasts), None) = (b.lasts, &b.ends) {
@@ -128,7 +134,7 @@ impl Container for Held {
         Ok(())
     }
 
-    async fn resize(&self, spec: &TaskSpec) -> Result<(), TaskEnd> {
+    async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
         if let Some(b) = self.machine.processes().get_mut(&self.id) {
             b.resources = spec.resources;
         }
@@ -152,14 +158,14 @@ impl Container for Held {
         }
     }
 
-    async fn wait(&self) -> Ending {
+    async fn wait(&self) -> ContainerExit {
         let mut changed = self.machine.0.changed.subscribe();
         loop {
             match self.machine.processes().get(&self.id) {
-                None => return Ending::ExecutorDied,
+                None => return ContainerExit::ExecutorDied,
                 Some(b) => {
                     if let Some(exit) = &b.ended {
-                        return Ending::Exited(exit.clone());
+                        return ContainerExit::Exited(exit.clone());
                     }
                 }
             }
@@ -176,21 +182,21 @@ impl Container for Held {
 
 /// Returns how long a task runs before it exits: `run MILLISECONDS`, or `None` for any other
 /// command.
-fn lasts(command: &TaskCommand) -> Option<Duration> {
+fn run_time(command: &TaskCommand) -> Option<Duration> {
     let TaskCommand::Shell(line) = command else { return None };
     let ms = line.strip_prefix("run ")?.split(' ').next()?.parse().ok()?;
     Some(Duration::from_millis(ms))
 }
 
-impl RunsCommands for Machine {
+impl CommandRunner for SimulatedHost {
     async fn run_inside(&self, _: &TaskId, _: &str) -> Result<i32, String> {
         Ok(0)
     }
 }
 
-impl Performer for Machine {
+impl Driver for SimulatedHost {
     type Image = ();
-    type Container = Held;
+    type Container = SimulatedContainer;
 
     fn seal(
         &self,
@@ -201,19 +207,23 @@ impl Performer for Machine {
         Ok(())
     }
 
-    async fn fetch(&self, _: &Assignment, _: Progress<'_>) -> Result<(), TaskEnd> {
+    async fn fetch(&self, _: &Assignment, _: Progress<'_>) -> Result<(), TerminalStatus> {
         let takes = rand::rng().random_range(0..=FETCH_MS_MAX);
         tokio::time::sleep(Duration::from_millis(takes)).await;
         Ok(())
     }
 
-    async fn create(&self, task: &Assignment, (): ()) -> Result<Held, TaskEnd> {
+    async fn create(
+        &self,
+        task: &Assignment,
+        (): (),
+    ) -> Result<SimulatedContainer, TerminalStatus> {
         let takes = rand::rng().random_range(0..=CREATE_MS_MAX);
         tokio::time::sleep(Duration::from_millis(takes)).await;
         let created = || self.0.created.lock().unwrap_or_else(PoisonError::into_inner);
         let restarted = !created().insert(task.task_id.clone());
         if rand::rng().random_ratio(REFUSED_PERCENT, 100) {
-            return Err(TaskEnd::failed("no such program"));
+            return Err(TerminalStatus::failed("no such program"));
         }
         let made = Process {
             app_id: task.app_id.as_str().to_string(),
@@ -222,11 +232,11 @@ impl Performer for Machine {
             started: false,
             ends: None,
             ended: None,
-            lasts: lasts(&task.spec.command),
+            lasts: run_time(&task.spec.command),
             lease_ends: None,
         };
         self.processes().insert(task.task_id.clone(), made);
-        Ok(Held { machine: self.clone(), id: task.task_id.clone() })
+        Ok(SimulatedContainer { machine: self.clone(), id: task.task_id.clone() })
     }
 
     async fn release(&self, _: &TaskId) {}
@@ -238,13 +248,13 @@ impl Performer for Machine {
     async fn recover(
         &self,
         _: &BTreeMap<TaskId, Arc<Assignment>>,
-    ) -> BTreeMap<TaskId, Found<Held>> {
+    ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
         let found = |(id, b): (&TaskId, &Process)| {
-            let held = Held { machine: self.clone(), id: id.clone() };
+            let held = SimulatedContainer { machine: self.clone(), id: id.clone() };
             let found = match &b.ended {
-                Some(exit) => Found::Ended(Ending::Exited(exit.clone())),
-                None if b.started => Found::Running(held),
-                None => Found::Created(held),
+                Some(exit) => RecoveredTask::Ended(ContainerExit::Exited(exit.clone())),
+                None if b.started => RecoveredTask::Running(held),
+                None => RecoveredTask::Created(held),
             };
             (id.clone(), found)
         };

@@ -11,19 +11,19 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
 /// Idle time after which a stream's connection is considered lost, as in `net::transport`.
-const IDLE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Range of the retransmission delay, in milliseconds.
-const AGAIN_MS: std::ops::Range<u64> = 50..250;
+const RETRANSMIT_MS: std::ops::Range<u64> = 50..250;
 
 /// A node's network address: its index in the world's list.
-pub type Place = usize;
+pub type NodeIndex = usize;
 
 /// What a node can receive.
 #[derive(Debug)]
 pub enum Packet {
     /// A Raft request from another master.
     Request {
-        from: Place,
+        from: NodeIndex,
         id: u64,
         body: Vec<u8>,
     },
@@ -33,23 +33,23 @@ pub enum Packet {
     },
     /// A heartbeat from another master.
     Hello {
-        from: Place,
+        from: NodeIndex,
     },
     /// A client's command.
-    Ask {
-        from: Place,
+    ClientRequest {
+        from: NodeIndex,
         id: u64,
         command: Box<Command>,
     },
     /// The response to a client's command.
-    Answer {
+    ClientResponse {
         id: u64,
-        answer: Answer,
+        answer: ClientResponse,
     },
     /// An agent opened a stream.
     Open {
         line: u64,
-        from: Place,
+        from: NodeIndex,
     },
     Bytes {
         line: u64,
@@ -63,7 +63,7 @@ pub enum Packet {
 
 /// The response to a client's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ClientResponse {
     Committed(u64),
     Rejected(String),
     /// Nothing was done.
@@ -74,25 +74,25 @@ pub enum Answer {
 
 /// Delay and loss of packets.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct LinkQuality {
     pub delay_max_ms: u64,
     pub loss_percent: u32,
 }
 
-impl Weather {
-    pub const CALM: Weather = Weather { delay_max_ms: 4, loss_percent: 0 };
+impl LinkQuality {
+    pub const HEALTHY: LinkQuality = LinkQuality { delay_max_ms: 4, loss_percent: 0 };
 }
 
 /// One stream between an agent and a master.
-struct Line {
-    ends: [Place; 2],
+struct StreamState {
+    ends: [NodeIndex; 2],
     /// The segments in flight to each end, with their earliest arrival times.
-    flying: [VecDeque<(Duration, Flying)>; 2],
+    in_flight: [VecDeque<(Duration, Segment)>; 2],
     /// Since when the link has been down in at least one direction.
     silent_since: Option<Duration>,
 }
 
-enum Flying {
+enum Segment {
     Open,
     Bytes(Vec<u8>),
     End,
@@ -103,13 +103,13 @@ struct Inner {
     rng: StdRng,
     inboxes: Vec<Option<UnboundedSender<Packet>>>,
     /// Sorted by time of arrival, then by the order of sending.
-    flying: BTreeMap<(Duration, u64), (Place, Place, Packet)>,
+    in_flight: BTreeMap<(Duration, u64), (NodeIndex, NodeIndex, Packet)>,
     sent: u64,
-    lines: BTreeMap<u64, Line>,
-    next_line: u64,
+    streams: BTreeMap<u64, StreamState>,
+    next_stream: u64,
     /// Partitioned links, each in one direction.
-    cut: BTreeSet<(Place, Place)>,
-    weather: Weather,
+    cut: BTreeSet<(NodeIndex, NodeIndex)>,
+    quality: LinkQuality,
     trace: Trace,
 }
 
@@ -123,12 +123,12 @@ impl Net {
             now: Duration::ZERO,
             rng: StdRng::seed_from_u64(seed),
             inboxes: (0..places).map(|_| None).collect(),
-            flying: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: 0,
-            lines: BTreeMap::new(),
-            next_line: 1,
+            streams: BTreeMap::new(),
+            next_stream: 1,
             cut: BTreeSet::new(),
-            weather: Weather::CALM,
+            quality: LinkQuality::HEALTHY,
             trace,
         };
         Self(Arc::new(Mutex::new(inner)))
@@ -139,31 +139,31 @@ impl Net {
     }
 
     /// Connects a node. Its packets go to `inbox`.
-    pub fn plug(&self, place: Place, inbox: UnboundedSender<Packet>) {
+    pub fn connect(&self, place: NodeIndex, inbox: UnboundedSender<Packet>) {
         self.lock().inboxes[place] = Some(inbox);
     }
 
     /// Disconnects a node without notifying its peers.
-    pub fn unplug(&self, place: Place) {
+    pub fn disconnect(&self, place: NodeIndex) {
         let mut inner = self.lock();
         inner.inboxes[place] = None;
     }
 
     /// Closes the old streams of a node that is restarting.
-    pub fn reset(&self, place: Place) {
+    pub fn reset(&self, place: NodeIndex) {
         let mut inner = self.lock();
-        let old: Vec<u64> = inner.lines_of(place);
+        let old: Vec<u64> = inner.streams_of(place);
         for line in old {
-            inner.drop_line(line);
+            inner.drop_stream(line);
         }
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        self.lock().weather = weather;
+    pub fn set_link_quality(&self, weather: LinkQuality) {
+        self.lock().quality = weather;
     }
 
     /// Partitions or heals the link in this direction.
-    pub fn set_cut(&self, from: Place, to: Place, cut: bool) {
+    pub fn set_partitioned(&self, from: NodeIndex, to: NodeIndex, cut: bool) {
         let mut inner = self.lock();
         match cut {
             true => inner.cut.insert((from, to)),
@@ -182,86 +182,88 @@ impl Net {
     }
 
     /// Sends a packet that does not belong to a stream.
-    pub fn send(&self, from: Place, to: Place, packet: Packet) {
+    pub fn send(&self, from: NodeIndex, to: NodeIndex, packet: Packet) {
         let mut inner = self.lock();
-        let (lost, delay) = inner.fate_of_one();
+        let (lost, delay) = inner.sample_loss_and_delay();
         if lost || inner.cut.contains(&(from, to)) {
             return;
         }
         let (due, number) = (inner.now + delay, inner.sent);
         inner.sent += 1;
-        inner.flying.insert((due, number), (from, to, packet));
+        inner.in_flight.insert((due, number), (from, to, packet));
     }
 
     /// Opens a stream from `from` to `to`. The stream times out if `to` is unreachable.
-    pub fn open(&self, from: Place, to: Place) -> u64 {
+    pub fn open(&self, from: NodeIndex, to: NodeIndex) -> u64 {
         let mut inner = self.lock();
-        let line = inner.next_line;
-        inner.next_line += 1;
+        let line = inner.next_stream;
+        inner.next_stream += 1;
         let flying = Default::default();
-        inner.lines.insert(line, Line { ends: [from, to], flying, silent_since: None });
-        inner.push(line, from, Flying::Open);
+        inner
+            .streams
+            .insert(line, StreamState { ends: [from, to], in_flight: flying, silent_since: None });
+        inner.push(line, from, Segment::Open);
         line
     }
 
     /// Sends bytes on a stream from the end at `from`.
-    pub fn write(&self, line: u64, from: Place, bytes: &[u8]) {
-        self.lock().push(line, from, Flying::Bytes(bytes.to_vec()));
+    pub fn write(&self, line: u64, from: NodeIndex, bytes: &[u8]) {
+        self.lock().push(line, from, Segment::Bytes(bytes.to_vec()));
     }
 
     /// Closes a stream from the end at `from`.
-    pub fn finish(&self, line: u64, from: Place) {
-        self.lock().push(line, from, Flying::End);
+    pub fn finish(&self, line: u64, from: NodeIndex) {
+        self.lock().push(line, from, Segment::End);
     }
 
     /// Delivers everything that is due by `now`.
     pub fn deliver(&self, now: Duration) {
         let mut inner = self.lock();
         inner.now = now;
-        while let Some(entry) = inner.flying.first_entry() {
+        while let Some(entry) = inner.in_flight.first_entry() {
             if entry.key().0 > now {
                 break;
             }
             let (from, to, packet) = entry.remove();
             if !inner.cut.contains(&(from, to)) {
-                inner.hand_over(from, to, packet);
+                inner.deliver_packet(from, to, packet);
             }
         }
-        let lines: Vec<u64> = inner.lines.keys().copied().collect();
+        let lines: Vec<u64> = inner.streams.keys().copied().collect();
         for line in lines {
-            inner.deliver_line(line);
+            inner.deliver_stream(line);
         }
     }
 }
 
 impl Inner {
     fn delay(&mut self) -> Duration {
-        let max = self.weather.delay_max_ms;
+        let max = self.quality.delay_max_ms;
         Duration::from_micros(self.rng.random_range(200..=max * 1000))
     }
 
     /// Returns whether a packet is permanently lost, and its delay.
-    fn fate_of_one(&mut self) -> (bool, Duration) {
+    fn sample_loss_and_delay(&mut self) -> (bool, Duration) {
         let delay = self.delay();
-        if !self.rng.random_ratio(self.weather.loss_percent, 100) {
+        if !self.rng.random_ratio(self.quality.loss_percent, 100) {
             return (false, delay);
         }
         // QUIC retransmits lost packets, unless the connection is lost as well.
-        let again = Duration::from_millis(self.rng.random_range(AGAIN_MS));
+        let again = Duration::from_millis(self.rng.random_range(RETRANSMIT_MS));
         (self.rng.random_ratio(1, 3), delay + again)
     }
 
-    fn push(&mut self, line: u64, from: Place, what: Flying) {
-        let (_, delay) = self.fate_of_one();
+    fn push(&mut self, line: u64, from: NodeIndex, what: Segment) {
+        let (_, delay) = self.sample_loss_and_delay();
         let due = self.now + delay;
-        let Some(line) = self.lines.get_mut(&line) else { return };
+        let Some(line) = self.streams.get_mut(&line) else { return };
         let to = usize::from(line.ends[0] == from);
         // Streams keep their order: nothing arrives before what was sent earlier.
-        let due = line.flying[to].back().map_or(due, |(before, _)| due.max(*before));
-        line.flying[to].push_back((due, what));
+        let due = line.in_flight[to].back().map_or(due, |(before, _)| due.max(*before));
+        line.in_flight[to].push_back((due, what));
     }
 
-    fn hand_over(&mut self, from: Place, to: Place, packet: Packet) {
+    fn deliver_packet(&mut self, from: NodeIndex, to: NodeIndex, packet: Packet) {
         let Some(Some(inbox)) = self.inboxes.get(to) else { return };
         let numbers = [from as u64, to as u64, packet.number()];
         let now = self.now;
@@ -270,56 +272,56 @@ impl Inner {
         let _ = inbox.send(packet);
     }
 
-    fn deliver_line(&mut self, id: u64) {
+    fn deliver_stream(&mut self, id: u64) {
         let now = self.now;
-        let Some(line) = self.lines.get(&id) else { return };
+        let Some(line) = self.streams.get(&id) else { return };
         let [a, b] = line.ends;
         let up = self.inboxes[a].is_some() && self.inboxes[b].is_some();
         if !up || self.cut.contains(&(a, b)) || self.cut.contains(&(b, a)) {
             let since = line.silent_since.unwrap_or(now);
-            if now - since >= IDLE {
-                return self.drop_line(id);
+            if now - since >= IDLE_TIMEOUT {
+                return self.drop_stream(id);
             }
-            if let Some(line) = self.lines.get_mut(&id) {
+            if let Some(line) = self.streams.get_mut(&id) {
                 line.silent_since = Some(since);
             }
             return;
         }
         let mut arrived = Vec::new();
-        let Some(line) = self.lines.get_mut(&id) else { return };
+        let Some(line) = self.streams.get_mut(&id) else { return };
         line.silent_since = None;
         for end in 0..2 {
-            while line.flying[end].front().is_some_and(|(due, _)| *due <= now) {
-                let Some((_, what)) = line.flying[end].pop_front() else { break };
+            while line.in_flight[end].front().is_some_and(|(due, _)| *due <= now) {
+                let Some((_, what)) = line.in_flight[end].pop_front() else { break };
                 arrived.push((line.ends[1 - end], line.ends[end], what));
             }
         }
         for (from, to, what) in arrived {
-            let ends = matches!(what, Flying::End);
+            let ends = matches!(what, Segment::End);
             let packet = match what {
-                Flying::Open => Packet::Open { line: id, from },
-                Flying::Bytes(body) => Packet::Bytes { line: id, body },
-                Flying::End => Packet::End { line: id },
+                Segment::Open => Packet::Open { line: id, from },
+                Segment::Bytes(body) => Packet::Bytes { line: id, body },
+                Segment::End => Packet::End { line: id },
             };
-            self.hand_over(from, to, packet);
+            self.deliver_packet(from, to, packet);
             if ends {
                 // Closing one direction ends the whole session.
-                self.lines.remove(&id);
+                self.streams.remove(&id);
             }
         }
     }
 
-    fn lines_of(&self, place: Place) -> Vec<u64> {
-        let of_place = self.lines.iter().filter(|(_, line)| line.ends.contains(&place));
+    fn streams_of(&self, place: NodeIndex) -> Vec<u64> {
+        let of_place = self.streams.iter().filter(|(_, line)| line.ends.contains(&place));
         of_place.map(|(id, _)| *id).collect()
     }
 
     /// Closes both ends of a lost connection.
-    fn drop_line(&mut self, id: u64) {
-        let Some(line) = self.lines.remove(&id) else { return };
+    fn drop_stream(&mut self, id: u64) {
+        let Some(line) = self.streams.remove(&id) else { return };
         let [a, b] = line.ends;
         for (from, to) in [(a, b), (b, a)] {
-            self.hand_over(from, to, Packet::End { line: id });
+            self.deliver_packet(from, to, Packet::End { line: id });
         }
     }
 }
@@ -330,8 +332,10 @@ impl Packet {
             Packet::Request { id, body, .. } => format!("raft request {id}, {} bytes", body.len()),
             Packet::Reply { id, body } => format!("raft reply {id}, {} bytes", body.len()),
             Packet::Hello { .. } => "hello".into(),
-            Packet::Ask { id, command, .. } => format!("client request {id}: {command:?}"),
-            Packet::Answer { id, answer } => format!("client response {id}: {answer:?}"),
+            Packet::ClientRequest { id, command, .. } => {
+                format!("client request {id}: {command:?}")
+            }
+            Packet::ClientResponse { id, answer } => format!("client response {id}: {answer:?}"),
             Packet::Open { line, .. } => format!("stream {line} opened"),
             Packet::Bytes { line, body } => format!("stream {line}: {} bytes", body.len()),
             Packet::End { line } => format!("stream {line} closed"),
@@ -343,12 +347,12 @@ impl Packet {
             Packet::Request { id, body, .. } => digest(body) ^ id,
             Packet::Reply { id, body } => digest(body) ^ id.rotate_left(8),
             Packet::Hello { .. } => 5,
-            Packet::Ask { id, .. } => *id,
-            Packet::Answer { id, answer } => match answer {
-                Answer::Committed(index) => id.rotate_left(16) ^ index,
-                Answer::Rejected(_) => id.rotate_left(17),
-                Answer::NotLeader => id.rotate_left(18),
-                Answer::Unknown(_) => id.rotate_left(19),
+            Packet::ClientRequest { id, .. } => *id,
+            Packet::ClientResponse { id, answer } => match answer {
+                ClientResponse::Committed(index) => id.rotate_left(16) ^ index,
+                ClientResponse::Rejected(_) => id.rotate_left(17),
+                ClientResponse::NotLeader => id.rotate_left(18),
+                ClientResponse::Unknown(_) => id.rotate_left(19),
             },
             Packet::Open { line, .. } => line.rotate_left(24),
             Packet::Bytes { line, body } => digest(body) ^ line.rotate_left(25),

@@ -1,7 +1,7 @@
 //! Bugs that can be enabled to prove that the invariants catch them. Each also exists as a patch of
 //! the real code (`planted/*.patch`).
 
-use bramble_agent::reconciler::Reconciling;
+use bramble_agent::reconciler::ReconcilerHandle;
 use bramble_core::command::{Command, Entry, Rejection, Requester};
 use bramble_core::event::Event;
 use bramble_core::machine;
@@ -64,7 +64,7 @@ impl Planted {
     }
 
     /// Returns a seed that has caught the bug, to be tried first. Code changes can invalidate it.
-    pub fn seen_by(self) -> u64 {
+    pub fn likely_seed(self) -> u64 {
         match self {
             Planted::UnsyncedVote => 52,
             Planted::StaleOffer => 19,
@@ -112,14 +112,14 @@ pub fn offers(planted: Option<Planted>) -> OfferBook {
 /// Returns the dispatcher's proposer, with the bug if it is enabled.
 pub fn statuses(planted: Option<Planted>, propose: &Arc<dyn Propose>) -> Arc<dyn Propose> {
     match planted {
-        Some(Planted::EarlyAcknowledgement) => Arc::new(Early(propose.clone())),
+        Some(Planted::EarlyAcknowledgement) => Arc::new(EarlyAckProposer(propose.clone())),
         _ => propose.clone(),
     }
 }
 
-struct Early(Arc<dyn Propose>);
+struct EarlyAckProposer(Arc<dyn Propose>);
 
-impl Propose for Early {
+impl Propose for EarlyAckProposer {
     fn propose_for(&self, command: Command, requester: Option<Requester>) -> ProposeFuture<'_> {
         if !matches!(command, Command::RecordStatus { .. }) {
             return self.0.propose_for(command, requester);
@@ -133,7 +133,7 @@ impl Propose for Early {
 
 /// Wraps the agent's end of a session so that the agent keeps tasks that a full assignment set
 /// omits.
-pub fn forget_removals(master: DuplexStream, reconciling: Reconciling) -> DuplexStream {
+pub fn forget_removals(master: DuplexStream, reconciling: ReconcilerHandle) -> DuplexStream {
     let (near, far) = duplex(PIPE_BYTES);
     tokio::spawn(async move {
         let (mut from_master, mut to_master) = split(master);

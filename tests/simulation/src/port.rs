@@ -1,7 +1,7 @@
 //! A node's network endpoint. Matches replies to requests and routes bytes to their streams. Lives
 //! as long as the node's runtime.
 
-use crate::net::{Net, Packet, Place};
+use crate::net::{Net, NodeIndex, Packet};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,13 +16,13 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 pub struct Port {
     pub net: Net,
-    pub me: Place,
+    pub me: NodeIndex,
     pending: Mutex<Pending>,
-    lines: Mutex<BTreeMap<u64, Near>>,
+    streams: Mutex<BTreeMap<u64, LocalEnd>>,
 }
 
 /// The local end of a stream.
-struct Near {
+struct LocalEnd {
     bytes: mpsc::UnboundedSender<Option<Vec<u8>>>,
     /// Counts the packets that arrived.
     packets: Arc<AtomicU64>,
@@ -35,17 +35,17 @@ struct Pending {
 }
 
 /// Removes a request when its future is dropped.
-struct Asked<'a>(&'a Port, u64);
+struct RequestGuard<'a>(&'a Port, u64);
 
-impl Drop for Asked<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         self.0.pending().waiting.remove(&self.1);
     }
 }
 
 impl Port {
-    pub fn new(net: Net, me: Place) -> Arc<Self> {
-        Arc::new(Self { net, me, pending: Mutex::default(), lines: Mutex::default() })
+    pub fn new(net: Net, me: NodeIndex) -> Arc<Self> {
+        Arc::new(Self { net, me, pending: Mutex::default(), streams: Mutex::default() })
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {
@@ -53,7 +53,7 @@ impl Port {
     }
 
     /// Sends a request to another master. Never resolves if the reply is lost.
-    pub async fn ask(&self, to: Place, body: Vec<u8>) -> Vec<u8> {
+    pub async fn request(&self, to: NodeIndex, body: Vec<u8>) -> Vec<u8> {
         let (sender, answer) = oneshot::channel();
         let id = {
             let mut pending = self.pending();
@@ -62,7 +62,7 @@ impl Port {
             pending.waiting.insert(id, sender);
             id
         };
-        let _asked = Asked(self, id);
+        let _asked = RequestGuard(self, id);
         self.net.send(self.me, to, Packet::Request { from: self.me, id, body });
         match answer.await {
             Ok(body) => body,
@@ -71,7 +71,7 @@ impl Port {
     }
 
     /// Opens a stream to `to`.
-    pub fn dial(self: &Arc<Self>, to: Place) -> DuplexStream {
+    pub fn dial(self: &Arc<Self>, to: NodeIndex) -> DuplexStream {
         let line = self.net.open(self.me, to);
         self.attach(line).0
     }
@@ -82,13 +82,13 @@ impl Port {
         let (near, far) = duplex(PIPE_BYTES);
         let (sender, incoming) = mpsc::unbounded_channel();
         let packets = Arc::new(AtomicU64::new(0));
-        let end = Near { bytes: sender, packets: packets.clone() };
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).insert(line, end);
-        tokio::spawn(self.clone().carry(line, far, incoming));
+        let end = LocalEnd { bytes: sender, packets: packets.clone() };
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(line, end);
+        tokio::spawn(self.clone().pump(line, far, incoming));
         (near, packets)
     }
 
-    async fn carry(
+    async fn pump(
         self: Arc<Self>,
         line: u64,
         far: DuplexStream,
@@ -118,7 +118,7 @@ impl Port {
             () = inward => {}
         }
         self.net.finish(line, self.me);
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner).remove(&line);
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner).remove(&line);
     }
 
     /// Consumes a packet that belongs to one of this node's requests or streams. Returns any other
@@ -137,7 +137,7 @@ impl Port {
             Packet::End { line } => (line, None),
             other => return Some(other),
         };
-        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(near) = lines.get(&line) {
             near.packets.fetch_add(1, Ordering::Relaxed);
             // A stream that has just ended receives nothing more.

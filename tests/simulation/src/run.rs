@@ -1,28 +1,28 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
 use crate::faults::Faults;
-use crate::invariants::{self, Sight};
+use crate::invariants::{self, WorldView};
 use crate::net::Net;
 use crate::planted::Planted;
 use crate::trace::Trace;
 use crate::world::{MASTERS, NODES, TICK, World};
-use crate::{client::Known, fate};
+use crate::{client::ExpectedApp, fate};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::time::Duration;
 
 /// Longest time in which a cluster must form when there are no faults.
-const FOUNDING_MAX: Duration = Duration::from_secs(20);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Duration of the fault injection phase, in milliseconds.
 const FAULTS_MS: std::ops::Range<u64> = 6_000..18_000;
 /// Longest time in which the cluster must converge after all faults have ended.
-const LIVENESS_MAX: Duration = Duration::from_secs(40);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long it must then stay unchanged, with all statuses sent.
-const REST: Duration = Duration::from_secs(1);
+const STABLE_FOR: Duration = Duration::from_secs(1);
 /// Ticks between two checks of the invariants.
-const LOOK_TICKS: u64 = 4;
+const CHECK_TICKS: u64 = 4;
 /// Ticks between two checks whether the cluster has converged.
-const SETTLED_TICKS: u64 = 20;
+const CONVERGENCE_TICKS: u64 = 20;
 
 /// The result of a run.
 pub struct Outcome {
@@ -55,7 +55,7 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
     let faults = Faults::new(branch(), MASTERS, NODES);
     let faulty = Duration::from_millis(branch().random_range(FAULTS_MS));
     let storage = planted.is_none().then(branch);
-    Run { world, invariants: invariants::all(), ticks: 0 }.through(faults, faulty, storage)
+    Run { world, invariants: invariants::all(), ticks: 0 }.execute(faults, faulty, storage)
 }
 
 struct Run {
@@ -65,13 +65,13 @@ struct Run {
 }
 
 impl Run {
-    fn through(
+    fn execute(
         mut self,
         mut faults: Faults,
         faulty: Duration,
         storage: Option<StdRng>,
     ) -> Result<Outcome, String> {
-        self.until(FOUNDING_MAX, "the cluster forms", World::is_formed)?;
+        self.until(BOOTSTRAP_TIMEOUT, "the cluster forms", World::is_formed)?;
         let end = self.world.now + faulty;
         if let Some(rng) = storage {
             faults.plan_storage(rng, self.world.now..end);
@@ -81,25 +81,26 @@ impl Run {
                 faults.voted(self.world.now, voter, candidate);
             }
             for fault in faults.due(self.world.now) {
-                self.world.carry_out(fault);
+                self.world.inject(fault);
             }
             self.tick()?;
         }
-        self.world.client.wishes_apps = false;
+        self.world.client.changes_apps = false;
         self.world.heal();
         let healed = self.world.now;
-        self.until(LIVENESS_MAX, "a write is acknowledged after healing", |world| {
-            world.client.answered_at > healed + TICK
+        self.until(LIVENESS_TIMEOUT, "a write is acknowledged after healing", |world| {
+            world.client.acknowledged_at > healed + TICK
         })?;
-        self.until(LIVENESS_MAX, "all masters vote again", |world| {
+        self.until(LIVENESS_TIMEOUT, "all masters vote again", |world| {
             world.readmit_removed();
             world.is_formed()
         })?;
         self.converge(healed)?;
-        self.look(true)?;
+        self.check_invariants(true)?;
         let (digest, events) = self.world.net.sum();
         let acknowledged = self.world.client.acknowledged.len();
-        let surely = self.world.client.apps.values().filter(|k| **k != Known::Perhaps).count();
+        let surely =
+            self.world.client.apps.values().filter(|k| **k != ExpectedApp::Indeterminate).count();
         let took = self.world.now;
         Ok(Outcome { digest, events, acknowledged: acknowledged + surely, took })
     }
@@ -108,19 +109,19 @@ impl Run {
     fn converge(&mut self, healed: Duration) -> Result<(), String> {
         let mut settled_at: Option<Duration> = None;
         loop {
-            let why = invariants::unsettled(&Sight { world: &self.world });
+            let why = invariants::not_converged(&WorldView { world: &self.world });
             match (why, settled_at) {
                 (None, None) => settled_at = Some(self.world.now),
-                (None, Some(at)) if self.world.now - at >= REST => return Ok(()),
+                (None, Some(at)) if self.world.now - at >= STABLE_FOR => return Ok(()),
                 (None, Some(_)) => {}
                 (Some(why), _) => {
                     settled_at = None;
-                    if self.world.now - healed > LIVENESS_MAX {
+                    if self.world.now - healed > LIVENESS_TIMEOUT {
                         return Err(self.failed("converges", &why));
                     }
                 }
             }
-            for _ in 0..SETTLED_TICKS {
+            for _ in 0..CONVERGENCE_TICKS {
                 // A removal that was proposed just before the faults ended may commit only now.
                 self.world.readmit_removed();
                 self.tick()?;
@@ -147,15 +148,15 @@ impl Run {
     fn tick(&mut self) -> Result<(), String> {
         self.world.tick();
         self.ticks += 1;
-        if self.ticks.is_multiple_of(LOOK_TICKS) { self.look(false) } else { Ok(()) }
+        if self.ticks.is_multiple_of(CHECK_TICKS) { self.check_invariants(false) } else { Ok(()) }
     }
 
-    fn look(&mut self, last: bool) -> Result<(), String> {
-        let sight = Sight { world: &self.world };
+    fn check_invariants(&mut self, last: bool) -> Result<(), String> {
+        let sight = WorldView { world: &self.world };
         for invariant in &mut self.invariants {
             let seen = match last {
-                true => invariant.at_the_end(&sight),
-                false => invariant.look(&sight),
+                true => invariant.check_final(&sight),
+                false => invariant.check(&sight),
             };
             if let Err(why) = seen {
                 let name = invariant.name();

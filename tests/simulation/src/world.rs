@@ -5,14 +5,14 @@ use crate::client::Client;
 use crate::fate;
 use crate::faults::Fault;
 use crate::master::MasterNode;
-use crate::net::{Net, Place, Weather};
+use crate::net::{LinkQuality, Net, NodeIndex};
 use crate::planted::Planted;
-use bramble_core::autopilot::Standing;
+use bramble_core::autopilot::RaftRole;
 use bramble_core::command::Command;
 use bramble_core::level::LEVEL;
 use bramble_core::model::{self, Agent, Cluster, NodeId, NodeRole, Resources, Time};
 use bramble_master::consensus::Members;
-use bramble_master::consensus::simulated::Platter;
+use bramble_master::consensus::simulated::FakeDisk;
 use bramble_master::propose::Propose;
 use bramble_master::raft_members::Membership;
 use bramble_net::NodeKey;
@@ -42,7 +42,7 @@ pub struct Node {
     began: Duration,
     epoch: Instant,
     /// The number of times the node has been started.
-    pub life: u64,
+    pub incarnation: u64,
     wall_offset_ms: i64,
 }
 
@@ -60,11 +60,11 @@ pub struct World {
 }
 
 /// The id of the node at `place`; its first 16 digits are its Raft id.
-fn node_id(place: Place) -> NodeId {
+fn node_id(place: NodeIndex) -> NodeId {
     NodeId::new(format!("{:016x}{}", place + 1, "0".repeat(48)))
 }
 
-fn record(place: Place) -> Agent {
+fn record(place: NodeIndex) -> Agent {
     Agent {
         id: node_id(place).agent(),
         name: format!("agent-{place}"),
@@ -76,7 +76,7 @@ fn record(place: Place) -> Agent {
     }
 }
 
-fn node(place: Place) -> model::Node {
+fn node(place: NodeIndex) -> model::Node {
     model::Node {
         id: node_id(place),
         name: format!("node-{place}"),
@@ -87,7 +87,7 @@ fn node(place: Place) -> model::Node {
 }
 
 /// Returns the commands that bootstrap the cluster and admit its nodes.
-fn founding() -> Vec<Command> {
+fn bootstrap_commands() -> Vec<Command> {
     let cluster = Cluster {
         id: "simulation".into(),
         ca_certificate: Vec::new(),
@@ -117,20 +117,20 @@ impl World {
         let masters = (0..MASTERS).map(|place| MasterNode {
             id: ids[place].clone(),
             dir: dir.join(format!("master-{place}")),
-            platter: Arc::new(Platter::new(planted == Some(Planted::UnsyncedVote))),
+            disk: Arc::new(FakeDisk::new(planted == Some(Planted::UnsyncedVote))),
             key: key.clone(),
-            seen: Arc::new(Mutex::new(None)),
+            handles: Arc::new(Mutex::new(None)),
         });
         let nodes = (0..NODES).map(|_| Node {
             runtime: None,
             began: Duration::ZERO,
             epoch: Instant::now(),
-            life: 0,
+            incarnation: 0,
             wall_offset_ms: rng.random_range(-60_000..60_000),
         });
         let mut world = Self {
             now: Duration::ZERO,
-            client: Client::new(net.clone(), NODES, MASTERS, client, founding()),
+            client: Client::new(net.clone(), NODES, MASTERS, client, bootstrap_commands()),
             net,
             nodes: nodes.collect(),
             masters: masters.collect(),
@@ -170,18 +170,18 @@ impl World {
     /// Returns whether the cluster is bootstrapped and all masters are voters.
     pub fn is_formed(&self) -> bool {
         let voters = |master: &MasterNode| {
-            let members = master.inside().map(|inside| Members(inside.consensus).members());
+            let members = master.running().map(|inside| Members(inside.consensus).members());
             let members = members.unwrap_or_default();
-            members.iter().filter(|member| member.standing == Standing::Voter).count()
+            members.iter().filter(|member| member.raft_role == RaftRole::Voter).count()
         };
-        self.client.is_founded() && self.masters.iter().any(|m| voters(m) == MASTERS)
+        self.client.is_bootstrapped() && self.masters.iter().any(|m| voters(m) == MASTERS)
     }
 
     /// Masters that have voted since the last call, and their candidates.
-    pub fn voted(&mut self) -> Vec<(Place, Place)> {
+    pub fn voted(&mut self) -> Vec<(NodeIndex, NodeIndex)> {
         let mut voted = Vec::new();
         for (place, master) in self.masters.iter().enumerate() {
-            let vote = master.platter.vote();
+            let vote = master.disk.vote();
             if let Some((_, raft_id)) = vote.filter(|_| vote > self.votes[place]) {
                 let candidate = usize::try_from(raft_id - 1).expect("few masters");
                 voted.push((place, candidate));
@@ -191,7 +191,7 @@ impl World {
         voted
     }
 
-    pub fn carry_out(&mut self, fault: Fault) {
+    pub fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::Crash(place) => self.stop(place),
             Fault::Reboot(place) => {
@@ -201,19 +201,19 @@ impl World {
                 }
             }
             Fault::Restart(place) => self.start(place),
-            Fault::Cut(from, to) => self.net.set_cut(from, to, true),
-            Fault::Mend(from, to) => self.net.set_cut(from, to, false),
-            Fault::Weather(weather) => self.net.set_weather(weather),
+            Fault::Partition(from, to) => self.net.set_partitioned(from, to, true),
+            Fault::Heal(from, to) => self.net.set_partitioned(from, to, false),
+            Fault::LinkQuality(weather) => self.net.set_link_quality(weather),
             Fault::Clock(place, offset) => self.nodes[place].wall_offset_ms = offset,
-            Fault::DiskFull(place, full) => self.masters[place].platter.set_full(full),
+            Fault::DiskFull(place, full) => self.masters[place].disk.set_full(full),
             Fault::CorruptLog { master, position, tail } => {
                 self.stop(master);
-                self.masters[master].platter.corrupt(position, tail);
+                self.masters[master].disk.corrupt(position, tail);
                 self.start(master);
             }
             Fault::LoseLedger(place) => {
-                self.carry_out(Fault::Reboot(place));
-                self.agents[place - MASTERS].paper = <_>::default();
+                self.inject(Fault::Reboot(place));
+                self.agents[place - MASTERS].ledger_disk = <_>::default();
                 self.start(place);
             }
             Fault::RemoveMaster(place) => {
@@ -228,7 +228,7 @@ impl World {
     /// Admits removed masters again, as an operator would. Does nothing between two attempts.
     pub fn readmit_removed(&self) {
         let removed = |id: &NodeId| {
-            let mut insides = self.masters.iter().filter_map(MasterNode::inside);
+            let mut insides = self.masters.iter().filter_map(MasterNode::running);
             insides.any(|inside| inside.store.read(|state| state.removed.contains_key(id)))
         };
         if self.now.as_millis().is_multiple_of(500) {
@@ -240,7 +240,7 @@ impl World {
     /// Proposes a command on each master that considers itself the leader, without waiting.
     fn propose(&self, command: Command) {
         for (master, node) in self.masters.iter().zip(&self.nodes) {
-            let leader = master.inside().filter(|inside| inside.consensus.is_leader());
+            let leader = master.running().filter(|inside| inside.consensus.is_leader());
             if let (Some(leader), Some(runtime)) = (leader, &node.runtime) {
                 let command = command.clone();
                 runtime.spawn(async move { leader.consensus.propose(command).await });
@@ -250,11 +250,11 @@ impl World {
 
     /// Ends all faults except clock skew.
     pub fn heal(&mut self) {
-        self.net.set_weather(Weather::CALM);
-        self.masters.iter().for_each(|master| master.platter.set_full(false));
+        self.net.set_link_quality(LinkQuality::HEALTHY);
+        self.masters.iter().for_each(|master| master.disk.set_full(false));
         for from in 0..=NODES {
             for to in 0..=NODES {
-                self.net.set_cut(from, to, false);
+                self.net.set_partitioned(from, to, false);
             }
         }
         for place in 0..NODES {
@@ -263,7 +263,7 @@ impl World {
         self.net.note(&[8], || "all faults healed".into());
     }
 
-    fn start(&mut self, place: Place) {
+    fn start(&mut self, place: NodeIndex) {
         if self.nodes[place].runtime.is_some() {
             return;
         }
@@ -275,39 +275,39 @@ impl World {
         match place.checked_sub(MASTERS) {
             None => {
                 let master = self.masters[place].clone();
-                let founds = place == 0 && self.nodes[place].life == 0;
+                let founds = place == 0 && self.nodes[place].incarnation == 0;
                 let ids = self.ids.clone();
-                runtime.spawn(master.live(net, place, ids, masters, founds, planted));
+                runtime.spawn(master.run(net, place, ids, masters, founds, planted));
             }
             Some(agent) => {
                 let agent = self.agents[agent].clone();
-                runtime.spawn(agent.live(net, place, masters, planted));
+                runtime.spawn(agent.run(net, place, masters, planted));
             }
         }
         let node = &mut self.nodes[place];
-        node.life += 1;
+        node.incarnation += 1;
         node.began = self.now;
         node.epoch = runtime.block_on(async { Instant::now() });
         node.runtime = Some(runtime);
     }
 
-    fn stop(&mut self, place: Place) {
+    fn stop(&mut self, place: NodeIndex) {
         let Some(runtime) = self.nodes[place].runtime.take() else { return };
-        self.net.unplug(place);
+        self.net.disconnect(place);
         match place.checked_sub(MASTERS) {
             None => {
-                let seen = &self.masters[place].seen;
+                let seen = &self.masters[place].handles;
                 seen.lock().unwrap_or_else(PoisonError::into_inner).take();
             }
             Some(agent) => {
-                let seen = &self.agents[agent].seen;
+                let seen = &self.agents[agent].handles;
                 seen.lock().unwrap_or_else(PoisonError::into_inner).take();
             }
         }
         drop(runtime);
         if place < MASTERS {
             let kept = self.rng.random_range(0..4);
-            self.masters[place].platter.crash(kept);
+            self.masters[place].disk.crash(kept);
         }
     }
 }

@@ -13,7 +13,7 @@ const SHOWN_MAX: usize = 40;
 
 /// A request with a beginning and an end.
 #[derive(Clone, Copy, Debug)]
-struct Closed {
+struct Interval {
     kind: Kind,
     from: u64,
     to: u64,
@@ -45,10 +45,10 @@ pub fn check(history: &[Operation], initial: Value) -> Result<(), String> {
 }
 
 /// Give every request an end, and leave out those that prove nothing.
-fn close(history: &[Operation]) -> Result<Vec<Closed>, String> {
+fn close(history: &[Operation]) -> Result<Vec<Interval>, String> {
     let mut first_seen: HashMap<Value, u64> = HashMap::new();
     for operation in history {
-        if let (Kind::Read(value), End::Answered(at)) = (operation.kind, operation.end) {
+        if let (Kind::Read(value), End::Completed(at)) = (operation.kind, operation.end) {
             let seen = first_seen.entry(value).or_insert(at);
             *seen = (*seen).min(at);
         }
@@ -56,7 +56,7 @@ fn close(history: &[Operation]) -> Result<Vec<Closed>, String> {
     let mut closed = Vec::new();
     for (origin, operation) in history.iter().enumerate() {
         let to = match (operation.kind, operation.end) {
-            (_, End::Answered(at)) => at,
+            (_, End::Completed(at)) => at,
             (Kind::Read(_), _) => continue,
             (Kind::Write(value), end) => match (first_seen.get(&value), end) {
                 (None, _) => continue,
@@ -69,7 +69,7 @@ fn close(history: &[Operation]) -> Result<Vec<Closed>, String> {
                 (Some(seen), _) => *seen,
             },
         };
-        closed.push(Closed { kind: operation.kind, from: operation.invoked, to, origin });
+        closed.push(Interval { kind: operation.kind, from: operation.invoked, to, origin });
     }
     Ok(closed)
 }
@@ -89,7 +89,7 @@ struct Timeline {
 const HEAD: usize = 0;
 
 impl Timeline {
-    fn of(requests: &[Closed]) -> Self {
+    fn of(requests: &[Interval]) -> Self {
         let mut times: Vec<(u64, bool, usize)> = Vec::new();
         for (number, request) in requests.iter().enumerate() {
             times.push((request.from, false, number));
@@ -140,7 +140,7 @@ impl Timeline {
 }
 
 /// Find a possible order; otherwise return the requests of the longest order that was found.
-fn search(requests: &[Closed], initial: Value) -> Result<(), HashSet<usize>> {
+fn search(requests: &[Interval], initial: Value) -> Result<(), HashSet<usize>> {
     let mut timeline = Timeline::of(requests);
     let mut value = initial;
     let mut done = vec![0u64; requests.len().div_ceil(64)];

@@ -22,7 +22,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// The response arrived at this time.
-    Answered(u64),
+    Completed(u64),
     /// A write that may have happened, or may still happen.
     Unknown,
     /// A write that certainly did not happen.
@@ -42,9 +42,9 @@ pub struct Operation {
 
 impl Operation {
     /// Returns the time of the response.
-    pub fn answered(&self) -> Option<u64> {
+    pub fn completed_at(&self) -> Option<u64> {
         match self.end {
-            End::Answered(at) => Some(at),
+            End::Completed(at) => Some(at),
             End::Unknown | End::Refused => None,
         }
     }
@@ -67,13 +67,13 @@ pub fn none_lost(history: &[Operation], initial: Value, last: Value) -> Result<(
     let began_last = match writer {
         // A write without a response may have taken effect at any time after it began.
         Some(writer) if writer.end == End::Unknown => u64::MAX,
-        Some(writer) => writer.answered().unwrap_or_default(),
+        Some(writer) => writer.completed_at().unwrap_or_default(),
         None if last == initial => 0,
         None => return Err(format!("{last} was never written")),
     };
     let lost: Vec<_> = history
         .iter()
-        .filter(|w| w.written().is_some() && w.answered().is_some() && w.invoked > began_last)
+        .filter(|w| w.written().is_some() && w.completed_at().is_some() && w.invoked > began_last)
         .collect();
     match lost.is_empty() {
         true => Ok(()),
@@ -84,12 +84,12 @@ pub fn none_lost(history: &[Operation], initial: Value, last: Value) -> Result<(
 /// Returns the nanoseconds from `since` to the first response to a write that began after it.
 pub fn writable_after(history: &[Operation], since: u64) -> Option<u64> {
     let later = history.iter().filter(|w| w.written().is_some() && w.invoked >= since);
-    later.filter_map(Operation::answered).min().map(|at| at - since)
+    later.filter_map(Operation::completed_at).min().map(|at| at - since)
 }
 
 /// The number of acknowledged writes.
 pub fn acknowledged(history: &[Operation]) -> usize {
-    history.iter().filter(|w| w.written().is_some() && w.answered().is_some()).count()
+    history.iter().filter(|w| w.written().is_some() && w.completed_at().is_some()).count()
 }
 
 #[cfg(test)]
@@ -103,9 +103,9 @@ mod tests {
     #[test]
     fn an_acknowledged_write_may_be_replaced_but_not_lost() {
         let history = [
-            write(1, 0, End::Answered(10)),
-            write(2, 20, End::Answered(30)),
-            write(3, 25, End::Answered(40)),
+            write(1, 0, End::Completed(10)),
+            write(2, 20, End::Completed(30)),
+            write(3, 25, End::Completed(40)),
             write(4, 12, End::Unknown),
         ];
         for last in [2, 3, 4] {
@@ -118,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_is_that_of_the_first_write_after_it() {
+    fn writable_after_measures_the_first_later_write() {
         let history = [
-            write(1, 0, End::Answered(50)),
+            write(1, 0, End::Completed(50)),
             write(2, 20, End::Unknown),
-            write(3, 30, End::Answered(90)),
-            write(4, 40, End::Answered(70)),
+            write(3, 30, End::Completed(90)),
+            write(4, 40, End::Completed(70)),
         ];
         assert_eq!(writable_after(&history, 10), Some(60));
         assert_eq!(writable_after(&history, 41), None);

@@ -8,7 +8,7 @@ mod switch;
 
 use crate::{Node, NodeBuilder, has_tools};
 use nix::sys::signal::Signal;
-use places::Places;
+use places::HostSlots;
 pub use register::{Clients, INITIAL};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -35,7 +35,7 @@ pub struct Lab {
     networks: Arc<Vec<AtomicU32>>,
     addresses: Vec<String>,
     switch: Switch,
-    _places: Places,
+    _slots: HostSlots,
 }
 
 impl Host {
@@ -72,17 +72,17 @@ pub fn can_set_up(test: &str) -> bool {
 impl Lab {
     /// Set the hosts up, with cables and with addresses of one network. Does not start bramble.
     pub fn new(plans: Vec<Host>) -> Self {
-        let places = Places::take(plans.len());
+        let places = HostSlots::take(plans.len());
         let hosts: Vec<Node> = plans.iter().map(|plan| plan.builder.clone().prepare()).collect();
         let networks = hosts.iter().map(|host| AtomicU32::new(host.network_pid())).collect();
         let addresses = (0..hosts.len()).map(|host| address(0, host)).collect();
         let switch = Switch::new();
         let networks = Arc::new(networks);
-        let lab = Self { hosts, plans, networks, addresses, switch, _places: places };
+        let lab = Self { hosts, plans, networks, addresses, switch, _slots: places };
         for host in 0..lab.hosts.len() {
             lab.switch.plug(host, lab.hosts[host].network_pid(), lab.plans[host].nat);
         }
-        lab.hand_out(&(0..lab.hosts.len()).collect::<Vec<_>>());
+        lab.assign_addresses(&(0..lab.hosts.len()).collect::<Vec<_>>());
         lab
     }
 
@@ -90,7 +90,7 @@ impl Lab {
         self.hosts[host].network_pid()
     }
 
-    fn hand_out(&self, hosts: &[usize]) {
+    fn assign_addresses(&self, hosts: &[usize]) {
         let given = |host: &usize| (self.pid(*host), format!("{}/24", self.addresses[*host]));
         switch::renumber(&hosts.iter().map(given).collect::<Vec<_>>());
     }
@@ -153,7 +153,7 @@ impl Lab {
         let pid = self.pid(host);
         self.networks[host].store(pid, Ordering::SeqCst);
         self.switch.plug(host, pid, self.plans[host].nat);
-        self.hand_out(&[host]);
+        self.assign_addresses(&[host]);
     }
 
     /// Pull a host's cable.
@@ -162,7 +162,7 @@ impl Lab {
     }
 
     /// Plugs a host's cable back in.
-    pub fn mend(&self, host: usize) {
+    pub fn reconnect(&self, host: usize) {
         self.switch.set_port(host, true);
     }
 
@@ -202,13 +202,13 @@ impl Lab {
     /// Give all hosts addresses of another network, all at once.
     pub fn renumber(&mut self, network: u8) {
         self.addresses = self.everyone().map(|host| address(network, host)).collect();
-        self.hand_out(&self.everyone().collect::<Vec<_>>());
+        self.assign_addresses(&self.everyone().collect::<Vec<_>>());
     }
 
     /// Give each host the address that the next one had, all at once.
     pub fn rotate_addresses(&mut self) {
         self.addresses.rotate_left(1);
-        self.hand_out(&self.everyone().collect::<Vec<_>>());
+        self.assign_addresses(&self.everyone().collect::<Vec<_>>());
     }
 }
 

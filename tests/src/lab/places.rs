@@ -6,31 +6,31 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 const HOSTS_MAX: usize = 8;
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
-static GIVEN_BACK: Condvar = Condvar::new();
+static RELEASED: Condvar = Condvar::new();
 
 /// Slots for a number of hosts, released on drop.
-pub struct Places(usize);
+pub struct HostSlots(usize);
 
 /// If a test failed while it held the lock, the number is still right.
 fn taken() -> MutexGuard<'static, usize> {
     TAKEN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
-impl Places {
+impl HostSlots {
     /// Waits for a free slot for each host. A lab with more hosts than slots runs alone.
     pub fn take(hosts: usize) -> Self {
         let hosts = hosts.min(HOSTS_MAX);
         let full = |taken: &mut usize| *taken + hosts > HOSTS_MAX;
-        let waited = GIVEN_BACK.wait_while(taken(), full);
+        let waited = RELEASED.wait_while(taken(), full);
         let mut taken = waited.unwrap_or_else(|poisoned| poisoned.into_inner());
         *taken += hosts;
         Self(hosts)
     }
 }
 
-impl Drop for Places {
+impl Drop for HostSlots {
     fn drop(&mut self) {
         *taken() -= self.0;
-        GIVEN_BACK.notify_all();
+        RELEASED.notify_all();
     }
 }

@@ -5,7 +5,7 @@
 
 use super::Lab;
 use crate::history::{End, Kind, Operation, Value, writable_after};
-use crate::{Answer, Lost, request};
+use crate::{RequestError, Response, request};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -15,7 +15,7 @@ const APP: &str = "/v2/apps/register";
 /// Pause of a client between two requests: clients and cluster use the same two cores.
 const PAUSE: Duration = Duration::from_millis(15);
 /// Longer than an election, so that few outcomes are unknown.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The value of the register before any client writes.
 pub const INITIAL: Value = 0;
 /// Header that marks a response served from a node's last known state.
@@ -38,11 +38,11 @@ struct Client {
     values: Arc<AtomicU64>,
     history: Arc<Mutex<Vec<Operation>>>,
     /// State of a small random generator, which chooses the node, and whether to read or to write.
-    draw: u64,
+    rng_state: u64,
 }
 
 /// Returns the register's value in a response, or `None` if the response failed or is stale.
-fn held(answer: &Answer) -> Option<Value> {
+fn register_value(answer: &Response) -> Option<Value> {
     if answer.status != 200 || answer.header(STALE).is_some() {
         return None;
     }
@@ -57,7 +57,8 @@ impl Lab {
                 "env":{{"VALUE":"{INITIAL}"}}}}"#
         );
         crate::eventually("the register", || {
-            let made = self.node(0).ask("POST", "/v2/apps", Some(&app), PATIENCE).ok()?;
+            let made =
+                self.node(0).request("POST", "/v2/apps", Some(&app), REQUEST_TIMEOUT).ok()?;
             matches!(made.status, 201 | 409).then_some(())
         });
         let (start, stop) = (Instant::now(), Arc::new(AtomicBool::new(false)));
@@ -71,7 +72,7 @@ impl Lab {
                 stop: stop.clone(),
                 values: values.clone(),
                 history: history.clone(),
-                draw: 0x9e37_79b9_7f4a_7c15u64.wrapping_mul(number as u64 + 1),
+                rng_state: 0x9e37_79b9_7f4a_7c15u64.wrapping_mul(number as u64 + 1),
             };
             std::thread::spawn(move || client.run())
         };
@@ -83,7 +84,7 @@ impl Lab {
     pub fn register(&self) -> Vec<Value> {
         let read = |host: usize| {
             crate::eventually(&format!("a current answer of host {host}"), || {
-                held(&self.node(host).ask("GET", APP, None, PATIENCE).ok()?)
+                register_value(&self.node(host).request("GET", APP, None, REQUEST_TIMEOUT).ok()?)
             })
         };
         self.everyone().map(read).collect()
@@ -109,7 +110,7 @@ impl Clients {
     }
 
     /// Waits until `more` further requests have completed.
-    pub fn go_on(&self, more: usize) {
+    pub fn wait_for_requests(&self, more: usize) {
         let enough = self.so_far().len() + more;
         crate::eventually("more requests", || (self.so_far().len() >= enough).then_some(()));
     }
@@ -133,46 +134,46 @@ impl Drop for Clients {
 impl Client {
     fn run(mut self) {
         while !self.stop.load(Ordering::SeqCst) {
-            if let Some(operation) = self.one() {
+            if let Some(operation) = self.send_request() {
                 self.history.lock().expect("clients do not panic").push(operation);
             }
             std::thread::sleep(PAUSE);
         }
     }
 
-    fn drawn(&mut self, below: u64) -> u64 {
-        self.draw ^= self.draw << 13;
-        self.draw ^= self.draw >> 7;
-        self.draw ^= self.draw << 17;
-        self.draw % below
+    fn random_below(&mut self, below: u64) -> u64 {
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        self.rng_state % below
     }
 
     fn now(&self) -> u64 {
         self.start.elapsed().as_nanos() as u64
     }
 
-    fn one(&mut self) -> Option<Operation> {
-        let node = self.drawn(self.networks.len() as u64) as usize;
-        let writes = self.drawn(2) == 0;
+    fn send_request(&mut self) -> Option<Operation> {
+        let node = self.random_below(self.networks.len() as u64) as usize;
+        let writes = self.random_below(2) == 0;
         let network = self.networks[node].load(Ordering::SeqCst);
         let operation =
             |kind, invoked, end| Some(Operation { client: self.number, node, kind, invoked, end });
         if !writes {
             let invoked = self.now();
-            let answer = request(network, ("GET", APP), None, PATIENCE).ok()?;
-            let value = held(&answer)?;
-            return operation(Kind::Read(value), invoked, End::Answered(self.now()));
+            let answer = request(network, ("GET", APP), None, REQUEST_TIMEOUT).ok()?;
+            let value = register_value(&answer)?;
+            return operation(Kind::Read(value), invoked, End::Completed(self.now()));
         }
         let value = self.values.fetch_add(1, Ordering::SeqCst);
         let body = format!(r#"{{"env":{{"VALUE":"{value}"}}}}"#);
         let path = format!("{APP}?force=true");
         let invoked = self.now();
-        let end = match request(network, ("PUT", &path), Some(&body), PATIENCE) {
-            Ok(answer) if answer.status == 200 => End::Answered(self.now()),
+        let end = match request(network, ("PUT", &path), Some(&body), REQUEST_TIMEOUT) {
+            Ok(answer) if answer.status == 200 => End::Completed(self.now()),
             Ok(answer) if (400..500).contains(&answer.status) => End::Refused,
-            Err(Lost::Refused) => End::Refused,
+            Err(RequestError::Refused) => End::Refused,
             // After a 503, the node may have forwarded the write and lost the response.
-            Ok(_) | Err(Lost::Silent) => End::Unknown,
+            Ok(_) | Err(RequestError::NoResponse) => End::Unknown,
         };
         operation(Kind::Write(value), invoked, end)
     }

@@ -64,14 +64,14 @@ impl fmt::Display for Transport {
 pub type PortMaps = BTreeMap<(Transport, u16), SocketAddrV4>;
 
 /// The desired ports, published by nftables where that works and by the proxy otherwise.
-pub struct Publishing {
-    wanted: Mutex<Wanted>,
+pub struct PortPublisher {
+    desired: Mutex<DesiredPorts>,
     /// Notified of every change.
     watched: watch::Sender<PortMaps>,
     active: tokio::sync::Mutex<Active>,
 }
 
-struct Wanted {
+struct DesiredPorts {
     maps: PortMaps,
     /// Counts changes of `maps`.
     generation: u64,
@@ -88,7 +88,7 @@ struct Active {
     table_written: bool,
     /// Why the last attempt to write the table failed.
     table_alert: Option<HostAlert>,
-    /// The generation of `Wanted` that is published.
+    /// The generation of `DesiredPorts` that is published.
     generation: u64,
 }
 
@@ -118,7 +118,7 @@ impl Active {
     /// Writes the table, which containers always need for outbound connections. Returns whether it
     /// also publishes the ports.
     async fn write_table(&mut self, maps: &PortMaps) -> Result<bool, PublishError> {
-        if !self.firewall.is_known() {
+        if !self.firewall.is_loaded() {
             self.refresh_firewall().await;
         }
         // The proxy's traffic is not forwarded, so the firewall's rules for open ports apply to it.
@@ -144,15 +144,15 @@ impl Active {
     }
 }
 
-impl Publishing {
+impl PortPublisher {
     pub fn new(
         nft: NftPublisher,
         publication: Publication,
         watched: watch::Sender<PortMaps>,
-    ) -> Publishing {
-        Publishing {
+    ) -> PortPublisher {
+        PortPublisher {
             watched,
-            wanted: Mutex::new(Wanted { maps: PortMaps::new(), generation: 0 }),
+            desired: Mutex::new(DesiredPorts { maps: PortMaps::new(), generation: 0 }),
             active: tokio::sync::Mutex::new(Active {
                 nft,
                 proxy: ProxyPublisher::new(),
@@ -166,9 +166,9 @@ impl Publishing {
         }
     }
 
-    /// Changes the desired ports; [`Publishing::apply`] publishes them.
+    /// Changes the desired ports; [`PortPublisher::apply`] publishes them.
     pub fn change(&self, change: impl FnOnce(&mut PortMaps)) {
-        let mut wanted = self.wanted.lock().expect("no holder of this lock panics");
+        let mut wanted = self.desired.lock().expect("no holder of this lock panics");
         change(&mut wanted.maps);
         wanted.generation += 1;
         self.watched.send_if_modified(|known| {
@@ -182,7 +182,7 @@ impl Publishing {
     /// ports still need the rules for outgoing connections.
     ///
     /// # Errors
-    /// As [`Publishing::apply`].
+    /// As [`PortPublisher::apply`].
     pub async fn ensure(&self) -> Result<(), PublishError> {
         if self.active.lock().await.generation == 0 {
             self.change(|_| {});
@@ -191,8 +191,8 @@ impl Publishing {
         Ok(())
     }
 
-    fn wanted(&self) -> (u64, PortMaps) {
-        let wanted = self.wanted.lock().expect("no holder of this lock panics");
+    fn desired(&self) -> (u64, PortMaps) {
+        let wanted = self.desired.lock().expect("no holder of this lock panics");
         (wanted.generation, wanted.maps.clone())
     }
 
@@ -202,12 +202,12 @@ impl Publishing {
     /// # Errors
     /// When no publisher works.
     pub async fn apply(&self) -> Result<(), PublishError> {
-        let (needed, _) = self.wanted();
+        let (needed, _) = self.desired();
         let mut active = self.active.lock().await;
         if active.generation >= needed {
             return Ok(());
         }
-        let (generation, maps) = self.wanted();
+        let (generation, maps) = self.desired();
         active.publish(maps).await?;
         active.generation = generation;
         Ok(())
@@ -217,7 +217,7 @@ impl Publishing {
     /// policy, and retries a table that was rejected.
     ///
     /// # Errors
-    /// As [`Publishing::apply`].
+    /// As [`PortPublisher::apply`].
     pub async fn repair(&self) -> Result<(), PublishError> {
         let stale = {
             let mut active = self.active.lock().await;

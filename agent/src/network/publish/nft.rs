@@ -28,7 +28,7 @@ impl NftPublisher {
 
     /// Returns chains that immediately reject connections to containers on other nodes, to which
     /// there is no route.
-    fn refusals(&self) -> String {
+    fn reject_chains(&self) -> String {
         if self.others.is_empty() {
             return String::new();
         }
@@ -56,7 +56,7 @@ impl NftPublisher {
     /// in the output hook.
     fn script(&self, maps: &PortMaps) -> String {
         let (table, bridge, subnet) = (&self.table, &self.bridge, self.subnet);
-        let refusals = self.refusals();
+        let refusals = self.reject_chains();
         let tcp = map_text("tcp_ports", Transport::Tcp, maps);
         let udp = map_text("udp_ports", Transport::Udp, maps);
         let to_containers = "\

@@ -2,8 +2,8 @@
 //! five times slower than the kernel, and the ports work only while the agent runs.
 
 use super::{PortMaps, PublishError, Transport};
-use crate::network::free::when_free;
-use bramble_net::{AnsweringSocket, forward_tcp, forward_udp, listen_at};
+use crate::network::free::retry_while_in_use;
+use bramble_net::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
@@ -18,29 +18,29 @@ use tokio::time::Instant;
 /// Maximum number of connections of one published TCP port at the same time.
 const CONNECTIONS_MAX: usize = 1024;
 /// Maximum wait for the container to accept a connection.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after accepting a connection has failed, for example because too many files are open.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long after publishing a port its connections wait for the container to start listening.
-const STARTUP_MAX: Duration = Duration::from_secs(60);
-const CONNECT_AGAIN: Duration = Duration::from_millis(25);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// Publishes ports by copying data in this process.
 #[derive(Debug, Default)]
 pub struct ProxyPublisher {
     /// Only TCP over IPv6: nftables publishes the rest.
     only_ipv6: bool,
-    served: Mutex<BTreeMap<(Transport, u16), Served>>,
+    served: Mutex<BTreeMap<(Transport, u16), ProxiedPort>>,
 }
 
 /// One published port; dropping it closes the port and all its connections.
 #[derive(Debug)]
-struct Served {
+struct ProxiedPort {
     to: SocketAddrV4,
     task: JoinHandle<()>,
 }
 
-impl Drop for Served {
+impl Drop for ProxiedPort {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -91,7 +91,7 @@ impl ProxyPublisher {
                     PublishError::Listen { transport, port, source }
                 }
             })?;
-            served.insert((transport, port), Served { to, task });
+            served.insert((transport, port), ProxiedPort { to, task });
         }
         Ok(())
     }
@@ -105,12 +105,13 @@ async fn serve(
 ) -> io::Result<JoinHandle<()>> {
     match transport {
         Transport::Tcp if only_ipv6 => {
-            let listener = when_free(in_use, || async { listen_at(of_ipv6(port)) }).await?;
+            let listener =
+                retry_while_in_use(in_use, || async { listen_at(of_ipv6(port)) }).await?;
             Ok(tokio::spawn(serve_tcp(listener, to)))
         }
         Transport::Tcp => {
             let bind = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
-            let listener = when_free(in_use, bind).await?;
+            let listener = retry_while_in_use(in_use, bind).await?;
             // On a host without IPv6 no client can connect by it.
             let further = listen_at(of_ipv6(port)).ok();
             Ok(tokio::spawn(async move {
@@ -122,7 +123,8 @@ async fn serve(
             }))
         }
         Transport::Udp => {
-            let socket = when_free(in_use, || async { AnsweringSocket::bind(port) }).await?;
+            let socket =
+                retry_while_in_use(in_use, || async { WildcardUdpSocket::bind(port) }).await?;
             Ok(tokio::spawn(forward_udp(socket, move |_, _| Some(to.into()))))
         }
     }
@@ -148,13 +150,13 @@ async fn serve_tcp(listener: TcpListener, to: SocketAddrV4) {
             Ok((client, _)) => client,
             Err(error) => {
                 tracing::debug!(%error, "failed to accept connection");
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         let backend = backend.clone();
         connections.spawn(async move {
-            if let Err(error) = carry(client, &backend).await {
+            if let Err(error) = proxy_connection(client, &backend).await {
                 tracing::debug!(%error, %to, "proxied connection failed");
             }
             drop(permit);
@@ -176,11 +178,11 @@ impl Backend {
     /// and would not retry. The connection is therefore held until the container listens.
     async fn connect(&self) -> io::Result<TcpStream> {
         loop {
-            let starting =
-                !self.listened.load(Ordering::Relaxed) && self.published.elapsed() < STARTUP_MAX;
-            match tokio::time::timeout(CONNECT_MAX, TcpStream::connect(self.address)).await? {
+            let starting = !self.listened.load(Ordering::Relaxed)
+                && self.published.elapsed() < STARTUP_TIMEOUT;
+            match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await? {
                 Err(error) if starting && error.kind() == io::ErrorKind::ConnectionRefused => {
-                    tokio::time::sleep(CONNECT_AGAIN).await;
+                    tokio::time::sleep(CONNECT_RETRY_DELAY).await;
                 }
                 result => return result.inspect(|_| self.listened.store(true, Ordering::Relaxed)),
             }
@@ -188,7 +190,7 @@ impl Backend {
     }
 }
 
-async fn carry(client: TcpStream, backend: &Backend) -> io::Result<()> {
+async fn proxy_connection(client: TcpStream, backend: &Backend) -> io::Result<()> {
     let server = backend.connect().await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;

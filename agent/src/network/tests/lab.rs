@@ -22,7 +22,7 @@ pub const HOST_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 10);
 pub const OUTSIDE_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 20);
 const LAN: &str = "lan0";
 /// I/O timeout. Longer than any step takes, so that a hung test fails.
-const HANG: Duration = Duration::from_secs(20);
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Prints why a test is skipped. In CI, a skip is a failure.
 pub fn skip(why: &str) {
@@ -43,7 +43,7 @@ pub fn on_a_host<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'stat
         runtime.expect("a runtime").block_on(async {
             let links = Links::open().expect("netlink");
             let lo = links.index_of("lo").await.expect("lists").expect("lo exists");
-            links.take_up(lo).await.expect("lo goes up");
+            links.set_up(lo).await.expect("lo goes up");
             let lan = links.create_bridge(LAN, HOST_IP).await.expect("a lan");
             links.configure(lan, HOST_IP, 24).await.expect("the host's address");
             work().await;
@@ -55,13 +55,13 @@ pub fn on_a_host<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'stat
 }
 
 /// A process in its own network namespace, killed on drop.
-pub struct Machine {
+pub struct NetnsProcess {
     child: Child,
     servers: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
-impl Machine {
-    pub fn start() -> Machine {
+impl NetnsProcess {
+    pub fn start() -> NetnsProcess {
         // `unshare` runs after exec, not between fork and exec: the kernel can need long for a new
         // namespace, and until exec the child would hold copies of the sockets and locks of all
         // parallel tests.
@@ -72,18 +72,18 @@ impl Machine {
             .expect("unshare starts");
         let mut said = [0; 6];
         child.stdout.take().expect("a pipe").read_exact(&mut said).expect("enters a namespace");
-        Machine { child, servers: Vec::new() }
+        NetnsProcess { child, servers: Vec::new() }
     }
 
     /// Starts a process in the host's namespace.
-    pub fn start_on_host() -> Machine {
+    pub fn start_on_host() -> NetnsProcess {
         let child = Command::new("sleep").arg("600").spawn().expect("sleep starts");
-        Machine { child, servers: Vec::new() }
+        NetnsProcess { child, servers: Vec::new() }
     }
 
     /// Starts an external host on the LAN, not behind the bridge.
-    pub async fn outside() -> Machine {
-        let machine = Machine::start();
+    pub async fn outside() -> NetnsProcess {
+        let machine = NetnsProcess::start();
         let links = Links::open().expect("netlink");
         let lan = links.index_of(LAN).await.expect("lists").expect("the lan");
         let namespace = Namespace::of_process(machine.pid()).expect("its namespace");
@@ -118,7 +118,7 @@ impl Machine {
         let thread = std::thread::spawn(move || {
             enter(pid);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.expect("a runtime").block_on(answer(name, port, udp, ready, stopped));
+            runtime.expect("a runtime").block_on(run_server(name, port, udp, ready, stopped));
         });
         self.servers.push((stop, thread));
         is_ready.await.expect("the server listens");
@@ -136,7 +136,7 @@ impl Machine {
     }
 }
 
-impl Drop for Machine {
+impl Drop for NetnsProcess {
     fn drop(&mut self) {
         self.kill();
     }
@@ -147,7 +147,7 @@ fn enter(pid: i32) {
     setns(namespace, CloneFlags::CLONE_NEWNET).expect("enters");
 }
 
-async fn answer(
+async fn run_server(
     name: &'static str,
     port: u16,
     udp: u16,
@@ -180,8 +180,8 @@ async fn answer(
 /// Returns the body of `GET /`. Blocks, so it can be used with `inside`.
 pub fn http(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     let to = SocketAddr::V4(SocketAddrV4::new(ip, port));
-    let mut stream = TcpStream::connect_timeout(&to, HANG)?;
-    stream.set_read_timeout(Some(HANG))?;
+    let mut stream = TcpStream::connect_timeout(&to, IO_TIMEOUT)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: lab\r\nConnection: close\r\n\r\n")?;
     let mut reply = String::new();
     stream.read_to_string(&mut reply)?;
@@ -192,7 +192,7 @@ pub fn http(ip: Ipv4Addr, port: u16) -> io::Result<String> {
 /// Sends one datagram and returns the response.
 pub fn udp(ip: Ipv4Addr, port: u16) -> io::Result<String> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    socket.set_read_timeout(Some(HANG))?;
+    socket.set_read_timeout(Some(IO_TIMEOUT))?;
     socket.connect((ip, port))?;
     socket.send(b"who?")?;
     let mut reply = [0; 512];

@@ -10,7 +10,7 @@ use super::{
 };
 use bramble_core::model::{HostAlertKind, PublishedPort, SubnetShare, TaskId};
 use futures_util::future::join_all;
-use lab::{HOST_IP, Machine, OUTSIDE_IP, http, interfaces, on_a_host, on_host, skip, udp};
+use lab::{HOST_IP, NetnsProcess, OUTSIDE_IP, http, interfaces, on_a_host, on_host, skip, udp};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
 use std::process::Command;
 use tempfile::TempDir;
@@ -75,7 +75,7 @@ fn name_of(reply: std::io::Result<String>) -> String {
 fn nftables_publish_ports_every_way() {
     if has_nft() {
         on_a_host(|| async {
-            life(Publication::Auto).await;
+            lifecycle(Publication::Auto).await;
             assert!(!tables().contains("bramble"), "{}", tables());
         });
     }
@@ -91,7 +91,7 @@ fn nftables_publish_ports_with_and_without_bridge_filtering() {
     for value in ["0", "1"] {
         on_a_host(move || async move {
             match std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", value) {
-                Ok(()) => life(Publication::Auto).await,
+                Ok(()) => lifecycle(Publication::Auto).await,
                 // Without br_netfilter there is only one case, which the test above covers.
                 Err(e) => eprintln!("br_netfilter is not loaded here: {e}"),
             }
@@ -101,7 +101,7 @@ fn nftables_publish_ports_with_and_without_bridge_filtering() {
 
 #[test]
 fn the_proxy_publishes_ports_every_way() {
-    on_a_host(|| life(Publication::Proxy));
+    on_a_host(|| lifecycle(Publication::Proxy));
 }
 
 /// A process that has just started a child may hold closed sockets a moment longer.
@@ -123,13 +123,13 @@ fn the_proxy_waits_for_a_port_that_becomes_free() {
 }
 
 /// Runs two containers through their whole lifecycle, from attaching them to removing the bridge.
-async fn life(publication: Publication) {
+async fn lifecycle(publication: Publication) {
     let directory = directory();
     let network = network(&directory, publication);
     network.prune(&[]).await.expect("nothing to prune");
     assert!(!is_on_host(BRIDGE), "pruning created the bridge");
 
-    let (mut one, mut two) = (Machine::start(), Machine::start());
+    let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
     let ports = [port(18_080, 80, true), port(15_353, 5_353, false)];
     let first = network.attach(&task("one"), one.pid(), &ports, None).await.expect("attaches");
     let second = network.attach(&task("two"), two.pid(), &[port(18_081, 80, true)], None).await;
@@ -155,8 +155,8 @@ async fn life(publication: Publication) {
     restart(&directory, publication, &mut one, first.ip, &ports).await;
 }
 
-async fn reach(one: &Machine, two: &Machine, first: Ipv4Addr, publication: Publication) {
-    let mut outside = Machine::outside().await;
+async fn reach(one: &NetnsProcess, two: &NetnsProcess, first: Ipv4Addr, publication: Publication) {
+    let mut outside = NetnsProcess::outside().await;
     outside.serve("outside", 80, 53).await;
     for ip in [LOCALHOST, HOST_IP] {
         assert_eq!(name_of(host_http(ip, 18_080).await), "one", "{ip}");
@@ -186,7 +186,8 @@ async fn reach(one: &Machine, two: &Machine, first: Ipv4Addr, publication: Publi
 /// A failed attach reports the reason and leaves nothing behind.
 async fn conflicts(network: &Network) {
     let before = bare_veths();
-    let (third, taken) = (Machine::start(), TcpListener::bind("0.0.0.0:18090").expect("binds"));
+    let (third, taken) =
+        (NetnsProcess::start(), TcpListener::bind("0.0.0.0:18090").expect("binds"));
     let refused =
         network.attach(&task("three"), third.pid(), &[port(18_090, 80, true)], None).await;
     assert!(
@@ -199,10 +200,10 @@ async fn conflicts(network: &Network) {
         Err(NetworkError::PortPublished { port: 18_080, by, .. }) => assert_eq!(by, task("one")),
         other => panic!("{other:?}"),
     }
-    let on_host = Machine::start_on_host();
+    let on_host = NetnsProcess::start_on_host();
     let refused = network.attach(&task("three"), on_host.pid(), &[], None).await;
     assert!(
-        matches!(refused, Err(NetworkError::Namespace(NamespaceError::HostsOwn { .. }))),
+        matches!(refused, Err(NetworkError::Namespace(NamespaceError::HostNamespace { .. }))),
         "{refused:?}"
     );
     assert_eq!(bare_veths(), before);
@@ -214,7 +215,7 @@ async fn conflicts(network: &Network) {
 async fn restart(
     directory: &TempDir,
     publication: Publication,
-    one: &mut Machine,
+    one: &mut NetnsProcess,
     ip: Ipv4Addr,
     ports: &[PublishedPort],
 ) {
@@ -225,7 +226,7 @@ async fn restart(
     assert_eq!(name_of(host_http(LOCALHOST, 18_080).await), "one");
     assert!(!network.close().await.expect("looks"), "a task is still attached to the bridge");
 
-    let third = Machine::start();
+    let third = NetnsProcess::start();
     let attached = network.attach(&task("three"), third.pid(), &[], None).await.expect("attaches");
     assert_ne!(attached.ip, ip, "an address was assigned twice");
     one.kill();
@@ -244,7 +245,7 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
         let directory = directory();
         std::fs::write(directory.path().join("subnet"), "192.0.2.0/24\n").expect("writes");
         let network = network(&directory, Publication::Proxy);
-        let machine = Machine::start();
+        let machine = NetnsProcess::start();
         let attached =
             network.attach(&task("one"), machine.pid(), &[], None).await.expect("attaches");
         let subnet: Subnet = "172.31.240.0/20".parse().expect("a subnet");
@@ -262,7 +263,7 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
             run_dir: directory.path().to_path_buf(),
         };
         let second = Network::open_with(config, Publication::Proxy).expect("a good name");
-        let other = Machine::start();
+        let other = NetnsProcess::start();
         let refused = second.attach(&task("two"), other.pid(), &[], None).await;
         assert!(
             matches!(refused, Err(NetworkError::Bridge(BridgeError::Collides { .. }))),
@@ -273,14 +274,14 @@ fn the_subnet_avoids_the_hosts_networks_and_is_remembered() {
 
 /// A connection to another node's container is rejected and never reaches a local container.
 #[test]
-fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
+fn the_assigned_subnet_is_used_once_the_bridge_is_idle() {
     if !has_nft() {
         return;
     }
     on_a_host(|| async {
         let directory = directory();
         let network = network(&directory, Publication::Auto);
-        let (mut one, mut two) = (Machine::start(), Machine::start());
+        let (mut one, mut two) = (NetnsProcess::start(), NetnsProcess::start());
         let before = network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
         let share = Some(SubnetShare { number: 1, given: 3 });
         let beside = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
@@ -291,7 +292,7 @@ fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
         );
         network.detach(&task("one")).await.expect("detaches");
         network.detach(&task("two")).await.expect("detaches");
-        (one, two) = (Machine::start(), Machine::start());
+        (one, two) = (NetnsProcess::start(), NetnsProcess::start());
         let first = network.attach(&task("one"), one.pid(), &[], share).await.expect("attaches");
         let second = network.attach(&task("two"), two.pid(), &[], share).await.expect("attaches");
         assert_eq!(first.ip, Ipv4Addr::new(10, 228, 4, 2));
@@ -300,7 +301,7 @@ fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
         assert_ne!(first.ip, second.ip);
         // Without a default route the kernel would reject the connection even without our rule.
         let links = Links::open().expect("netlink");
-        links.route_by(OUTSIDE_IP).await.expect("a way out");
+        links.set_default_route(OUTSIDE_IP).await.expect("a way out");
         let elsewhere = Ipv4Addr::new(10, 228, 8, 2);
         for refused in
             [two.inside(move || http(elsewhere, 80)).await, host_http(elsewhere, 80).await]
@@ -312,12 +313,12 @@ fn the_clusters_share_decides_the_subnet_as_soon_as_the_bridge_is_free() {
 }
 
 #[test]
-fn many_tasks_come_and_go_at_once() {
+fn many_tasks_attach_and_detach_concurrently() {
     const TASKS: u16 = 24;
     on_a_host(|| async {
         let directory = directory();
         let network = network(&directory, Publication::Proxy);
-        let machines: Vec<Machine> = (0..TASKS).map(|_| Machine::start()).collect();
+        let machines: Vec<NetnsProcess> = (0..TASKS).map(|_| NetnsProcess::start()).collect();
         let ids: Vec<TaskId> = (0..TASKS).map(|n| task(&format!("t{n}"))).collect();
         let ports: Vec<[_; 1]> = (0..TASKS).map(|n| [port(31_000 + n, 80, true)]).collect();
         let attach = |n: usize| network.attach(&ids[n], machines[n].pid(), &ports[n], None);
@@ -349,7 +350,7 @@ fn a_firewall_that_drops_forwarding_is_reported_with_a_command_that_works() {
     }
     on_a_host(|| async {
         let network = network(&directory(), Publication::Auto);
-        let (mut one, mut outside) = (Machine::start(), Machine::outside().await);
+        let (mut one, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
         one.serve("one", 80, 53).await;
         outside.serve("outside", 80, 53).await;
         let ports = [port(18_080, 80, true)];
@@ -382,7 +383,7 @@ fn containers_reach_other_hosts_beside_docker() {
              iptables -A DOCKER-USER -j RETURN",
         );
         let network = network(&directory(), Publication::Auto);
-        let (one, mut outside) = (Machine::start(), Machine::outside().await);
+        let (one, mut outside) = (NetnsProcess::start(), NetnsProcess::outside().await);
         outside.serve("outside", 80, 53).await;
         network.attach(&task("one"), one.pid(), &[], None).await.expect("attaches");
         let reply = one.inside(|| http(OUTSIDE_IP, 80)).await.expect("an outbound connection");
@@ -419,7 +420,7 @@ fn the_proxy_holds_a_connection_until_a_new_container_listens() {
 }
 
 #[test]
-fn names_that_are_no_interface_are_refused() {
+fn invalid_interface_names_are_rejected() {
     for name in ["", ".", "..", "a/b", "br test", "sixteen-letters-"] {
         let config = NetworkConfig {
             bridge: name.to_string(),
@@ -432,7 +433,7 @@ fn names_that_are_no_interface_are_refused() {
 }
 
 #[test]
-fn veth_names_are_short_and_their_own() {
+fn veth_names_are_short_and_unique() {
     let long = TaskId::new("x".repeat(500));
     let names = [
         veth_name("br0", &task("one")),
@@ -447,7 +448,7 @@ fn veth_names_are_short_and_their_own() {
 
 /// The agent uses the network from a multi-threaded runtime.
 #[test]
-fn futures_of_the_network_can_be_sent() {
+fn network_futures_are_send() {
     fn sendable<T: Send>(_: T) {}
     let directory = directory();
     let (network, task) = (network(&directory, Publication::Proxy), task("one"));

@@ -1,7 +1,7 @@
 //! Builds pods again from the containers that an earlier agent process left.
 
-use super::{Ends, Part, Pod, Whole, is_finish};
-use crate::reconciler::performer::{Container, Ending, Found};
+use super::{Pod, PodExits, PodPart, TaskContainers, is_success};
+use crate::reconciler::performer::{Container, ContainerExit, RecoveredTask};
 use bramble_core::model::{Assignment, TaskId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ pub fn owners(
 /// Combines the containers of each pod; other containers stay as they are.
 pub fn assemble<C: Container>(
     assignments: &BTreeMap<TaskId, Arc<Assignment>>,
-    mut found: BTreeMap<TaskId, Found<C>>,
-) -> BTreeMap<TaskId, Found<Whole<C>>> {
+    mut found: BTreeMap<TaskId, RecoveredTask<C>>,
+) -> BTreeMap<TaskId, RecoveredTask<TaskContainers<C>>> {
     let mut whole = BTreeMap::new();
     for (id, pod) in assignments.iter().filter(|(_, task)| !task.spec.pod.is_empty()) {
         let parts = pod.spec.pod.iter().map(|task| found.remove(&task.task_id)).collect();
@@ -28,10 +28,14 @@ pub fn assemble<C: Container>(
     }
     let ones = found.into_iter().map(|(id, found)| {
         let found = match found {
-            Found::Created(container) => Found::Created(Whole::One(container)),
-            Found::Running(container) => Found::Running(Whole::One(container)),
-            Found::Ended(ending) => Found::Ended(ending),
-            Found::Dead => Found::Dead,
+            RecoveredTask::Created(container) => {
+                RecoveredTask::Created(TaskContainers::One(container))
+            }
+            RecoveredTask::Running(container) => {
+                RecoveredTask::Running(TaskContainers::One(container))
+            }
+            RecoveredTask::Ended(ending) => RecoveredTask::Ended(ending),
+            RecoveredTask::Dead => RecoveredTask::Dead,
         };
         (id, found)
     });
@@ -42,47 +46,53 @@ pub fn assemble<C: Container>(
 /// The state of a pod from the states of its containers. If some left no files or have no executor,
 /// the agent ended while it created the pod; but if another container has run, all were created,
 /// and those have exited.
-fn joined<C: Container>(pod: &Assignment, parts: Vec<Option<Found<C>>>) -> Option<Found<Whole<C>>> {
+fn joined<C: Container>(
+    pod: &Assignment,
+    parts: Vec<Option<RecoveredTask<C>>>,
+) -> Option<RecoveredTask<TaskContainers<C>>> {
     if parts.iter().all(Option::is_none) {
         return None;
     }
-    let is_there = |part: &Option<Found<C>>| !matches!(part, None | Some(Found::Dead));
+    let is_there =
+        |part: &Option<RecoveredTask<C>>| !matches!(part, None | Some(RecoveredTask::Dead));
     if !parts.iter().all(is_there) && !parts.iter().any(has_run) {
-        return Some(Found::Dead);
+        return Some(RecoveredTask::Dead);
     }
-    let created = parts.iter().any(|part| matches!(part, Some(Found::Created(_))));
-    let parts: Vec<Part<C>> = parts
+    let created = parts.iter().any(|part| matches!(part, Some(RecoveredTask::Created(_))));
+    let parts: Vec<PodPart<C>> = parts
         .into_iter()
         .map(|part| match part {
-            Some(Found::Created(container) | Found::Running(container)) => Part::Live(container),
-            Some(Found::Ended(ending)) => Part::Ended(ending),
-            Some(Found::Dead) | None => Part::Ended(Ending::ExecutorDied),
+            Some(RecoveredTask::Created(container) | RecoveredTask::Running(container)) => {
+                PodPart::Live(container)
+            }
+            Some(RecoveredTask::Ended(ending)) => PodPart::Ended(ending),
+            Some(RecoveredTask::Dead) | None => PodPart::Ended(ContainerExit::ExecutorDied),
         })
         .collect();
     if let Some(ends) = all_ended(&parts) {
-        return Some(Found::Ended(Ending::Pod(ends)));
+        return Some(RecoveredTask::Ended(ContainerExit::Pod(ends)));
     }
-    let whole = Whole::Pod(Pod::new(pod, parts));
-    Some(if created { Found::Created(whole) } else { Found::Running(whole) })
+    let whole = TaskContainers::Pod(Pod::new(pod, parts));
+    Some(if created { RecoveredTask::Created(whole) } else { RecoveredTask::Running(whole) })
 }
 
-fn has_run<C>(part: &Option<Found<C>>) -> bool {
+fn has_run<C>(part: &Option<RecoveredTask<C>>) -> bool {
     match part {
-        Some(Found::Running(_)) => true,
-        Some(Found::Ended(Ending::Exited(exit))) => exit.failure.is_none(),
+        Some(RecoveredTask::Running(_)) => true,
+        Some(RecoveredTask::Ended(ContainerExit::Exited(exit))) => exit.failure.is_none(),
         _ => false,
     }
 }
 
-fn all_ended<C>(parts: &[Part<C>]) -> Option<Ends> {
-    let endings: Option<Vec<Option<Ending>>> = parts
+fn all_ended<C>(parts: &[PodPart<C>]) -> Option<PodExits> {
+    let endings: Option<Vec<Option<ContainerExit>>> = parts
         .iter()
         .map(|part| match part {
-            Part::Ended(ending) => Some(Some(ending.clone())),
-            Part::Live(_) => None,
+            PodPart::Ended(ending) => Some(Some(ending.clone())),
+            PodPart::Live(_) => None,
         })
         .collect();
     let endings = endings?;
-    let culprit = endings.iter().flatten().position(|ending| !is_finish(ending));
-    Some(Ends { endings, culprit })
+    let culprit = endings.iter().flatten().position(|ending| !is_success(ending));
+    Some(PodExits { endings, culprit })
 }

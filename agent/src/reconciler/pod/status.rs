@@ -1,8 +1,8 @@
 //! Pure functions that compute the reported status of a pod and its containers.
 
-use super::Ends;
-use crate::reconciler::ending::{LEASE_OVER, TaskEnd, judge};
-use crate::reconciler::performer::Ending;
+use super::PodExits;
+use crate::reconciler::ending::{LEASE_EXPIRED, TerminalStatus, terminal_status};
+use crate::reconciler::performer::ContainerExit;
 use bramble_core::model::{ContainerStatus, PodTask, TaskSpec, TaskState};
 
 /// Message for a pod whose containers have all ended with success.
@@ -12,11 +12,11 @@ const STOPPED: &str = "stopped";
 
 /// Computes the terminal status of a pod: the pod failed if a container failed by itself, and the
 /// message names that one.
-pub(in crate::reconciler) fn judge_pod(
-    ends: &Ends,
+pub(in crate::reconciler) fn pod_terminal_status(
+    ends: &PodExits,
     spec: &TaskSpec,
     stop_reason: Option<&str>,
-) -> TaskEnd {
+) -> TerminalStatus {
     let containers = ended(ends, &spec.pod, stop_reason);
     let culprit = ends.culprit.and_then(|at| containers.get(at)?.as_ref());
     let (state, message, exit_code) = match culprit {
@@ -25,27 +25,27 @@ pub(in crate::reconciler) fn judge_pod(
             (TaskState::Failed, format!("container {}: {}", one.name, one.message), one.exit_code)
         }
         Some(_) if ends.endings.iter().flatten().any(is_lease_over) => {
-            (TaskState::Killed, stop_reason.unwrap_or(LEASE_OVER).to_string(), None)
+            (TaskState::Killed, stop_reason.unwrap_or(LEASE_EXPIRED).to_string(), None)
         }
         Some(_) => (TaskState::Killed, stop_reason.unwrap_or(STOPPED).to_string(), None),
     };
     let containers = containers.into_iter().flatten().collect();
-    TaskEnd { state, message, exit_code, containers, last_words: String::new() }
+    TerminalStatus { state, message, exit_code, containers, last_output: String::new() }
 }
 
-fn is_lease_over(ending: &Ending) -> bool {
-    matches!(ending, Ending::Exited(exit) if exit.lease_over)
+fn is_lease_over(ending: &ContainerExit) -> bool {
+    matches!(ending, ContainerExit::Exited(exit) if exit.lease_over)
 }
 
 /// The states of the containers that have exited, each judged like a task of its own.
 pub(super) fn ended(
-    ends: &Ends,
+    ends: &PodExits,
     pod: &[PodTask],
     stop_reason: Option<&str>,
 ) -> Vec<Option<ContainerStatus>> {
     let judged = |at: usize, reason: Option<&str>| {
         let ending = ends.endings.get(at)?.as_ref()?;
-        Some(judge(ending, &pod.get(at)?.spec, reason))
+        Some(terminal_status(ending, &pod.get(at)?.spec, reason))
     };
     let failed = ends.culprit.filter(|at| {
         judged(*at, stop_reason).is_some_and(|terminal| terminal.state == TaskState::Failed)
@@ -56,7 +56,7 @@ pub(super) fn ended(
             Some(culprit) if culprit != at => stop_reason.or(stopped_by.as_deref()),
             _ => stop_reason,
         };
-        let TaskEnd { state, message, exit_code, .. } = judged(at, reason)?;
+        let TerminalStatus { state, message, exit_code, .. } = judged(at, reason)?;
         Some(ContainerStatus { name: task.name.clone(), state, message, healthy: None, exit_code })
     };
     pod.iter().enumerate().map(status).collect()
@@ -64,7 +64,7 @@ pub(super) fn ended(
 
 /// Updates the known states of a pod's containers: `told` has the new states of some or all of
 /// them, the others get the state of the pod. Without a pod the list is empty.
-pub(in crate::reconciler) fn carried(
+pub(in crate::reconciler) fn merge_container_statuses(
     known: &[ContainerStatus],
     pod: &[PodTask],
     told: &[ContainerStatus],

@@ -1,13 +1,13 @@
 //! Pods on a fake host: what happens when one container exits or fails, and after an agent restart.
 
 use crate::ledger::WENT_DOWN;
-use crate::reconciler::ending::TaskEnd;
-use crate::reconciler::fake::{Agent, Machine, exited};
-use crate::reconciler::performer::Ending;
+use crate::reconciler::ending::TerminalStatus;
+use crate::reconciler::fake::{Agent, FakeHost, exited};
+use crate::reconciler::performer::ContainerExit;
 use crate::reconciler::{UNHEALTHY, key_of};
 use crate::samples::{check, image, pod};
 use TaskState::{Failed, Finished, Killed, Running, Staging, Starting};
-use bramble_core::converge::Seen;
+use bramble_core::converge::ObservedState;
 use bramble_core::model::{
     Assignment, HealthCheck, HealthCheckKind, TaskId, TaskState, TaskStatus,
 };
@@ -15,29 +15,29 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Container IDs and their states on the fake host.
-type Parts = &'static [(&'static str, &'static str)];
+type HostContainers = &'static [(&'static str, &'static str)];
 
 /// State and message of each container.
-fn told(status: &TaskStatus) -> Vec<(&str, TaskState, &str)> {
+fn container_states(status: &TaskStatus) -> Vec<(&str, TaskState, &str)> {
     status.containers.iter().map(|c| (c.name.as_str(), c.state, c.message.as_str())).collect()
 }
 
 /// Starts an agent that runs pod `p` with containers `a` and `b`.
-async fn running(directory: &tempfile::TempDir, machine: &Arc<Machine>) -> Agent {
+async fn running(directory: &tempfile::TempDir, machine: &Arc<FakeHost>) -> Agent {
     let mut agent = Agent::start(directory.path(), machine, "boot").await;
     agent.assign(vec![pod("p", &["a", "b"])]).await;
     let running = agent.until_state("p", Running).await;
-    assert_eq!(told(&running), [("a", Running, ""), ("b", Running, "")]);
+    assert_eq!(container_states(&running), [("a", Running, ""), ("b", Running, "")]);
     assert_eq!(running.ip.as_deref(), Some("172.30.0.2"));
     agent
 }
 
-fn exit(machine: &Machine, id: &str, code: i32) {
-    machine.exit(id, Ending::Exited(exited(code, false)));
+fn exit(machine: &FakeHost, id: &str, code: i32) {
+    machine.exit(id, ContainerExit::Exited(exited(code, false)));
 }
 
-fn seen(agent: &Agent, id: &str) -> Option<Seen> {
-    agent.handle.roster.seen(&TaskId::new(id))
+fn seen(agent: &Agent, id: &str) -> Option<ObservedState> {
+    agent.handle.roster.state_of(&TaskId::new(id))
 }
 
 async fn until_container(agent: &Agent, name: &str, state: TaskState) -> TaskStatus {
@@ -47,51 +47,54 @@ async fn until_container(agent: &Agent, name: &str, state: TaskState) -> TaskSta
 }
 
 #[tokio::test]
-async fn one_that_finishes_leaves_the_others_and_all_finished_is_finished() {
+async fn a_pod_finishes_only_when_all_containers_have_finished() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let agent = running(&directory, &machine).await;
     exit(&machine, "p-a", 0);
     let half = until_container(&agent, "a", Finished).await;
     let exited = "Command exited with status 0";
     assert_eq!((half.state, half.containers[0].exit_code), (Running, Some(0)));
-    assert_eq!(told(&half), [("a", Finished, exited), ("b", Running, "")]);
+    assert_eq!(container_states(&half), [("a", Finished, exited), ("b", Running, "")]);
     let sights = ["p", "p-a", "p-b"].map(|id| seen(&agent, id));
-    assert_eq!(sights, [Some(Seen::Running), Some(Seen::Ended), Some(Seen::Running)]);
+    assert_eq!(
+        sights,
+        [Some(ObservedState::Running), Some(ObservedState::Ended), Some(ObservedState::Running)]
+    );
 
     exit(&machine, "p-b", 0);
     let finished = agent.until_state("p", Finished).await;
-    assert_eq!(told(&finished), [("a", Finished, exited), ("b", Finished, exited)]);
+    assert_eq!(container_states(&finished), [("a", Finished, exited), ("b", Finished, exited)]);
     agent.until_logged("clean p").await;
     let log = machine.log();
     let order = ["create p-a", "create p-b", "start p-a", "start p-b", "release p"];
     assert_eq!(log[..5], order);
     assert_eq!(log[5..], ["clean p-a", "clean p-b", "clean p"]);
-    assert_eq!(seen(&agent, "p-b"), Some(Seen::Ended));
+    assert_eq!(seen(&agent, "p-b"), Some(ObservedState::Ended));
     agent.leave().await;
 }
 
 #[tokio::test]
-async fn one_that_fails_takes_the_others_along_and_is_named() {
+async fn a_failed_container_stops_the_pod_and_is_named() {
     let cases = [
-        (Ending::Exited(exited(3, false)), "Command exited with status 3", Some(3)),
+        (ContainerExit::Exited(exited(3, false)), "Command exited with status 3", Some(3)),
         (
-            Ending::Exited(exited(139, false)),
+            ContainerExit::Exited(exited(139, false)),
             { "Command terminated with signal Segmentation fault" },
             Some(139),
         ),
-        (Ending::ExecutorDied, "executor died", None),
+        (ContainerExit::ExecutorDied, "executor died", None),
     ];
     for (ending, message, exit_code) in cases {
         let directory = tempfile::tempdir().unwrap();
-        let machine: Arc<Machine> = Arc::default();
+        let machine: Arc<FakeHost> = Arc::default();
         let agent = running(&directory, &machine).await;
         machine.exit("p-b", ending);
         let failed = agent.until_state("p", Failed).await;
         assert_eq!(failed.message, format!("container b: {message}"));
         assert_eq!(failed.exit_code, exit_code);
         let expected = [("a", Killed, "container b failed"), ("b", Failed, message)];
-        assert_eq!(told(&failed), expected);
+        assert_eq!(container_states(&failed), expected);
         assert!(machine.log().contains(&"stop(3000) p-a".to_string()));
         assert!(!machine.log().contains(&"stop(3000) p-b".to_string()));
         agent.leave().await;
@@ -99,9 +102,9 @@ async fn one_that_fails_takes_the_others_along_and_is_named() {
 }
 
 #[tokio::test]
-async fn stopping_reaches_each_within_its_own_grace() {
+async fn each_container_is_stopped_with_its_own_grace_period() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut task = pod("p", &["done", "quick", "slow"]);
     task.spec.pod[1].spec.kill_grace_ms = 50;
@@ -121,9 +124,9 @@ async fn stopping_reaches_each_within_its_own_grace() {
 }
 
 #[tokio::test]
-async fn what_never_ran_is_told_of_every_container() {
+async fn a_pod_that_never_ran_reports_every_container() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.hold_fetch = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     let mut task = pod("p", &["a", "b"]);
@@ -132,15 +135,15 @@ async fn what_never_ran_is_told_of_every_container() {
     task.spec.image = Some(image);
     agent.assign(vec![task.clone()]).await;
     let staging = agent.until_state("p", Staging).await;
-    assert_eq!(told(&staging), [("a", Staging, ""), ("b", Staging, "")]);
+    assert_eq!(container_states(&staging), [("a", Staging, ""), ("b", Staging, "")]);
     agent.assign(vec![Assignment { run: false, ..task }]).await;
     let killed = agent.until_state("p", Killed).await;
     let words = "stopped before it ran";
-    assert_eq!(told(&killed), [("a", Killed, words), ("b", Killed, words)]);
+    assert_eq!(container_states(&killed), [("a", Killed, words), ("b", Killed, words)]);
 
     machine.with(|state| {
         state.hold_fetch = false;
-        state.refuse = Some(TaskEnd::error("container b: no such image"));
+        state.refuse = Some(TerminalStatus::error("container b: no such image"));
     });
     agent.assign(vec![pod("q", &["a", "b"])]).await;
     let told_of = agent.until_state("q", TaskState::Error).await;
@@ -150,9 +153,9 @@ async fn what_never_ran_is_told_of_every_container() {
 }
 
 #[tokio::test]
-async fn one_that_does_not_start_stops_those_that_did() {
+async fn a_failed_start_stops_the_other_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.refuse_start = Some(TaskId::new("p-b")));
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![pod("p", &["a", "b", "c"])]).await;
@@ -185,9 +188,9 @@ fn checked(commands: [Option<&str>; 2]) -> Assignment {
 }
 
 #[tokio::test]
-async fn health_is_that_of_all_containers_and_probed_inside_them() {
+async fn pod_health_combines_the_checks_of_all_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![checked([Some("true"), Some("true")])]).await;
     let healthy = |s: &TaskStatus| s.healthy == Some(true);
@@ -205,9 +208,9 @@ async fn health_is_that_of_all_containers_and_probed_inside_them() {
 }
 
 #[tokio::test]
-async fn an_unhealthy_container_ends_its_pod() {
+async fn an_unhealthy_container_stops_its_pod() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
     agent.assign(vec![checked([None, Some("false")])]).await;
     let killed = agent.until_state("p", Killed).await;
@@ -220,7 +223,11 @@ async fn an_unhealthy_container_ends_its_pod() {
 
 /// Restarts the agent of a running pod, with the host's containers in the states `found`. Returns
 /// the new agent, with all earlier statuses acknowledged.
-async fn restarted(machine: &Arc<Machine>, directory: &tempfile::TempDir, found: Parts) -> Agent {
+async fn restarted(
+    machine: &Arc<FakeHost>,
+    directory: &tempfile::TempDir,
+    found: HostContainers,
+) -> Agent {
     let agent = running(directory, machine).await;
     for status in agent.waiting() {
         agent.handle.acknowledge(vec![key_of(&status)]).await;
@@ -235,15 +242,15 @@ async fn restarted(machine: &Arc<Machine>, directory: &tempfile::TempDir, found:
 }
 
 #[tokio::test]
-async fn a_restart_goes_on_with_the_same_containers() {
+async fn a_restarted_agent_adopts_the_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
-    let found: Parts = &[("p-a", "running"), ("p-b", "running")];
+    let machine: Arc<FakeHost> = Arc::default();
+    let found: HostContainers = &[("p-a", "running"), ("p-b", "running")];
     let agent = restarted(&machine, &directory, found).await;
     agent.settle().await;
     assert_eq!(agent.waiting(), [], "nothing new is reported");
     assert_eq!(machine.log(), ["resize(1048576) p-a", "resize(1048576) p-b"]);
-    assert_eq!(seen(&agent, "p-a"), Some(Seen::Running));
+    assert_eq!(seen(&agent, "p-a"), Some(ObservedState::Running));
     exit(&machine, "p-a", 7);
     let failed = agent.until_state("p", Failed).await;
     assert_eq!(failed.message, "container a: Command exited with status 7");
@@ -252,10 +259,10 @@ async fn a_restart_goes_on_with_the_same_containers() {
 }
 
 #[tokio::test]
-async fn a_restart_sees_what_ended_meanwhile() {
+async fn a_restarted_agent_detects_exited_containers() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
-    let found: Parts = &[("p-a", "finished"), ("p-b", "running")];
+    let machine: Arc<FakeHost> = Arc::default();
+    let found: HostContainers = &[("p-a", "finished"), ("p-b", "running")];
     let agent = restarted(&machine, &directory, found).await;
     let half = until_container(&agent, "a", Finished).await;
     assert_eq!((half.state, half.containers[1].state), (Running, Running));
@@ -264,7 +271,7 @@ async fn a_restart_sees_what_ended_meanwhile() {
     agent.until_state("p", Finished).await;
     agent.leave().await;
 
-    let cases: [(Parts, TaskState, &str); 5] = [
+    let cases: [(HostContainers, TaskState, &str); 5] = [
         (&[("p-a", "finished"), ("p-b", "finished")], Finished, {
             "every container exited with status 0"
         }),
@@ -277,7 +284,7 @@ async fn a_restart_sees_what_ended_meanwhile() {
     ];
     for (found, state, message) in cases {
         let directory = tempfile::tempdir().unwrap();
-        let machine: Arc<Machine> = Arc::default();
+        let machine: Arc<FakeHost> = Arc::default();
         let agent = restarted(&machine, &directory, found).await;
         let ended = agent.until_state("p", state).await;
         assert_eq!(ended.message, message, "{found:?}");
@@ -287,14 +294,14 @@ async fn a_restart_sees_what_ended_meanwhile() {
         // The exit is reported once, no matter how often the agent restarts.
         let agent = Agent::start(directory.path(), &machine, "boot").await;
         assert_eq!(agent.waiting().last(), Some(&ended), "{found:?}");
-        assert_eq!(seen(&agent, "p"), Some(Seen::Ended));
+        assert_eq!(seen(&agent, "p"), Some(ObservedState::Ended));
         agent.leave().await;
     }
 }
 
 #[tokio::test]
-async fn a_pod_half_made_by_an_earlier_life_begins_again_or_goes_on() {
-    let cases: [(Parts, &[&str]); 3] = [
+async fn a_partially_created_pod_is_recreated_or_resumed() {
+    let cases: [(HostContainers, &[&str]); 3] = [
         // No container has run: both are started from the beginning.
         (&[("p-a", "created")], &["create p-a", "create p-b", "start p-a", "start p-b"]),
         (&[("p-a", "created"), ("p-b", "created")], &["start p-a", "start p-b"]),
@@ -302,7 +309,7 @@ async fn a_pod_half_made_by_an_earlier_life_begins_again_or_goes_on() {
     ];
     for (found, done) in cases {
         let directory = tempfile::tempdir().unwrap();
-        let machine: Arc<Machine> = Arc::default();
+        let machine: Arc<FakeHost> = Arc::default();
         machine.with(|state| state.hold_create = true);
         let mut agent = Agent::start(directory.path(), &machine, "boot").await;
         agent.assign(vec![pod("p", &["a", "b"])]).await;
@@ -326,9 +333,9 @@ async fn a_pod_half_made_by_an_earlier_life_begins_again_or_goes_on() {
 }
 
 #[tokio::test]
-async fn containers_of_a_pod_nobody_assigned_are_stopped() {
+async fn containers_of_an_unassigned_pod_are_stopped() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| {
         state.found = vec![(TaskId::new("p-a"), "running"), (TaskId::new("p-b"), "created")];
     });
@@ -342,13 +349,13 @@ async fn containers_of_a_pod_nobody_assigned_are_stopped() {
 }
 
 #[tokio::test]
-async fn a_node_that_goes_down_stops_whole_pods() {
+async fn a_node_shutdown_stops_whole_pods() {
     let directory = tempfile::tempdir().unwrap();
-    let machine: Arc<Machine> = Arc::default();
+    let machine: Arc<FakeHost> = Arc::default();
     let agent = running(&directory, &machine).await;
     agent.handle.stop_all().await.unwrap();
     let killed = agent.until_state("p", Killed).await;
     assert_eq!(killed.message, WENT_DOWN);
-    assert_eq!(told(&killed), [("a", Killed, WENT_DOWN), ("b", Killed, WENT_DOWN)]);
+    assert_eq!(container_states(&killed), [("a", Killed, WENT_DOWN), ("b", Killed, WENT_DOWN)]);
     agent.leave().await;
 }

@@ -1,9 +1,9 @@
 //! Watches a running pod: the checks of each container, and which containers have exited.
 
-use super::{Ends, member, status};
-use crate::checks::{Checks, Resumed, Verdict};
-use crate::reconciler::TaskNews;
-use crate::reconciler::performer::Performer;
+use super::{PodExits, member, status};
+use crate::checks::{CheckEvent, Checks, InitialCheckState};
+use crate::reconciler::TaskEvent;
+use crate::reconciler::performer::Driver;
 use bramble_core::model::{Assignment, ContainerStatus, ProbeReport, TaskState};
 use futures_util::future::select_all;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 /// Monitors the checks and exits of a pod's containers.
 pub(in crate::reconciler) struct PodWatch {
     pod: Arc<Assignment>,
-    ends: watch::Receiver<Ends>,
+    ends: watch::Receiver<PodExits>,
     members: Vec<Member>,
 }
 
@@ -24,13 +24,13 @@ struct Member {
 
 impl PodWatch {
     /// Starts the checks of all running containers.
-    pub(in crate::reconciler) fn begin<P: Performer>(
+    pub(in crate::reconciler) fn begin<P: Driver>(
         performer: &Arc<P>,
         pod: Arc<Assignment>,
         ip: Option<String>,
-        resumed: &Resumed,
+        resumed: &InitialCheckState,
         gate: &Arc<Semaphore>,
-        mut ends: watch::Receiver<Ends>,
+        mut ends: watch::Receiver<PodExits>,
     ) -> Self {
         let members = pod.spec.pod.iter().zip(parts_of(resumed, &pod)).map(|(task, resumed)| {
             let healthy = resumed.healthy;
@@ -53,24 +53,26 @@ impl PodWatch {
     }
 
     /// Waits for the next event of a container. The future may be dropped and called again.
-    pub(in crate::reconciler) async fn next(&mut self) -> TaskNews {
+    pub(in crate::reconciler) async fn next(&mut self) -> TaskEvent {
         let verdicts = self.members.iter_mut().map(|member| Box::pin(member.checks.next()));
         let verdict = tokio::select! {
             Ok(()) = self.ends.changed() => None,
             (verdict, at, _) = select_all(verdicts) => Some((at, verdict)),
         };
         match verdict {
-            None => self.look_at_ends(),
-            Some((at, Verdict::Turned { healthy, .. })) => self.members[at].healthy = healthy,
-            Some((at, Verdict::Kill)) => {
-                return TaskNews::Unhealthy { container: Some(self.pod.spec.pod[at].name.clone()) };
+            None => self.handle_exits(),
+            Some((at, CheckEvent::Changed { healthy, .. })) => self.members[at].healthy = healthy,
+            Some((at, CheckEvent::Kill)) => {
+                return TaskEvent::Unhealthy {
+                    container: Some(self.pod.spec.pod[at].name.clone()),
+                };
             }
         }
-        self.news()
+        self.status_event()
     }
 
     /// Containers that have exited or are being stopped fail their checks, which is not reported.
-    fn look_at_ends(&mut self) {
+    fn handle_exits(&mut self) {
         let ends = self.ends.borrow_and_update();
         for (member, ending) in self.members.iter_mut().zip(&ends.endings) {
             if ending.is_some() || ends.culprit.is_some() {
@@ -79,7 +81,7 @@ impl PodWatch {
         }
     }
 
-    fn news(&self) -> TaskNews {
+    fn status_event(&self) -> TaskEvent {
         let ends = self.ends.borrow();
         let ended = status::ended(&ends, &self.pod.spec.pod, None);
         let containers = self.pod.spec.pod.iter().zip(&self.members).zip(ended);
@@ -93,7 +95,7 @@ impl PodWatch {
             };
             ContainerStatus { healthy: member.healthy, ..ended.unwrap_or_else(runs) }
         });
-        TaskNews::Containers {
+        TaskEvent::Containers {
             containers: containers.collect(),
             healthy: overall(&self.members, &ends),
             probes: self.probes(),
@@ -103,7 +105,7 @@ impl PodWatch {
     /// The probes of all containers, in the order of their definition.
     fn probes(&self) -> ProbeReport {
         let mut all = ProbeReport::default();
-        for told in self.members.iter().map(|member| member.checks.told()) {
+        for told in self.members.iter().map(|member| member.checks.reported()) {
             all.health.extend(told.health.iter().cloned());
             all.readiness.extend(told.readiness.iter().cloned());
             all.check = all.check.or(told.check);
@@ -113,7 +115,7 @@ impl PodWatch {
 }
 
 /// Unhealthy if a running container is; healthy if all running ones with health checks are.
-fn overall(members: &[Member], ends: &Ends) -> Option<bool> {
+fn overall(members: &[Member], ends: &PodExits) -> Option<bool> {
     let runs = members.iter().zip(&ends.endings).filter(|(_, ending)| ending.is_none());
     let healths: Vec<Option<bool>> =
         runs.filter(|(member, _)| member.has_health).map(|(member, _)| member.healthy).collect();
@@ -124,7 +126,7 @@ fn overall(members: &[Member], ends: &Ends) -> Option<bool> {
 }
 
 /// The known state of the pod's probes, separately for each container.
-fn parts_of(resumed: &Resumed, pod: &Assignment) -> Vec<Resumed> {
+fn parts_of(resumed: &InitialCheckState, pod: &Assignment) -> Vec<InitialCheckState> {
     let mut told = resumed.probes.clone().unwrap_or_default();
     let part = |task: &bramble_core::model::PodTask| {
         let spec = &task.spec;
@@ -139,7 +141,7 @@ fn parts_of(resumed: &Resumed, pod: &Assignment) -> Vec<Resumed> {
             Some(told) if !told.health.is_empty() => overall_of(told),
             _ => None,
         };
-        Resumed { healthy, probes, running_since_ms: resumed.running_since_ms }
+        InitialCheckState { healthy, probes, running_since_ms: resumed.running_since_ms }
     };
     pod.spec.pod.iter().map(part).collect()
 }

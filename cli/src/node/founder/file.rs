@@ -3,7 +3,7 @@
 use crate::config::NodeConfig;
 use anyhow::{Result, bail};
 use bramble_core::model::NodeRole;
-use bramble_net::{FoundingFile, FoundingFileError};
+use bramble_net::{BootstrapFile, BootstrapFileError};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -16,10 +16,10 @@ const USED_MARK: &str = "founding-used";
 ///
 /// # Errors
 /// The file is invalid or conflicts with other settings.
-pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<FoundingFile>> {
+pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<BootstrapFile>> {
     let Some(path) = &config.founding else { return Ok(None) };
     let shown = path.display();
-    let file = match FoundingFile::read(path) {
+    let file = match BootstrapFile::read(path) {
         Ok(file) => file,
         Err(error) if is_missing(&error) && config.token.is_some() => {
             tracing::info!(file = %shown, "bootstrap file not found, joining with the token");
@@ -31,7 +31,7 @@ pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<FoundingFile>>
              node was lost, use a copy of the file or create a new one with `bramble cluster \
              new`"
         ),
-        Err(FoundingFileError::Read { source, .. }) if is_forbidden(&source) => bail!(
+        Err(BootstrapFileError::Read { source, .. }) if is_forbidden(&source) => bail!(
             "cannot read bootstrap file {shown}: permission denied. Run bramble as root or \
              chown the file"
         ),
@@ -53,8 +53,8 @@ pub fn read(config: &NodeConfig, role: NodeRole) -> Result<Option<FoundingFile>>
     Ok(Some(file))
 }
 
-fn is_missing(error: &FoundingFileError) -> bool {
-    matches!(error, FoundingFileError::Read { source, .. } if source.kind() == ErrorKind::NotFound)
+fn is_missing(error: &BootstrapFileError) -> bool {
+    matches!(error, BootstrapFileError::Read { source, .. } if source.kind() == ErrorKind::NotFound)
 }
 
 fn is_forbidden(source: &io::Error) -> bool {
@@ -63,10 +63,10 @@ fn is_forbidden(source: &io::Error) -> bool {
 
 /// Durably deletes the bootstrap file once the node is a member. If that fails, marks the file as
 /// used. The file is harmless on this node, because a member never bootstraps.
-pub fn use_up(config: &NodeConfig, cluster_id: &str) {
+pub fn consume(config: &NodeConfig, cluster_id: &str) {
     let Some(path) = &config.founding else { return };
     let shown = path.display();
-    let file = match FoundingFile::read(path) {
+    let file = match BootstrapFile::read(path) {
         Ok(file) => file,
         Err(error) if is_missing(&error) => return,
         Err(error) => {

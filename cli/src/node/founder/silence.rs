@@ -1,8 +1,8 @@
 //! Waits before bootstrapping, to detect an existing cluster or another candidate.
 
 use crate::node::agent::is_container_link;
-use crate::node::finder::Finder;
-use bramble_net::{Announced, FoundingCandidate, FoundingCandidates};
+use crate::node::finder::PeerFinder;
+use bramble_net::{AnnouncementGuard, BootstrapCandidate, BootstrapCandidates};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{AddressFamily, SockaddrLike};
@@ -10,23 +10,23 @@ use std::time::{Duration, Instant};
 
 /// Time without any other node before bootstrapping. A bootstrapping node is found within two or
 /// three seconds; mDNS sends four queries in this period.
-pub const LISTEN: Duration = Duration::from_secs(10);
+pub const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// Pause between two checks.
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between checks that a higher-priority candidate still exists.
-const DOUBT_AFTER: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Required rounds without a response from any known address; the first may have started early.
 const ROUNDS: u64 = 2;
 /// Pause before the reason for waiting is logged again.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state of the network as seen by a bootstrap candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Heard {
+enum Observation {
     /// No wired or wireless network is connected, so finding no node proves nothing.
     NoNetwork,
     /// This node is not announced yet, so the others cannot know of it.
-    NotSaid,
+    NotAnnounced,
     /// Another candidate has priority.
     Rival,
     /// A node of the cluster.
@@ -36,60 +36,64 @@ enum Heard {
 
 /// Tracks how long no other node has been found.
 #[derive(Debug, Default)]
-struct Silence {
+struct QuietPeriod {
     since: Option<(Instant, u64)>,
 }
 
-impl Silence {
+impl QuietPeriod {
     /// Whether it has lasted long enough, with `rounds` of trying all addresses so far. It begins
     /// again whenever something is found.
-    fn lasted(&mut self, heard: Heard, now: Instant, rounds: u64) -> bool {
-        if heard != Heard::Nobody {
+    fn lasted(&mut self, heard: Observation, now: Instant, rounds: u64) -> bool {
+        if heard != Observation::Nobody {
             self.since = None;
             return false;
         }
         let (since, first) = *self.since.get_or_insert((now, rounds));
-        now.duration_since(since) >= LISTEN && rounds >= first + ROUNDS
+        now.duration_since(since) >= QUIET_PERIOD && rounds >= first + ROUNDS
     }
 }
 
 /// Resolves after the quiet period. Returns this node's candidacy if mDNS is available.
-pub async fn heard(finder: &Finder, own: &FoundingCandidate, port: u16) -> Option<Announced> {
-    let (mut standing, mut candidates) = stand(finder, own, port).await;
-    let (mut silence, mut report) = (Silence::default(), Report::default());
+pub async fn wait_until_quiet(
+    finder: &PeerFinder,
+    own: &BootstrapCandidate,
+    port: u16,
+) -> Option<AnnouncementGuard> {
+    let (mut standing, mut candidates) = announce_candidacy(finder, own, port).await;
+    let (mut silence, mut report) = (QuietPeriod::default(), WaitLogger::default());
     let mut doubted = Instant::now();
     loop {
         let now = Instant::now();
-        let heard = look(finder, own, standing.is_some(), candidates.as_ref());
-        report.say(heard, now, finder);
-        if heard == Heard::Cluster {
+        let heard = observe(finder, own, standing.is_some(), candidates.as_ref());
+        report.log(heard, now, finder);
+        if heard == Observation::Cluster {
             // The other node may have abandoned its bootstrap and be a candidate again. Withdraw,
             // or each node would wait for the other.
             standing = None;
         }
-        if silence.lasted(heard, now, finder.asked().rounds) {
+        if silence.lasted(heard, now, finder.probe_results().rounds) {
             return standing;
         }
         let Some(candidates) = &mut candidates else {
             tokio::time::sleep(TICK).await;
             continue;
         };
-        if heard == Heard::Rival && now.duration_since(doubted) >= DOUBT_AFTER {
+        if heard == Observation::Rival && now.duration_since(doubted) >= RECHECK_INTERVAL {
             doubted = now;
-            candidates.doubt().await;
+            candidates.verify().await;
         }
         let _ = tokio::time::timeout(TICK, candidates.changed()).await;
     }
 }
 
 /// Announce that this node is a candidate, and look for others.
-async fn stand(
-    finder: &Finder,
-    own: &FoundingCandidate,
+async fn announce_candidacy(
+    finder: &PeerFinder,
+    own: &BootstrapCandidate,
     port: u16,
-) -> (Option<Announced>, Option<FoundingCandidates>) {
+) -> (Option<AnnouncementGuard>, Option<BootstrapCandidates>) {
     let Some(discovery) = finder.discovery() else { return (None, None) };
-    let standing = match discovery.stand(own, port).await {
+    let standing = match discovery.announce_candidacy(own, port).await {
         Ok(standing) => Some(standing),
         Err(error) => {
             tracing::warn!(%error, "failed to announce bootstrap candidacy");
@@ -106,26 +110,28 @@ async fn stand(
     (standing, candidates)
 }
 
-fn look(
-    finder: &Finder,
-    own: &FoundingCandidate,
+fn observe(
+    finder: &PeerFinder,
+    own: &BootstrapCandidate,
     stands: bool,
-    candidates: Option<&FoundingCandidates>,
-) -> Heard {
+    candidates: Option<&BootstrapCandidates>,
+) -> Observation {
     let is_other = |id| id != own.node_id;
     let network = Network::now();
-    let said = finder.discovery().is_some_and(|discovery| discovery.said().borrow().is_some());
-    if finder.asked().met || finder.directory().sightings().into_iter().any(|s| is_other(s.node_id))
+    let said =
+        finder.discovery().is_some_and(|discovery| discovery.announced_at().borrow().is_some());
+    if finder.probe_results().found_cluster
+        || finder.directory().observations().into_iter().any(|s| is_other(s.node_id))
     {
-        Heard::Cluster
+        Observation::Cluster
     } else if candidates.is_some_and(|candidates| candidates.ahead_of(own).is_some()) {
-        Heard::Rival
+        Observation::Rival
     } else if !network.connected {
-        Heard::NoNetwork
+        Observation::NoNetwork
     } else if stands && network.multicast && !said {
-        Heard::NotSaid
+        Observation::NotAnnounced
     } else {
-        Heard::Nobody
+        Observation::Nobody
     }
 }
 
@@ -161,46 +167,49 @@ impl Network {
 
 /// Logs what this node waits for, when that changes and then at intervals.
 #[derive(Debug, Default)]
-struct Report {
-    said: Option<(Heard, Instant)>,
+struct WaitLogger {
+    last_logged: Option<(Observation, Instant)>,
 }
 
-impl Report {
-    fn say(&mut self, heard: Heard, now: Instant, finder: &Finder) {
-        let again = match self.said {
+impl WaitLogger {
+    fn log(&mut self, heard: Observation, now: Instant, finder: &PeerFinder) {
+        let again = match self.last_logged {
             Some((last, at)) if last == heard => {
-                if now.duration_since(at) < SAY_AGAIN {
+                if now.duration_since(at) < LOG_INTERVAL {
                     return;
                 }
                 true
             }
             _ => false,
         };
-        self.said = Some((heard, now));
+        self.last_logged = Some((heard, now));
         match heard {
-            Heard::NoNetwork => tracing::warn!(
+            Observation::NoNetwork => tracing::warn!(
                 "no network; waiting to check for an existing cluster before bootstrapping. \
                  For a single-node cluster, start without --founding"
             ),
-            Heard::NotSaid if again => {
+            Observation::NotAnnounced if again => {
                 tracing::warn!("cannot send multicast announcements; bootstrap is waiting")
             }
-            Heard::NotSaid => {}
-            Heard::Rival => tracing::warn!(
+            Observation::NotAnnounced => {}
+            Observation::Rival => tracing::warn!(
                 "another node with the same bootstrap file has priority; waiting to join \
                  it. Use the file on only one node"
             ),
-            Heard::Cluster if again => tracing::warn!(
+            Observation::Cluster if again => tracing::warn!(
                 "cluster exists but has not admitted this node. If the join token was \
                  rotated, pass the new one with --token and omit --founding. If all other \
                  nodes are permanently lost, restart this node"
             ),
-            Heard::Cluster => tracing::info!("cluster already exists, joining"),
-            Heard::Nobody if finder.listens() => {
-                tracing::info!(seconds = LISTEN.as_secs(), "checking for an existing cluster");
+            Observation::Cluster => tracing::info!("cluster already exists, joining"),
+            Observation::Nobody if finder.listens() => {
+                tracing::info!(
+                    seconds = QUIET_PERIOD.as_secs(),
+                    "checking for an existing cluster"
+                );
             }
-            Heard::Nobody => tracing::warn!(
-                seconds = LISTEN.as_secs(),
+            Observation::Nobody => tracing::warn!(
+                seconds = QUIET_PERIOD.as_secs(),
                 "mDNS is unavailable; checking only --join addresses for an existing cluster"
             ),
         }
@@ -212,13 +221,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unbroken_silence_in_which_all_were_asked_lets_a_node_found() {
-        use Heard::*;
-        let all: &[(u64, Heard, u64, bool)] = &[
+    fn bootstrap_requires_an_uninterrupted_quiet_period() {
+        use Observation::*;
+        let all: &[(u64, Observation, u64, bool)] = &[
             (0, NoNetwork, 0, false),
             (60, NoNetwork, 60, false),
             // A cable is connected.
-            (61, NotSaid, 61, false),
+            (61, NotAnnounced, 61, false),
             (62, Nobody, 62, false),
             (71, Nobody, 71, false),
             // The cable is removed and connected again.
@@ -233,7 +242,7 @@ mod tests {
             (103, Nobody, 94, false),
             (104, Nobody, 95, true),
         ];
-        let (mut silence, start) = (Silence::default(), Instant::now());
+        let (mut silence, start) = (QuietPeriod::default(), Instant::now());
         for (at, heard, rounds, founds) in all {
             let now = start + Duration::from_secs(*at);
             assert_eq!(silence.lasted(*heard, now, *rounds), *founds, "at {at}: {heard:?}");
@@ -241,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_only_itself_is_not_connected() {
+    fn host_with_only_loopback_is_not_connected() {
         use nix::sched::{CloneFlags, unshare};
         let inside = std::thread::spawn(|| {
             // Without the right to create namespaces there is nothing to test.

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 /// The containers of an app or pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Working {
+pub struct ContainerCounts {
     /// Desired count; more may run during a deployment.
-    wanted: usize,
+    desired: usize,
     running: usize,
     healthy: usize,
 }
 
-impl Working {
+impl ContainerCounts {
     fn add(&mut self, state: &str, health: &str) {
         self.running += usize::from(state == "running");
         self.healthy += usize::from(state == "running" && health == "healthy");
@@ -27,16 +27,16 @@ impl Working {
 ///
 /// # Errors
 /// An API request fails.
-pub async fn working(client: &Client) -> Result<BTreeMap<String, Working>> {
-    let mut working: BTreeMap<String, Working> = BTreeMap::new();
+pub async fn container_counts(client: &Client) -> Result<BTreeMap<String, ContainerCounts>> {
+    let mut working: BTreeMap<String, ContainerCounts> = BTreeMap::new();
     let count = |value: &Value, key| usize::try_from(number(value, key)).unwrap_or(usize::MAX);
     for app in list(&client.get("/v2/apps").await?, "apps") {
-        working.entry(text(app, "id").into()).or_default().wanted = count(app, "instances");
+        working.entry(text(app, "id").into()).or_default().desired = count(app, "instances");
     }
     for pod in client.get("/v2/pods").await?.as_array().into_iter().flatten() {
         let instances = pod.get("scaling").map_or(0, |scaling| count(scaling, "instances"));
         let containers = list(pod, "containers").len();
-        working.entry(text(pod, "id").into()).or_default().wanted = instances * containers;
+        working.entry(text(pod, "id").into()).or_default().desired = instances * containers;
     }
     let answer = client.get("/v2/tasks").await?;
     for task in list(&answer, "tasks") {
@@ -52,13 +52,15 @@ pub async fn working(client: &Client) -> Result<BTreeMap<String, Working>> {
 /// The first of `apps` with fewer working containers than before.
 pub fn missing<'a>(
     apps: &'a [String],
-    before: &BTreeMap<String, Working>,
-    now: &BTreeMap<String, Working>,
+    before: &BTreeMap<String, ContainerCounts>,
+    now: &BTreeMap<String, ContainerCounts>,
 ) -> Option<&'a str> {
-    let of = |all: &BTreeMap<String, Working>, app: &str| all.get(app).copied().unwrap_or_default();
+    let of = |all: &BTreeMap<String, ContainerCounts>, app: &str| {
+        all.get(app).copied().unwrap_or_default()
+    };
     let less = |app: &&String| {
         let (before, now) = (of(before, app), of(now, app));
-        let less = |now_working: usize, before: usize| now_working < before.min(now.wanted);
+        let less = |now_working: usize, before: usize| now_working < before.min(now.desired);
         less(now.running, before.running) || less(now.healthy, before.healthy)
     };
     apps.iter().find(less).map(String::as_str)
@@ -69,9 +71,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_app_is_missed_until_as_much_of_it_works_as_before() {
+    fn app_is_missing_until_its_counts_recover() {
         let all = |wanted, running, healthy| {
-            BTreeMap::from([("/db".into(), Working { wanted, running, healthy })])
+            BTreeMap::from([("/db".into(), ContainerCounts { desired: wanted, running, healthy })])
         };
         let apps = ["/db".to_string(), "/failing-before".to_string()];
         for (now, expected) in [

@@ -58,7 +58,7 @@ impl UpdateFile {
 ///
 /// # Errors
 /// Another update with this file is running.
-pub fn hold(path: &Path) -> Result<Option<Flock<File>>> {
+pub fn lock_file(path: &Path) -> Result<Option<Flock<File>>> {
     let file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Err((_, Errno::EWOULDBLOCK)) => bail!(
@@ -84,11 +84,11 @@ mod tests {
     #[test]
     fn one_update_at_a_time_uses_a_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let held = hold(file.path()).unwrap();
+        let held = lock_file(file.path()).unwrap();
         assert!(held.is_some());
-        assert!(hold(file.path()).unwrap_err().to_string().contains("already running"));
+        assert!(lock_file(file.path()).unwrap_err().to_string().contains("already running"));
         drop(held);
-        assert!(hold(file.path()).is_ok());
+        assert!(lock_file(file.path()).is_ok());
     }
 
     async fn open(content: &[u8]) -> Result<UpdateFile> {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn update_files_are_known_by_their_heads() {
+    async fn update_files_are_identified_by_their_header() {
         let mut content = format!(
             "{MAGIC}version = \"2\"\nboard = \"pi\"\nlength = 5\nunpacked = 7\nfilesystem = 9\n\
              sha256 = \"x\"\n"

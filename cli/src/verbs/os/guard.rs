@@ -1,7 +1,7 @@
 //! Checks whether a node may restart: no other node may have an unconfirmed image, and the
 //! remaining masters must keep quorum.
 
-use super::{LOOK_EVERY, insist, read};
+use super::{POLL_INTERVAL, read, retry};
 use crate::client::Client;
 use anyhow::{Result, bail};
 use bramble_protocol::native::{MasterView, OsView};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// A master that responded within this many seconds counts as reachable.
 const PRESENT_SECONDS: u64 = 10;
 /// Longest wait until all masters have noticed that the previous node is back.
-const SETTLES_MAX: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const VOTER: &str = "voter";
 
 /// Waits until the node with this ID may restart.
@@ -18,24 +18,24 @@ const VOTER: &str = "voter";
 /// # Errors
 /// The node still may not restart after the timeout, or an API request fails.
 pub async fn check(client: &Client, id: &str) -> Result<()> {
-    let until = Instant::now() + SETTLES_MAX;
+    let until = Instant::now() + SETTLE_TIMEOUT;
     loop {
-        let views: Vec<OsView> = insist(|| read(client, "/v1/bramble/os")).await?;
-        let masters: Vec<MasterView> = insist(|| read(client, "/v1/bramble/masters")).await?;
-        match in_the_way(id, &views, &masters) {
+        let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
+        let masters: Vec<MasterView> = retry(|| read(client, "/v1/bramble/masters")).await?;
+        match restart_blocker(id, &views, &masters) {
             None => return Ok(()),
             Some(why) if Instant::now() >= until => bail!("cannot restart the node now: {why}"),
-            Some(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 /// Whether a master has answered recently.
-pub fn is_present(master: &MasterView) -> bool {
+pub fn is_reachable(master: &MasterView) -> bool {
     master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < PRESENT_SECONDS)
 }
 
-fn in_the_way(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<String> {
+fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<String> {
     let on_trial = |view: &&OsView| {
         view.agent_id != id && view.slots.as_ref().is_some_and(|s| s.trial_seconds_left.is_some())
     };
@@ -47,8 +47,8 @@ fn in_the_way(id: &str, views: &[OsView], masters: &[MasterView]) -> Option<Stri
         ));
     }
     let voters: Vec<_> = masters.iter().filter(|master| master.standing == VOTER).collect();
-    let mut away = voters.iter().filter(|master| master.id != id && !is_present(master));
-    let left = voters.iter().filter(|master| master.id != id && is_present(master)).count();
+    let mut away = voters.iter().filter(|master| master.id != id && !is_reachable(master));
+    let left = voters.iter().filter(|master| master.id != id && is_reachable(master)).count();
     // With one or two masters every restart loses quorum, so that alone does not block it.
     let away = away.next().filter(|_| left <= voters.len() / 2)?;
     Some(format!(
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_waits_for_the_masters_that_are_away() {
+    fn restart_waits_for_unreachable_masters() {
         let (here, gone) = (Some(1), Some(60));
         type Row<'a> = (&'a [Option<u64>], &'a str, Option<&'a str>);
         let rows: [Row; 7] = [
@@ -94,18 +94,20 @@ mod tests {
         for (heard, host, expected) in rows {
             let masters: Vec<_> =
                 ["a", "b", "c", "d", "e"].iter().zip(heard).map(|(n, h)| master(n, *h)).collect();
-            let why = in_the_way(host, &[], &masters);
+            let why = restart_blocker(host, &[], &masters);
             assert_eq!(why.is_some(), expected.is_some(), "{heard:?} {host}: {why:?}");
             assert!(why.unwrap_or_default().contains(expected.unwrap_or_default()));
         }
     }
 
     #[test]
-    fn one_trial_at_a_time() {
+    fn only_one_unconfirmed_image_at_a_time() {
         let trial = OsSlots { trial_seconds_left: Some(9), ..OsSlots::default() };
         let (agent_id, host) = ("b".into(), "b".into());
         let views = [OsView { agent_id, host, slots: Some(trial), ..OsView::default() }];
-        assert!(in_the_way("a", &views, &[]).is_some_and(|why| why.starts_with("b is running")));
-        assert_eq!(in_the_way("b", &views, &[]), None);
+        assert!(
+            restart_blocker("a", &views, &[]).is_some_and(|why| why.starts_with("b is running"))
+        );
+        assert_eq!(restart_blocker("b", &views, &[]), None);
     }
 }

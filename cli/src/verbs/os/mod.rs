@@ -6,7 +6,7 @@ mod guard;
 mod node;
 mod update;
 
-use super::Common;
+use super::GlobalArgs;
 use crate::client::{Client, ClientError};
 use crate::output::{print, print_json};
 use crate::table::Table;
@@ -17,20 +17,20 @@ use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 
 /// Pause between two checks of a cluster whose nodes restart.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long essential requests are retried, because restarting a node may cause an election.
-const INSIST_MAX: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest request makes the cluster ask every node for its slots.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Args, Debug)]
 pub struct OsArgs {
     #[command(subcommand)]
-    verb: OsVerb,
+    verb: OsCommand,
 }
 
 #[derive(Subcommand, Debug)]
-enum OsVerb {
+enum OsCommand {
     /// Show the OS image and boot slot of each node
     Status,
     /// Roll out a new OS image, one node at a time
@@ -45,10 +45,10 @@ enum OsVerb {
     Update(update::UpdateArgs),
 }
 
-pub async fn run(client: &Client, common: &Common, args: OsArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: OsArgs) -> Result<u8> {
     match args.verb {
-        OsVerb::Status => status(client, common).await,
-        OsVerb::Update(args) => update::run(client, common, args).await,
+        OsCommand::Status => status(client, common).await,
+        OsCommand::Update(args) => update::run(client, common, args).await,
     }
 }
 
@@ -57,31 +57,31 @@ async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T> {
 }
 
 /// Applies a timeout to a request, because the other node may be shutting down.
-async fn answered<T>(asked: impl Future<Output = Result<T>>) -> Result<T> {
-    match tokio::time::timeout(ANSWER_MAX, asked).await {
+async fn with_timeout<T>(asked: impl Future<Output = Result<T>>) -> Result<T> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, asked).await {
         Ok(answer) => answer,
-        Err(_) => bail!("no response within {} s", ANSWER_MAX.as_secs()),
+        Err(_) => bail!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
     }
 }
 
 /// Retries a request until it succeeds, fails with a client error, or times out.
-async fn insist<T>(ask: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let until = Instant::now() + INSIST_MAX;
+async fn retry<T>(ask: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let until = Instant::now() + RETRY_TIMEOUT;
     let refused = |error: &Error| {
         let status = error.downcast_ref::<ClientError>().and_then(ClientError::status);
         status.is_some_and(|status| status.is_client_error())
     };
     loop {
-        match answered(ask()).await {
+        match with_timeout(ask()).await {
             Err(error) if Instant::now() < until && !refused(&error) => {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             done => return done,
         }
     }
 }
 
-async fn status(client: &Client, common: &Common) -> Result<u8> {
+async fn status(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let answer = client.get("/v1/bramble/os").await?;
     if common.json {
         print_json(&answer)?;

@@ -1,13 +1,13 @@
 //! Updates one node: upload, drain, reboot, wait, confirm, undrain, and wait for its apps.
 
-use super::apps::{Working, missing, working};
+use super::apps::{ContainerCounts, container_counts, missing};
 use super::file::UpdateFile;
-use super::guard::{self, is_present};
-use super::{INSIST_MAX, LOOK_EVERY, answered, insist, read};
-use crate::client::{Client, ClientError, refusal};
-use crate::output::tell;
+use super::guard::{self, is_reachable};
+use super::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
+use crate::client::{Client, ClientError, response_error};
+use crate::output::print_best_effort;
 use crate::verbs::encode;
-use crate::verbs::images::{Verdict, follow, progress_bar, streamed};
+use crate::verbs::images::{UploadRejected, follow, progress_bar, streamed};
 use anyhow::{Context, Error, Result, anyhow, bail};
 use bramble_protocol::message::OsSlots;
 use bramble_protocol::native::{AgentView, DrainView, MasterView, OsView};
@@ -19,20 +19,20 @@ use std::time::{Duration, Instant};
 
 /// Maximum upload attempts. Writing to an SD card can load a small node so much that it loses the
 /// leader, or its own leadership, which interrupts the upload.
-const UPLOADS: u32 = 5;
+const UPLOAD_ATTEMPTS: u32 = 5;
 /// Pause before the next try.
-const UPLOAD_AGAIN: Duration = Duration::from_secs(5);
+const UPLOAD_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Longest wait until the spare slot is written after a broken upload: the same as on the node.
-const WRITTEN_MAX: Duration = Duration::from_secs(900);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a node must be healthy before its new image is confirmed.
 const HEALTHY_FOR: Duration = Duration::from_secs(5);
 /// Longest time until a node that restarts has left its cluster.
-const LEAVES_MAX: Duration = Duration::from_secs(15);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum time for the local host to shut down, including its apps.
-const OWN_LEAVES_MAX: Duration = Duration::from_secs(60);
+const LOCAL_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node to update, with the options.
-pub struct Node<'a> {
+pub struct NodeUpdate<'a> {
     pub client: &'a Client,
     pub id: String,
     pub host: String,
@@ -43,7 +43,7 @@ pub struct Node<'a> {
     /// The node has no agent, and so no tasks to move.
     pub master_only: bool,
     pub drain: Duration,
-    pub back: Duration,
+    pub rejoin_timeout: Duration,
     pub quiet: bool,
     pub stage: Stage,
 }
@@ -59,7 +59,7 @@ pub struct Stage {
 
 /// The observed state of a rebooting node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Look {
+enum BootState {
     NotYet,
     New,
     FellBack,
@@ -71,12 +71,12 @@ enum Upload {
     Broken(anyhow::Error),
 }
 
-impl Node<'_> {
+impl NodeUpdate<'_> {
     /// Update the node. After an error it has its old image, or is returning to it.
     pub async fn update(&self) -> Result<()> {
-        self.say(&format!("{} -> {}", self.slots.version, self.file.version));
+        self.report(&format!("{} -> {}", self.slots.version, self.file.version));
         self.upload().await?;
-        let before = insist(|| working(self.client)).await?;
+        let before = retry(|| container_counts(self.client)).await?;
         let stayed = match self.drain().await {
             Ok(stayed) => stayed,
             Err(error) => return Err(self.back_out(error).await),
@@ -86,28 +86,28 @@ impl Node<'_> {
             return Err(self.back_out(error).await);
         }
         let spare = if self.slots.slot == "a" { "b" } else { "a" };
-        self.say(&format!("rebooting into slot {spare}"));
+        self.report(&format!("rebooting into slot {spare}"));
         self.stage.restarts.store(true, Ordering::Relaxed);
         // A node that its owner has drained stays drained.
         let opens = self.stage.drained.load(Ordering::Relaxed);
         let path = format!("os/try?alone={}&drained={}", self.own, !opens);
-        let tried = answered(self.post(&path)).await;
+        let tried = with_timeout(self.post(&path)).await;
         if let Err(error) = tried
-            && !self.leaves().await
+            && !self.is_going_down().await
         {
             self.stage.restarts.store(false, Ordering::Relaxed);
             return Err(self.back_out(error).await);
         }
         if self.own {
-            self.say(
+            self.report(
                 "this is the local node; it confirms its new image automatically after the \
                  reboot",
             );
             return Ok(());
         }
         match self.wait(spare).await? {
-            Look::New => {}
-            Look::FellBack => {
+            BootState::New => {}
+            BootState::FellBack => {
                 let error = anyhow!(
                     "{} reverted to slot {}: the new image failed to boot or to rejoin the \
                      cluster. See its status.txt and console for details",
@@ -116,23 +116,31 @@ impl Node<'_> {
                 );
                 return Err(self.back_out(error).await);
             }
-            Look::NotYet => {
+            BootState::NotYet => {
                 let message = format!(
                     "{} did not come back with the new image; {}",
                     self.host,
-                    self.left_alone()
+                    self.unattended_outcome()
                 );
-                return Err(ClientError::TimedOut { seconds: self.back.as_secs(), message }.into());
+                return Err(ClientError::TimedOut {
+                    seconds: self.rejoin_timeout.as_secs(),
+                    message,
+                }
+                .into());
             }
         }
         // Drained until then: apps must not move to a node that will restart again.
-        let confirmed = insist(|| self.post("os/confirm")).await;
+        let confirmed = retry(|| self.post("os/confirm")).await;
         confirmed.with_context(|| {
-            format!("failed to confirm the new image on {}; {}", self.host, self.left_alone())
+            format!(
+                "failed to confirm the new image on {}; {}",
+                self.host,
+                self.unattended_outcome()
+            )
         })?;
         self.stage.confirmed.store(true, Ordering::Relaxed);
-        self.open().await?;
-        self.say(&format!("running {}, confirmed", self.file.version));
+        self.undrain().await?;
+        self.report(&format!("running {}, confirmed", self.file.version));
         if opens || self.master_only {
             return self.wait_for_apps(&stayed, &before).await;
         }
@@ -140,7 +148,7 @@ impl Node<'_> {
             [] => String::new(),
             apps => format!("; stopped until then: {}", apps.join(", ")),
         };
-        self.say(&format!("stays drained until `bramble undrain {}`{and_apps}", self.host));
+        self.report(&format!("stays drained until `bramble undrain {}`{and_apps}", self.host));
         Ok(())
     }
 
@@ -158,7 +166,7 @@ impl Node<'_> {
     }
 
     /// Describes what happens to the node if this command stops waiting for it.
-    pub fn left_alone(&self) -> String {
+    pub fn unattended_outcome(&self) -> String {
         let image = match self.stage.confirmed.load(Ordering::Relaxed) {
             true => "it keeps its new image",
             false => "it reverts to its old image automatically within ten minutes of booting",
@@ -168,15 +176,15 @@ impl Node<'_> {
 
     /// Undrains the node after an error and returns that error.
     async fn back_out(&self, error: Error) -> Error {
-        match self.open().await {
+        match self.undrain().await {
             Ok(()) => error,
             Err(closed) => error.context(format!("{closed:#}")),
         }
     }
 
-    fn say(&self, text: &str) {
+    fn report(&self, text: &str) {
         if !self.quiet {
-            tell(&format!("{}: {text}\n", self.host));
+            print_best_effort(&format!("{}: {text}\n", self.host));
         }
     }
 
@@ -195,28 +203,28 @@ impl Node<'_> {
             return Ok(());
         }
         let mut last = None;
-        for left in (0..UPLOADS).rev() {
+        for left in (0..UPLOAD_ATTEMPTS).rev() {
             self.check_slot().await?;
             match self.upload_once().await? {
                 Upload::Done => break,
                 Upload::Broken(error) => {
-                    let verdict = error.downcast_ref::<Verdict>().cloned();
+                    let verdict = error.downcast_ref::<UploadRejected>().cloned();
                     // The same rejection twice means that another attempt will not help.
                     if verdict.is_some() && verdict == last {
                         return Err(error);
                     }
-                    self.say(&format!("{error:#}"));
+                    self.report(&format!("{error:#}"));
                     if verdict.is_none() && self.was_written().await {
                         break;
                     }
                     if left == 0 {
                         return Err(error);
                     }
-                    self.say("retrying");
+                    self.report("retrying");
                     last = verdict;
                 }
             }
-            tokio::time::sleep(UPLOAD_AGAIN).await;
+            tokio::time::sleep(UPLOAD_RETRY_DELAY).await;
         }
         Ok(())
     }
@@ -224,7 +232,7 @@ impl Node<'_> {
     /// Refuse to write if another update has restarted the node: its earlier spare slot then has
     /// the image that runs now, and the other one the image to return to.
     async fn check_slot(&self) -> Result<()> {
-        let view: Option<OsView> = self.look("os").await;
+        let view: Option<OsView> = self.fetch("os").await;
         match view.and_then(|view| view.slots) {
             Some(slots) if slots.slot != self.slots.slot => bail!(
                 "{} was rebooted into slot {} by another update and now runs {}. See \
@@ -240,15 +248,15 @@ impl Node<'_> {
     /// Whether the node has written the whole image although the upload broke. If it has not
     /// started to write yet, it never will.
     async fn was_written(&self) -> bool {
-        let end = Instant::now() + WRITTEN_MAX;
-        let mut answers_until = Instant::now() + INSIST_MAX;
+        let end = Instant::now() + WRITE_TIMEOUT;
+        let mut answers_until = Instant::now() + RETRY_TIMEOUT;
         let mut seen = false;
         while Instant::now() < end.min(answers_until) {
-            let view: Option<OsView> = self.look("os").await;
+            let view: Option<OsView> = self.fetch("os").await;
             match view.and_then(|view| view.slots) {
                 Some(slots) if slots.writing => {
                     seen = true;
-                    answers_until = Instant::now() + INSIST_MAX;
+                    answers_until = Instant::now() + RETRY_TIMEOUT;
                 }
                 // Without having seen it written, the image may be from an earlier update.
                 Some(slots) => {
@@ -256,7 +264,7 @@ impl Node<'_> {
                 }
                 None => {}
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         false
     }
@@ -274,9 +282,9 @@ impl Node<'_> {
         let done = match opened {
             Ok(answer) if answer.status().is_client_error() => {
                 bar.finish_and_clear();
-                return Err(refusal(answer).await.into());
+                return Err(response_error(answer).await.into());
             }
-            Ok(answer) if !answer.status().is_success() => Err(refusal(answer).await.into()),
+            Ok(answer) if !answer.status().is_success() => Err(response_error(answer).await.into()),
             Ok(answer) => follow(answer.into_body(), &bar).await,
             Err(error) => Err(error.into()),
         };
@@ -288,7 +296,7 @@ impl Node<'_> {
     async fn drain_view(&self, method: Method) -> Result<DrainView> {
         let path = self.path("drain");
         let ask = async || Ok(self.client.call(method.clone(), &path, None).await?);
-        serde_json::from_value(insist(ask).await?).context("failed to parse the response")
+        serde_json::from_value(retry(ask).await?).context("failed to parse the response")
     }
 
     /// Migrates the node's tasks. Returns the apps and pods whose tasks cannot move and restart
@@ -302,11 +310,11 @@ impl Node<'_> {
             self.stage.drained.store(true, Ordering::Relaxed);
         }
         let mut view = self.drain_view(Method::POST).await?;
-        self.say(&format!("draining, {} remaining", view.tasks.len()));
+        self.report(&format!("draining, {} remaining", view.tasks.len()));
         loop {
             if view.tasks.iter().all(|task| !task.goes) {
                 for task in &view.tasks {
-                    self.say(&format!("{} {}", task.id, task.message));
+                    self.report(&format!("{} {}", task.id, task.message));
                 }
                 return Ok(view.tasks.into_iter().map(|task| task.app).collect());
             }
@@ -317,13 +325,13 @@ impl Node<'_> {
                 let message = format!("{} still has tasks: {}", self.host, going.join("; "));
                 return Err(ClientError::TimedOut { seconds: self.drain.as_secs(), message }.into());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             view = self.drain_view(Method::GET).await?;
         }
     }
 
     /// Undrains the node if this update drained it.
-    pub async fn open(&self) -> Result<()> {
+    pub async fn undrain(&self) -> Result<()> {
         if self.stage.drained.load(Ordering::Relaxed) {
             let opened = self.drain_view(Method::DELETE).await;
             opened.with_context(|| {
@@ -335,18 +343,18 @@ impl Node<'_> {
     }
 
     /// Returns whether the node is rebooting even though its response was lost.
-    async fn leaves(&self) -> bool {
+    async fn is_going_down(&self) -> bool {
         if self.own {
             // In that case this program ends here.
-            tokio::time::sleep(OWN_LEAVES_MAX).await;
+            tokio::time::sleep(LOCAL_SHUTDOWN_TIMEOUT).await;
             return false;
         }
-        let until = Instant::now() + LEAVES_MAX;
+        let until = Instant::now() + DISCONNECT_TIMEOUT;
         while Instant::now() < until {
-            if !self.is_here().await {
+            if !self.is_healthy().await {
                 return true;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         false
     }
@@ -356,12 +364,12 @@ impl Node<'_> {
     async fn wait_for_apps(
         &self,
         apps: &[String],
-        before: &BTreeMap<String, Working>,
+        before: &BTreeMap<String, ContainerCounts>,
     ) -> Result<()> {
-        let until = Instant::now() + self.back;
+        let until = Instant::now() + self.rejoin_timeout;
         loop {
             // For a moment the cluster may have no leader.
-            let now = answered(working(self.client)).await.ok();
+            let now = with_timeout(container_counts(self.client)).await.ok();
             let missing = now.as_ref().map(|now| missing(apps, before, now));
             if missing == Some(None) {
                 return Ok(());
@@ -369,68 +377,79 @@ impl Node<'_> {
             if Instant::now() >= until {
                 let app = missing.flatten().unwrap_or("an app");
                 let message = format!("{app} has not recovered since {} rebooted", self.host);
-                return Err(ClientError::TimedOut { seconds: self.back.as_secs(), message }.into());
+                return Err(ClientError::TimedOut {
+                    seconds: self.rejoin_timeout.as_secs(),
+                    message,
+                }
+                .into());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Wait until the cluster has seen the node healthy for a while, with its new image or the old
     /// one.
-    async fn wait(&self, spare: &str) -> Result<Look> {
-        let until = Instant::now() + self.back;
-        let mut seen = (Look::NotYet, Instant::now());
+    async fn wait(&self, spare: &str) -> Result<BootState> {
+        let until = Instant::now() + self.rejoin_timeout;
+        let mut seen = (BootState::NotYet, Instant::now());
         let mut left = false;
         while Instant::now() < until {
             let view: Option<OsView> =
-                if self.is_here().await { self.look("os").await } else { None };
+                if self.is_healthy().await { self.fetch("os").await } else { None };
             left |= view.is_none();
             let slots = view.and_then(|view| view.slots);
-            let look = judge(slots.as_ref(), &self.slots.slot, spare, &self.file.version, left);
+            let look =
+                boot_state(slots.as_ref(), &self.slots.slot, spare, &self.file.version, left);
             if look != seen.0 {
                 seen = (look, Instant::now());
             }
             let enough = match look {
-                Look::NotYet => None,
-                Look::New => Some(HEALTHY_FOR),
+                BootState::NotYet => None,
+                BootState::New => Some(HEALTHY_FOR),
                 // A node that is shutting down may lose its leader and connect once more.
-                Look::FellBack => Some(LEAVES_MAX),
+                BootState::FellBack => Some(DISCONNECT_TIMEOUT),
             };
             if enough.is_some_and(|enough| seen.1.elapsed() >= enough) {
                 return Ok(look);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Ok(Look::NotYet)
+        Ok(BootState::NotYet)
     }
 
     /// Whether the cluster sees the node as healthy.
-    async fn is_here(&self) -> bool {
+    async fn is_healthy(&self) -> bool {
         if self.master_only {
             let masters: Option<Vec<MasterView>> = get(self.client, "/v1/bramble/masters").await;
             let own = masters.into_iter().flatten().find(|master| master.id == self.id);
-            return own.is_some_and(|master| is_present(&master));
+            return own.is_some_and(|master| is_reachable(&master));
         }
-        let agent: Option<AgentView> = self.look("").await;
+        let agent: Option<AgentView> = self.fetch("").await;
         agent.is_some_and(|agent| agent.connected && agent.reachable)
     }
 
     /// Fetches a resource of the node. Returns `None` while the node or the leader is unreachable.
-    async fn look<T: DeserializeOwned>(&self, rest: &str) -> Option<T> {
+    async fn fetch<T: DeserializeOwned>(&self, rest: &str) -> Option<T> {
         get(self.client, self.path(rest).trim_end_matches('/')).await
     }
 }
 
 async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Option<T> {
-    answered(read(client, path)).await.ok()
+    with_timeout(read(client, path)).await.ok()
 }
 
 /// What a node's slots show. A node that has not restarted yet still runs from the old slot.
-fn judge(slots: Option<&OsSlots>, old: &str, spare: &str, version: &str, left: bool) -> Look {
+fn boot_state(
+    slots: Option<&OsSlots>,
+    old: &str,
+    spare: &str,
+    version: &str,
+    left: bool,
+) -> BootState {
     match slots {
-        Some(slots) if slots.slot == spare && slots.version == version => Look::New,
-        Some(slots) if slots.slot == old && left => Look::FellBack,
-        _ => Look::NotYet,
+        Some(slots) if slots.slot == spare && slots.version == version => BootState::New,
+        Some(slots) if slots.slot == old && left => BootState::FellBack,
+        _ => BootState::NotYet,
     }
 }
 
@@ -446,14 +465,14 @@ mod tests {
             ..OsSlots::default()
         };
         for (seen, left, expected) in [
-            (None, true, Look::NotYet),
-            (Some(slots("a", "1")), false, Look::NotYet),
-            (Some(slots("a", "1")), true, Look::FellBack),
-            (Some(slots("b", "2")), true, Look::New),
-            (Some(slots("b", "2")), false, Look::New),
-            (Some(slots("b", "1")), true, Look::NotYet),
+            (None, true, BootState::NotYet),
+            (Some(slots("a", "1")), false, BootState::NotYet),
+            (Some(slots("a", "1")), true, BootState::FellBack),
+            (Some(slots("b", "2")), true, BootState::New),
+            (Some(slots("b", "2")), false, BootState::New),
+            (Some(slots("b", "1")), true, BootState::NotYet),
         ] {
-            assert_eq!(judge(seen.as_ref(), "a", "b", "2", left), expected, "{seen:?}");
+            assert_eq!(boot_state(seen.as_ref(), "a", "b", "2", left), expected, "{seen:?}");
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Installs a new image on every node, one after the other.
 
-use super::file::{UpdateFile, hold};
-use super::node::{Node, Stage};
-use super::{INSIST_MAX, LOOK_EVERY, answered, guard, insist, read};
+use super::file::{UpdateFile, lock_file};
+use super::node::{NodeUpdate, Stage};
+use super::{POLL_INTERVAL, RETRY_TIMEOUT, guard, read, retry, with_timeout};
 use crate::client::{Client, EXIT_REFUSED};
-use crate::output::{note, print_json, tell};
-use crate::signals::EndSignals;
-use crate::verbs::Common;
+use crate::output::{note, print_best_effort, print_json};
+use crate::signals::ShutdownSignals;
+use crate::verbs::GlobalArgs;
 use anyhow::{Context, Result, bail};
-use bramble_protocol::native::{OsView, OwnNode, Status};
+use bramble_protocol::native::{LocalNode, OsView, Status};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ enum Plan<'a> {
     /// The node runs this version already.
     Done(String),
     /// Skip the node for this reason.
-    Leave(String),
+    Skip(String),
 }
 
 /// The results of all nodes.
@@ -47,52 +47,55 @@ enum Plan<'a> {
 struct Report {
     updated: Vec<String>,
     current: Vec<String>,
-    left: BTreeMap<String, String>,
+    skipped: BTreeMap<String, String>,
 }
 
-pub async fn run(client: &Client, common: &Common, args: UpdateArgs) -> Result<u8> {
+pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Result<u8> {
     let (mut files, mut held) = (Vec::new(), Vec::new());
     for path in &args.files {
         files.push(UpdateFile::open(path).await?);
         // Held until this program ends.
-        held.push(hold(path)?);
+        held.push(lock_file(path)?);
     }
     let status: Status = read(client, "/v1/bramble/status").await?;
     let views: Vec<OsView> = read(client, "/v1/bramble/os").await?;
-    let own = own_node(common).await;
+    let own = local_node_id(common).await;
     let own = own.as_deref();
     let leader = status.leader.as_deref().and_then(|leader| leader.rsplit_once(':'));
     let order = ordered(views, leader.map(|(host, _)| host), own);
-    if let Some(missing) = args.nodes.iter().find(|name| !order.iter().any(|v| is(v, name))) {
+    if let Some(missing) =
+        args.nodes.iter().find(|name| !order.iter().any(|v| matches_name(v, name)))
+    {
         bail!("node '{missing}' not found. List nodes with `bramble os status`");
     }
-    let chosen = |view: &OsView| args.nodes.is_empty() || args.nodes.iter().any(|n| is(view, n));
+    let chosen =
+        |view: &OsView| args.nodes.is_empty() || args.nodes.iter().any(|n| matches_name(view, n));
     let mut report = Report::default();
     // From here on, Ctrl-C stops the update gracefully and SIGHUP is ignored.
-    let mut signals = EndSignals::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
     let _hangup = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
     for before in order.into_iter().filter(chosen) {
-        let Some(view) = or_interrupted(now(client, &before), &mut signals).await? else {
-            report.leave(common, before.host, "no longer a cluster member".into());
+        let Some(view) = or_interrupted(current_view(client, &before), &mut signals).await? else {
+            report.skip(common, before.host, "no longer a cluster member".into());
             continue;
         };
         let host = before.host;
         let file = match plan(&view, &files) {
             Plan::Update(file) => file,
             Plan::Done(version) => {
-                report.tell(common, &host, &format!("already running {version}"));
+                report.print_skipped(common, &host, &format!("already running {version}"));
                 report.current.push(host);
                 continue;
             }
-            Plan::Leave(why) => {
-                report.leave(common, host, why);
+            Plan::Skip(why) => {
+                report.skip(common, host, why);
                 continue;
             }
         };
         let ends = || format!("update stopped at {host}; the remaining nodes are unchanged");
         let free = guard::check(client, &view.agent_id);
         or_interrupted(free, &mut signals).await.with_context(ends)?;
-        let node = Node {
+        let node = NodeUpdate {
             client,
             own: own == Some(view.agent_id.as_str()),
             id: view.agent_id,
@@ -101,41 +104,41 @@ pub async fn run(client: &Client, common: &Common, args: UpdateArgs) -> Result<u
             slots: view.slots.unwrap_or_default(),
             file,
             drain: Duration::from_secs(args.drain_timeout),
-            back: Duration::from_secs(args.timeout),
+            rejoin_timeout: Duration::from_secs(args.timeout),
             quiet: common.json,
             stage: Stage::default(),
         };
-        see_through(&node, &mut signals).await.with_context(ends)?;
+        update_interruptibly(&node, &mut signals).await.with_context(ends)?;
         report.updated.push(host);
     }
     if common.json {
-        print_json(&json!({ "updated": report.updated, "left": report.left }))?;
+        print_json(&json!({ "updated": report.updated, "left": report.skipped }))?;
     }
     // Fail if a named node was skipped or no node runs the new image.
-    let named = !args.nodes.is_empty() && !report.left.is_empty();
+    let named = !args.nodes.is_empty() && !report.skipped.is_empty();
     let none = report.updated.is_empty() && report.current.is_empty();
     Ok(if named || none { EXIT_REFUSED } else { 0 })
 }
 
 impl Report {
-    fn tell(&self, common: &Common, host: &str, why: &str) {
+    fn print_skipped(&self, common: &GlobalArgs, host: &str, why: &str) {
         if !common.json {
-            tell(&format!("{host}: skipped: {why}\n"));
+            print_best_effort(&format!("{host}: skipped: {why}\n"));
         }
     }
 
-    fn leave(&mut self, common: &Common, host: String, why: String) {
-        self.tell(common, &host, &why);
-        self.left.insert(host, why);
+    fn skip(&mut self, common: &GlobalArgs, host: String, why: String) {
+        self.print_skipped(common, &host, &why);
+        self.skipped.insert(host, why);
     }
 }
 
 /// The present state of a node: updating those before it took minutes. If it was known before, wait
 /// for it, because a new leader may not know its agents yet.
-async fn now(client: &Client, before: &OsView) -> Result<Option<OsView>> {
-    let until = Instant::now() + INSIST_MAX;
+async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>> {
+    let until = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let views: Vec<OsView> = insist(|| read(client, "/v1/bramble/os")).await?;
+        let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
         let view = views.into_iter().find(|view| view.agent_id == before.agent_id);
         let left = view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
         match left {
@@ -144,14 +147,14 @@ async fn now(client: &Client, before: &OsView) -> Result<Option<OsView>> {
                 let why = view.message.as_deref().unwrap_or("no response");
                 bail!("update stopped at {}, which became unreachable: {why}", view.host);
             }
-            Some(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 async fn or_interrupted<T>(
     asked: impl Future<Output = Result<T>>,
-    signals: &mut EndSignals,
+    signals: &mut ShutdownSignals,
 ) -> Result<T> {
     tokio::select! {
         answer = asked => answer,
@@ -160,7 +163,7 @@ async fn or_interrupted<T>(
 }
 
 /// Updates a node. Ctrl-C leaves the node unchanged, or waits for it if it is already rebooting.
-async fn see_through(node: &Node<'_>, signals: &mut EndSignals) -> Result<()> {
+async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSignals) -> Result<()> {
     let update = node.update();
     tokio::pin!(update);
     let mut ends = false;
@@ -173,12 +176,12 @@ async fn see_through(node: &Node<'_>, signals: &mut EndSignals) -> Result<()> {
             () = signals.received() => {}
         }
         if !node.restarts() {
-            let opened = or_interrupted(node.open(), signals).await;
+            let opened = or_interrupted(node.undrain(), signals).await;
             opened.with_context(|| format!("interrupted{}", node.stays_drained()))?;
             bail!("interrupted; {} keeps its old image", node.host);
         }
         if ends {
-            bail!("interrupted while waiting for {}; {}", node.host, node.left_alone());
+            bail!("interrupted while waiting for {}; {}", node.host, node.unattended_outcome());
         }
         ends = true;
         let host = &node.host;
@@ -188,12 +191,13 @@ async fn see_through(node: &Node<'_>, signals: &mut EndSignals) -> Result<()> {
 }
 
 /// Id of the node on this machine, if there is one: its restart ends this program.
-async fn own_node(common: &Common) -> Option<String> {
-    let own: OwnNode = answered(read(&common.own_client()?, "/v1/bramble/node")).await.ok()?;
+async fn local_node_id(common: &GlobalArgs) -> Option<String> {
+    let own: LocalNode =
+        with_timeout(read(&common.local_client()?, "/v1/bramble/node")).await.ok()?;
     Some(own.id)
 }
 
-fn is(view: &OsView, name: &str) -> bool {
+fn matches_name(view: &OsView, name: &str) -> bool {
     view.host == name || view.agent_id == name
 }
 
@@ -209,13 +213,13 @@ fn ordered(mut views: Vec<OsView>, leader: Option<&str>, own: Option<&str>) -> V
 
 fn plan<'a>(view: &OsView, files: &'a [UpdateFile]) -> Plan<'a> {
     let Some(slots) = &view.slots else {
-        return Plan::Leave(view.message.clone().unwrap_or_else(|| "no response".into()));
+        return Plan::Skip(view.message.clone().unwrap_or_else(|| "no response".into()));
     };
     let Some(file) = files.iter().find(|file| file.board == slots.board) else {
-        return Plan::Leave(format!("no update file for board {}", slots.board));
+        return Plan::Skip(format!("no update file for board {}", slots.board));
     };
     if slots.trial_seconds_left.is_some() {
-        return Plan::Leave(
+        return Plan::Skip(
             "its image is unconfirmed; wait until it is confirmed or reverted".into(),
         );
     }
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_we_speak_to_is_last() {
+    fn local_node_is_updated_last() {
         let views = ["a", "b", "c"].map(|host| view(host, "pi", "1")).to_vec();
         let hosts = |leader, own| -> Vec<String> {
             ordered(views.clone(), leader, own).into_iter().map(|view| view.host).collect()
@@ -253,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_need_nothing_are_left() {
+    fn skips_nodes_that_need_no_update() {
         let file = |board: &str| UpdateFile {
             path: "x".into(),
             version: "2".into(),
@@ -273,7 +277,7 @@ mod tests {
             (trial, "its image is unconfirmed; wait until it is confirmed or reverted"),
             (away, "not connected"),
         ] {
-            assert_eq!(plan(&view, &files), Plan::Leave(why.into()));
+            assert_eq!(plan(&view, &files), Plan::Skip(why.into()));
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_runs_is_checked() {
+fn ids_commands_and_environment_are_checked() {
     const EITHER: &str = "AppDefinition must either contain one of 'cmd' or 'args'";
     let fetch = |uri: &str, dest: Option<&str>| {
         let fetch = Fetch {
@@ -84,7 +84,7 @@ fn what_runs_is_checked() {
 }
 
 #[test]
-fn the_longest_id_makes_a_task_whose_id_is_a_file_name() {
+fn the_longest_task_id_fits_in_a_file_name() {
     let id = AppId::new(format!("/{}", "a".repeat(APP_ID_BYTES_MAX - 1)));
     assert!(id_violations(id.as_str()).is_empty());
     let task = InstanceId::compose(&id, &"f".repeat(36)).task(u32::MAX);
@@ -259,7 +259,7 @@ fn containers_and_volumes_are_checked() {
 
 /// Unsupported disk types are rejected, and their other errors are reported too.
 #[test]
-fn volumes_of_other_disks_are_refused() {
+fn unsupported_disk_types_are_rejected() {
     let other = |disk: &str, most: Option<u64>, rules: Vec<Constraint>| {
         with(resident(), |a| {
             let Volume::Persistent { kind, max_size_mib, constraints, .. } =

@@ -183,7 +183,7 @@ fn image(app: &mut App) -> &mut DockerImage {
 }
 
 #[test]
-fn sound_apps_break_no_rule() {
+fn valid_apps_pass_validation() {
     let sound = [
         ("cmd", app()),
         (
@@ -263,7 +263,7 @@ fn assert_breaks(cases: Vec<(App, &str, &str)>) {
 }
 
 #[test]
-fn everything_wrong_is_named_at_once() {
+fn all_violations_are_reported_at_once() {
     let wrong = with(constrained(Operator::Unique, Some("x")), |a| {
         a.id = AppId::new("/A");
         a.cmd = None;
@@ -284,7 +284,7 @@ fn everything_wrong_is_named_at_once() {
 }
 
 #[test]
-fn resident_apps_keep_what_is_reserved() {
+fn resident_apps_cannot_change_their_reservation() {
     let old = resident();
     assert_eq!(validate_change(&old, &with(resident(), |a| a.instances = 3)), []);
     assert_eq!(validate_change(&app(), &with(app(), |a| a.resources.cpus_milli = 5)), []);
@@ -295,7 +295,7 @@ fn resident_apps_keep_what_is_reserved() {
 }
 
 #[test]
-fn options_that_an_app_has_had_go_on() {
+fn existing_invalid_options_are_still_accepted() {
     let with_option = |value: &str| {
         with(app(), |a| {
             a.container = Some(docker());

@@ -38,7 +38,7 @@ fn endpoint(name: &str, container_port: Option<u16>, host_port: Option<u16>) -> 
 }
 
 /// A valid pod: two containers on the bridge, one endpoint each.
-fn sound() -> App {
+fn valid_pod() -> App {
     let with_endpoint =
         |name: &str, endpoint| PodContainer { endpoints: vec![endpoint], ..container(name) };
     App {
@@ -57,7 +57,7 @@ fn sound() -> App {
 }
 
 fn changed(change: impl FnOnce(&mut Pod)) -> App {
-    with(sound(), |app| change(app.pod.as_mut().expect("it is a pod")))
+    with(valid_pod(), |app| change(app.pod.as_mut().expect("it is a pod")))
 }
 
 fn first(change: impl FnOnce(&mut PodContainer)) -> App {
@@ -65,7 +65,7 @@ fn first(change: impl FnOnce(&mut PodContainer)) -> App {
 }
 
 #[test]
-fn sound_pods_break_no_rule() {
+fn valid_pods_pass_validation() {
     let host = with(
         changed(|pod| {
             for (container, port) in pod.containers.iter_mut().zip([Some(0), Some(80)]) {
@@ -84,7 +84,7 @@ fn sound_pods_break_no_rule() {
         pod.containers[0].endpoints.push(udp);
         pod.containers[1].endpoints.push(endpoint("dns-tcp", Some(53), Some(53)));
     });
-    for app in [sound(), host, by_image, both_transports] {
+    for app in [valid_pod(), host, by_image, both_transports] {
         assert_eq!(validate(&app), vec![], "{app:?}");
     }
 }
@@ -94,7 +94,7 @@ fn image(id: &str) -> PodImage {
 }
 
 #[test]
-fn what_a_pod_is_made_of_is_checked() {
+fn pod_containers_and_volumes_are_checked() {
     let argv = |words: Vec<&str>| {
         let command = PodCommand::Argv(words.into_iter().map(str::to_string).collect());
         first(|c| c.exec = Some(PodExec { command, override_entrypoint: None }))
@@ -232,7 +232,7 @@ fn endpoints_and_checks_are_checked() {
 }
 
 #[test]
-fn common_rules_have_the_names_of_pods() {
+fn shared_rules_report_pod_field_paths() {
     let unique = Constraint {
         field: "hostname".into(),
         operator: Operator::Unique,
@@ -240,28 +240,28 @@ fn common_rules_have_the_names_of_pods() {
     };
     assert_breaks(vec![
         (
-            with(sound(), |a| a.constraints = vec![unique]),
+            with(valid_pod(), |a| a.constraints = vec![unique]),
             "/scheduling/placement/constraints(0)",
             "UNIQUE does not accept a value",
         ),
         (
-            with(sound(), |a| a.upgrade.min_health_ppm = PPM + 1),
+            with(valid_pod(), |a| a.upgrade.min_health_ppm = PPM + 1),
             "/scheduling/upgrade/minimumHealthCapacity",
             "must be between",
         ),
         (
-            with(sound(), |a| a.backoff.factor_ppm = 1),
+            with(valid_pod(), |a| a.backoff.factor_ppm = 1),
             "/scheduling/backoff/backoffFactor",
             "must be greater",
         ),
-        (with(sound(), |a| a.instances = 10_001), "/scaling/instances", "must be at most"),
+        (with(valid_pod(), |a| a.instances = 10_001), "/scaling/instances", "must be at most"),
         (
-            with(sound(), |a| a.env = [("A=".into(), EnvValue::Plain("".into()))].into()),
+            with(valid_pod(), |a| a.env = [("A=".into(), EnvValue::Plain("".into()))].into()),
             "/environment/A=",
             "must not contain '='",
         ),
         (
-            with(sound(), |a| a.networks = vec![Network::Bridge; 2]),
+            with(valid_pod(), |a| a.networks = vec![Network::Bridge; 2]),
             "/networks",
             "Must specify either",
         ),

@@ -1,11 +1,11 @@
 //! Proxies a request to a task and returns its response.
 
-use super::body::{self, Answer};
-use super::pool::Content;
-use super::{Visit, Web, headers, pages};
-use crate::services::choice::Counted;
-use crate::services::plan::{Server, Target};
-use crate::services::wake::{LISTENS_AFTER, TRY_EVERY};
+use super::body::{self, ResponseBody};
+use super::pool::RequestBody;
+use super::{ClientInfo, HttpProxy, headers, pages};
+use crate::services::choice::ConnectionGuard;
+use crate::services::plan::{ResolvedBackend, Target};
+use crate::services::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT};
 use bramble_core::services::HttpRoute;
 use http::header::{ACCEPT, CONTENT_TYPE, UPGRADE};
 use http::request::Parts;
@@ -19,34 +19,34 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a task may take to send the response headers.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of attempts per request.
-const TRIES_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 4;
 
 /// Why a task did not respond.
 enum Failure {
     /// The task did not receive the request, so another task can handle it.
-    Unsent(Option<Content>),
+    Unsent(Option<RequestBody>),
     /// The connection failed, and the task may have received the request.
     Broken,
-    Slow,
+    TimedOut,
 }
 
-impl Web {
+impl HttpProxy {
     pub(super) async fn forward(
         &self,
         route: &HttpRoute,
         mut target: Arc<Target>,
         request: Request<Incoming>,
         (host, path): (&str, &str),
-        visit: Visit,
-    ) -> Response<Answer> {
+        visit: ClientInfo,
+    ) -> Response<ResponseBody> {
         let (mut parts, body) = request.into_parts();
         let accept = parts.headers.get(ACCEPT).cloned();
         let had = headers::take_cookie(&mut parts.headers).filter(|_| route.sticky);
         let http2 = is_grpc(&parts);
         let upgrade = parts.extensions.remove::<OnUpgrade>();
-        if headers::to_task(&mut parts, route, visit, http2).is_none() {
+        if headers::rewrite_request(&mut parts, route, visit, http2).is_none() {
             let text = "cannot forward the request: invalid URI";
             return pages::page(StatusCode::BAD_REQUEST, accept.as_ref(), text);
         }
@@ -67,29 +67,30 @@ impl Web {
         let mut failure = Failure::Unsent(None);
         let began = Instant::now();
         for tries in 0.. {
-            if tries >= TRIES_MAX {
+            if tries >= ATTEMPTS_MAX {
                 // A newly started task may not be listening yet.
                 let waits = target.options.wakes && matches!(failure, Failure::Unsent(_));
-                if !waits || began.elapsed() > LISTENS_AFTER {
+                if !waits || began.elapsed() > LISTEN_TIMEOUT {
                     break;
                 }
-                sleep(TRY_EVERY).await;
+                sleep(CONNECT_RETRY_DELAY).await;
                 // The app may have just scaled to zero.
-                let Some(present) = self.awake((host, path), visit).await else { break };
+                let Some(present) = self.wake_target((host, path), visit).await else { break };
                 target = present;
                 servers = self.connections.ranked(&target, visit.client.ip());
             }
             let Some(server) = servers.get(tries % servers.len().max(1)).copied() else { break };
             let Some(sent) = content.take() else { break };
             // A pooled connection may close while a request is in flight, so retries use a new one.
-            let answer = self.ask((&target, server), &parts, sent, (http2, tries > 0)).await;
+            let answer =
+                self.send_request((&target, server), &parts, sent, (http2, tries > 0)).await;
             failure = match answer {
                 Ok(answer) => {
                     let id = (route.sticky && had != Some(server.task)).then_some(server.task);
                     let upgrade = upgrade
                         .filter(|_| is_upgrade(&answer))
                         .map(|client| (client, self.connections.count(&target, server.address)));
-                    return tell(answer, route, host, id, upgrade);
+                    return finish_response(answer, route, host, id, upgrade);
                 }
                 Err(Failure::Unsent(rest)) => {
                     content = rest;
@@ -97,12 +98,12 @@ impl Web {
                 }
                 Err(failure) => failure,
             };
-            if content.is_none() && repeatable && !matches!(failure, Failure::Slow) {
+            if content.is_none() && repeatable && !matches!(failure, Failure::TimedOut) {
                 content = Some(Either::Right(Empty::new()));
             }
         }
         let (status, what) = match failure {
-            Failure::Slow => (StatusCode::GATEWAY_TIMEOUT, "did not respond in time"),
+            Failure::TimedOut => (StatusCode::GATEWAY_TIMEOUT, "did not respond in time"),
             Failure::Unsent(_) => (StatusCode::SERVICE_UNAVAILABLE, "is not accepting connections"),
             Failure::Broken => (StatusCode::BAD_GATEWAY, "closed the connection unexpectedly"),
         };
@@ -111,40 +112,44 @@ impl Web {
     }
 
     /// Sends a request to one task.
-    async fn ask(
+    async fn send_request(
         &self,
-        (target, server): (&Target, Server),
+        (target, server): (&Target, ResolvedBackend),
         parts: &Parts,
-        content: Content,
+        content: RequestBody,
         (http2, fresh): (bool, bool),
-    ) -> Result<Response<Answer>, Failure> {
+    ) -> Result<Response<ResponseBody>, Failure> {
         let counted = self.connections.count(target, server.address);
         let request = |content| Request::from_parts(parts.clone(), content);
         if http2 {
-            let Ok(mut sender) = self.pool.share(server.address).await else {
+            let Ok(mut sender) = self.pool.connect_http2(server.address).await else {
                 return Err(Failure::Unsent(Some(content)));
             };
-            let answer = self.hear(server, sender.try_send_request(request(content))).await?;
-            return Ok(answer.map(|body| of_task(body, body::Request { lease: None, counted })));
+            let answer =
+                self.await_response(server, sender.try_send_request(request(content))).await?;
+            return Ok(answer.map(|body| {
+                task_body(body, body::InFlightRequest { lease: None, guard: counted })
+            }));
         }
         let Ok(mut lease) = self.pool.connect(server.address, fresh).await else {
             return Err(Failure::Unsent(Some(content)));
         };
-        let answer = self.hear(server, lease.sender.try_send_request(request(content))).await?;
-        let request = body::Request { lease: Some(lease), counted };
-        Ok(answer.map(|body| of_task(body, request)))
+        let answer =
+            self.await_response(server, lease.sender.try_send_request(request(content))).await?;
+        let request = body::InFlightRequest { lease: Some(lease), guard: counted };
+        Ok(answer.map(|body| task_body(body, request)))
     }
 
     /// Waits for a task's response until it times out or its node becomes unreachable.
-    async fn hear(
+    async fn await_response(
         &self,
-        server: Server,
-        answer: impl Future<Output = Sent>,
+        server: ResolvedBackend,
+        answer: impl Future<Output = SendResult>,
     ) -> Result<Response<Incoming>, Failure> {
-        let (ip, mut silent) = (server.address.ip(), self.silent.clone());
+        let (ip, mut silent) = (server.address.ip(), self.unreachable.clone());
         let lost = async { silent.wait_for(|silent| silent.all.contains(&ip)).await.is_ok() };
         let answer = tokio::select! {
-            answer = timeout(ANSWER_MAX, answer) => answer.map_err(|_| Failure::Slow)?,
+            answer = timeout(RESPONSE_TIMEOUT, answer) => answer.map_err(|_| Failure::TimedOut)?,
             true = lost => return Err(Failure::Broken),
         };
         answer.map_err(|mut error| match error.take_message() {
@@ -154,24 +159,25 @@ impl Web {
     }
 }
 
-fn of_task(body: Incoming, request: body::Request) -> Answer {
+fn task_body(body: Incoming, request: body::InFlightRequest) -> ResponseBody {
     if body.is_end_stream() {
-        request.end();
-        return Answer::Task(body, None);
+        request.finish();
+        return ResponseBody::Task(body, None);
     }
-    Answer::Task(body, Some(request))
+    ResponseBody::Task(body, Some(request))
 }
 
-type Sent = Result<Response<Incoming>, hyper::client::conn::TrySendError<Request<Content>>>;
+type SendResult =
+    Result<Response<Incoming>, hyper::client::conn::TrySendError<Request<RequestBody>>>;
 
 /// Prepares a task's response for the client, and joins both connections after a protocol upgrade.
-fn tell(
-    mut answer: Response<Answer>,
+fn finish_response(
+    mut answer: Response<ResponseBody>,
     route: &HttpRoute,
     host: &str,
     sticky: Option<u64>,
-    client: Option<(OnUpgrade, Counted)>,
-) -> Response<Answer> {
+    client: Option<(OnUpgrade, ConnectionGuard)>,
+) -> Response<ResponseBody> {
     let upgrades = is_upgrade(&answer);
     if upgrades && let Some((client, counted)) = client {
         let server = hyper::upgrade::on(&mut answer);
@@ -184,12 +190,12 @@ fn tell(
             }
         });
     }
-    headers::to_client(answer.headers_mut(), route, host, upgrades, sticky);
+    headers::rewrite_response(answer.headers_mut(), route, host, upgrades, sticky);
     *answer.version_mut() = Version::HTTP_11;
     answer
 }
 
-fn is_upgrade(answer: &Response<Answer>) -> bool {
+fn is_upgrade(answer: &Response<ResponseBody>) -> bool {
     answer.status() == StatusCode::SWITCHING_PROTOCOLS
 }
 

@@ -1,6 +1,6 @@
 //! Rewrites request and response headers.
 
-use super::Visit;
+use super::ClientInfo;
 use bramble_core::services::HttpRoute;
 use http::header::{
     CONNECTION, COOKIE, EXPECT, HOST, LOCATION, SET_COOKIE, STRICT_TRANSPORT_SECURITY, TE,
@@ -16,7 +16,7 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// Hop-by-hop headers, in addition to those listed in `Connection`.
-const OF_CONNECTION: [HeaderName; 4] = [
+const HOP_BY_HOP: [HeaderName; 4] = [
     CONNECTION,
     TRANSFER_ENCODING,
     HeaderName::from_static("keep-alive"),
@@ -36,10 +36,10 @@ pub(super) fn host(uri: &Uri, headers: &HeaderMap) -> Option<String> {
 }
 
 /// Rewrites a client's request head for a task. Returns `None` if the URI cannot be forwarded.
-pub(super) fn to_task(
+pub(super) fn rewrite_request(
     parts: &mut Parts,
     route: &HttpRoute,
-    visit: Visit,
+    visit: ClientInfo,
     http2: bool,
 ) -> Option<()> {
     let authority = parts.uri.authority().cloned();
@@ -88,7 +88,7 @@ fn drop_connection_headers(headers: &mut HeaderMap) {
         .flat_map(|value| value.split(','))
         .filter_map(|name| name.trim().parse().ok())
         .collect();
-    for name in OF_CONNECTION.iter().chain(&named) {
+    for name in HOP_BY_HOP.iter().chain(&named) {
         headers.remove(name);
     }
     headers.remove(UPGRADE);
@@ -132,7 +132,7 @@ pub(super) fn take_cookie(headers: &mut HeaderMap) -> Option<u64> {
 }
 
 /// Rewrites a task's response headers for the client. `sticky` is the task to pin the client to.
-pub(super) fn to_client(
+pub(super) fn rewrite_response(
     headers: &mut HeaderMap,
     route: &HttpRoute,
     host: &str,
@@ -151,7 +151,10 @@ pub(super) fn to_client(
         headers.append(SET_COOKIE, cookie);
     }
     if let Some(to) = &route.location
-        && headers.get(LOCATION).and_then(|at| at.to_str().ok()).is_some_and(|at| is_own(at, host))
+        && headers
+            .get(LOCATION)
+            .and_then(|at| at.to_str().ok())
+            .is_some_and(|at| is_same_host(at, host))
         && let Ok(to) = HeaderValue::from_str(to)
     {
         headers.insert(LOCATION, to);
@@ -159,7 +162,7 @@ pub(super) fn to_client(
 }
 
 /// Returns whether a redirect points to the same host.
-fn is_own(location: &str, host: &str) -> bool {
+fn is_same_host(location: &str, host: &str) -> bool {
     if location.starts_with('/') {
         return true;
     }
@@ -180,8 +183,8 @@ mod tests {
         request.body(()).expect("a request").into_parts().0
     }
 
-    fn visit() -> Visit {
-        Visit { client: "192.0.2.1:5000".parse().expect("an address"), port: 80, tls: false }
+    fn visit() -> ClientInfo {
+        ClientInfo { client: "192.0.2.1:5000".parse().expect("an address"), port: 80, tls: false }
     }
 
     #[test]
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_learns_of_its_client_and_nothing_of_the_connection() {
+    fn forwarded_headers_are_added_and_hop_by_hop_headers_removed() {
         let mut head = parts(
             "/shop/cart?a=1",
             &[
@@ -214,7 +217,7 @@ mod tests {
             ],
         );
         let route = HttpRoute { strip: Some("/shop".into()), ..HttpRoute::default() };
-        to_task(&mut head, &route, visit(), false).expect("a plain address");
+        rewrite_request(&mut head, &route, visit(), false).expect("a plain address");
         assert_eq!(head.uri, "/cart?a=1");
         let mut lines: Vec<String> = head
             .headers
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cookie_of_the_gateway_stays_there() {
+    fn the_sticky_cookie_is_not_forwarded() {
         let cookie = "a=1; mesosphere_server_id=ff; b=2";
         let mut headers = parts("/", &[("cookie", cookie)]).headers;
         assert_eq!(take_cookie(&mut headers), Some(255));
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_of_a_task_to_itself_are_changed() {
+    fn same_host_redirects_are_rewritten() {
         let route = HttpRoute { location: Some("/shop".into()), ..HttpRoute::default() };
         for (from, want) in [
             ("/", "/shop"),
@@ -252,7 +255,7 @@ mod tests {
             ("https://b.com/x", "https://b.com/x"),
         ] {
             let mut headers = parts("/", &[("location", from)]).headers;
-            to_client(&mut headers, &route, "a.com", false, None);
+            rewrite_response(&mut headers, &route, "a.com", false, None);
             assert_eq!(headers[LOCATION], want, "{from}");
         }
     }

@@ -14,10 +14,10 @@ mod users;
 
 use super::choice::Connections;
 use super::plan::Plan;
-use super::reach::Unreached;
-use super::relay::Known;
+use super::reach::UnreachableNodes;
+use super::relay::RoutingState;
 use super::wake::Waker;
-use body::Answer;
+use body::ResponseBody;
 use bramble_core::model::AppId;
 use bramble_net::trim_memory;
 use bramble_protocol::gateway::Traffic;
@@ -42,110 +42,114 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
-use traffic::{Answered, Counters};
-use users::Users;
+use traffic::{CompletedRequest, Counters};
+use users::BasicAuth;
 
 /// How long a client may take to send the request headers.
-const HEAD_TIME_MAX: Duration = Duration::from_secs(15);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of the request headers in bytes. Larger requests get 431.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// How many bytes of the TLS ClientHello are searched for the server name.
-const GREETING_BYTES_MAX: usize = 4096;
+const CLIENT_HELLO_BYTES_MAX: usize = 4096;
 /// Maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 250;
 /// The first bytes from a client that uses cleartext HTTP/2.
 const HTTP2_PREFACE: &[u8] = b"PRI";
 
 /// The HTTP reverse proxy.
-pub(super) struct Web {
-    known: Arc<RwLock<Arc<Known>>>,
+pub(super) struct HttpProxy {
+    state: Arc<RwLock<Arc<RoutingState>>>,
     connections: Connections,
     /// Unreachable nodes.
-    silent: watch::Receiver<Unreached>,
+    unreachable: watch::Receiver<UnreachableNodes>,
     waker: Arc<Waker>,
     pool: Pool,
-    users: Users,
+    users: BasicAuth,
     /// `None` if TLS setup failed, which cannot happen with the built-in libraries.
     tls: Option<Tls>,
     /// Set when another gateway has taken over.
-    leaves: watch::Sender<bool>,
+    draining: watch::Sender<bool>,
     counters: Counters,
 }
 
 /// How a client is connected.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Visit {
+pub(super) struct ClientInfo {
     pub client: SocketAddr,
     /// The port that the client connected to.
     pub port: u16,
     pub tls: bool,
 }
 
-impl Web {
+impl HttpProxy {
     pub fn new(
-        known: Arc<RwLock<Arc<Known>>>,
+        known: Arc<RwLock<Arc<RoutingState>>>,
         connections: Connections,
-        silent: watch::Receiver<Unreached>,
+        silent: watch::Receiver<UnreachableNodes>,
         waker: Arc<Waker>,
     ) -> Self {
         Self {
-            known,
+            state: known,
             connections,
-            silent,
+            unreachable: silent,
             waker,
             pool: Pool::default(),
-            users: Users::default(),
+            users: BasicAuth::default(),
             tls: Tls::new().ok(),
-            leaves: watch::Sender::default(),
+            draining: watch::Sender::default(),
             counters: Counters::new(),
         }
     }
 
-    fn known(&self) -> Arc<Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn state(&self) -> Arc<RoutingState> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Closes expired idle connections to tasks and releases their memory.
-    pub fn rest(&self) {
-        if self.pool.tidy(|_| true) {
+    pub fn close_idle(&self) {
+        if self.pool.prune(|_| true) {
             trim_memory();
         }
     }
 
     /// Closes pooled connections and drops counters that the plan no longer needs.
-    pub fn tidy(&self, plan: &Plan) {
+    pub fn prune(&self, plan: &Plan) {
         let targets = plan.ports.values().chain(plan.web.targets());
         let servers: HashSet<SocketAddr> =
             targets.flat_map(|target| &target.servers).map(|server| server.address).collect();
-        self.pool.tidy(|server| servers.contains(server));
+        self.pool.prune(|server| servers.contains(server));
         let apps: HashSet<&AppId> = plan
             .web
             .targets()
             .chain(plan.ports.values())
             .filter_map(|one| one.app.as_ref())
             .collect();
-        self.counters.keep(|app| apps.contains(app));
-        self.connections.keep(|app| apps.contains(app));
+        self.counters.retain_apps(|app| apps.contains(app));
+        self.connections.retain_apps(|app| apps.contains(app));
     }
 
     pub fn traffic(&self, with_log: bool) -> Traffic {
         let mut traffic = self.counters.report(with_log);
-        for (app, used) in self.connections.used() {
+        for (app, used) in self.connections.usage() {
             let own = traffic.apps.entry(app).or_default();
-            (own.open, own.begun) = (used.open, used.begun);
+            (own.open, own.begun) = (used.open, used.total);
         }
         traffic
     }
 
-    async fn counted(&self, request: Request<Incoming>, visit: Visit) -> Response<Answer> {
+    async fn handle_and_record(
+        &self,
+        request: Request<Incoming>,
+        visit: ClientInfo,
+    ) -> Response<ResponseBody> {
         let began = Instant::now();
         // Copy the path: a clone of the URI would pin the buffer that the next request needs.
         let (method, path) = (request.method().clone(), request.uri().path().to_string());
         let host = headers::host(request.uri(), request.headers()).unwrap_or_default();
-        let mut answer = self.answer(request, &host, visit).await;
+        let mut answer = self.handle_request(request, &host, visit).await;
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let app = answer.extensions_mut().remove::<AppId>();
-        self.counters.note(&Answered {
+        self.counters.record(&CompletedRequest {
             unix_ms: since.as_millis() as u64,
             client: visit.client.ip().to_canonical(),
             method: method.as_str(),
@@ -160,59 +164,63 @@ impl Web {
     }
 
     /// Closes each connection after its next response.
-    pub fn leave(&self) {
-        self.leaves.send_replace(true);
+    pub fn start_draining(&self) {
+        self.draining.send_replace(true);
     }
 
     /// Sets the certificates, keyed by host.
-    pub fn certify(&self, certificates: &BTreeMap<String, Secret>) {
-        self.tls.iter().for_each(|tls| tls.learn(certificates));
+    pub fn set_certificates(&self, certificates: &BTreeMap<String, Secret>) {
+        self.tls.iter().for_each(|tls| tls.set_certificates(certificates));
     }
 
     /// Returns whether the client starts a TLS handshake for a host that has a route.
     pub async fn has_route(&self, stream: &TcpStream) -> bool {
-        let mut greeting = vec![0; GREETING_BYTES_MAX];
-        let Ok(Ok(count)) = timeout(HEAD_TIME_MAX, stream.peek(&mut greeting)).await else {
+        let mut greeting = vec![0; CLIENT_HELLO_BYTES_MAX];
+        let Ok(Ok(count)) = timeout(HEADER_READ_TIMEOUT, stream.peek(&mut greeting)).await else {
             return false;
         };
-        let host = tls::named_host(&greeting[..count]);
-        host.is_some_and(|host| self.known().plan.web.has_host(&host))
+        let host = tls::sni_host(&greeting[..count]);
+        host.is_some_and(|host| self.state().plan.web.has_host(&host))
     }
 
     /// Serves the requests of a connection.
-    pub async fn serve(self: Arc<Self>, stream: TcpStream, visit: Visit) {
+    pub async fn serve(self: Arc<Self>, stream: TcpStream, visit: ClientInfo) {
         if visit.tls {
             return Box::pin(self.serve_tls(stream, visit)).await;
         }
         let mut first = [0; HTTP2_PREFACE.len()];
         // A timeout or EOF means that there is no request.
-        let Ok(Ok(1..)) = timeout(HEAD_TIME_MAX, stream.peek(&mut first)).await else { return };
+        let Ok(Ok(1..)) = timeout(HEADER_READ_TIMEOUT, stream.peek(&mut first)).await else {
+            return;
+        };
         match first == HTTP2_PREFACE {
-            true => Box::pin(self.converse_http2(stream, visit)).await,
+            true => Box::pin(self.serve_http2(stream, visit)).await,
             false => {
-                resting::serve(stream, |stream, first| self.converse(stream, first, visit)).await
+                resting::serve(stream, |stream, first| self.serve_http1(stream, first, visit)).await
             }
         }
     }
 
-    async fn serve_tls(self: Arc<Self>, stream: TcpStream, visit: Visit) {
+    async fn serve_tls(self: Arc<Self>, stream: TcpStream, visit: ClientInfo) {
         let Some(tls) = &self.tls else { return };
         let accepting = TlsAcceptor::from(tls.config.clone()).accept(stream);
-        let Ok(Ok(stream)) = timeout(HEAD_TIME_MAX, accepting).await else { return };
+        let Ok(Ok(stream)) = timeout(HEADER_READ_TIMEOUT, accepting).await else { return };
         match stream.get_ref().1.alpn_protocol() {
-            Some(b"h2") => Box::pin(self.converse_http2(stream, visit)).await,
-            _ => resting::serve(stream, |stream, first| self.converse(stream, first, visit)).await,
+            Some(b"h2") => Box::pin(self.serve_http2(stream, visit)).await,
+            _ => {
+                resting::serve(stream, |stream, first| self.serve_http1(stream, first, visit)).await
+            }
         }
     }
 
     /// Serves HTTP/1 requests until the connection is idle.
-    async fn converse<S>(&self, stream: S, first: Bytes, visit: Visit) -> Option<(S, Bytes)>
+    async fn serve_http1<S>(&self, stream: S, first: Bytes, visit: ClientInfo) -> Option<(S, Bytes)>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let answer = |request| async move {
-            let mut answer = self.counted(request, visit).await;
-            if *self.leaves.borrow() {
+            let mut answer = self.handle_and_record(request, visit).await;
+            if *self.draining.borrow() {
                 answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             answer
@@ -220,25 +228,25 @@ impl Web {
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIME_MAX)
+            .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_buf_size(HEAD_BYTES_MAX);
-        resting::talk(stream, first, &builder, answer).await
+        resting::serve_until_idle(stream, first, &builder, answer).await
     }
 
-    async fn converse_http2<S>(self: Arc<Self>, stream: S, visit: Visit)
+    async fn serve_http2<S>(self: Arc<Self>, stream: S, visit: ClientInfo)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let service = service_fn(|request| {
             let web = self.clone();
-            async move { Ok::<_, Infallible>(web.counted(request, visit).await) }
+            async move { Ok::<_, Infallible>(web.handle_and_record(request, visit).await) }
         });
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);
-        let (mut connection, mut leaves) = (pin!(connection), self.leaves.subscribe());
+        let (mut connection, mut leaves) = (pin!(connection), self.draining.subscribe());
         // Connection errors are ignored: both peers notice them.
         let _ = tokio::select! {
             ended = &mut connection => ended,

@@ -1,6 +1,6 @@
 //! Responses that the gateway generates itself.
 
-use super::body::Answer;
+use super::body::ResponseBody;
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -11,13 +11,13 @@ pub(super) fn page(
     status: StatusCode,
     accept: Option<&HeaderValue>,
     text: &str,
-) -> Response<Answer> {
+) -> Response<ResponseBody> {
     let accepts = accept.and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let (kind, text) = match accepts.contains("text/html") {
         true => ("text/html; charset=utf-8", html(status, text)),
         false => ("text/plain; charset=utf-8", format!("{text}\n")),
     };
-    let mut answer = Response::new(Answer::Page(Some(Bytes::from(text))));
+    let mut answer = Response::new(ResponseBody::Page(Some(Bytes::from(text))));
     *answer.status_mut() = status;
     let headers = answer.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
@@ -26,8 +26,8 @@ pub(super) fn page(
 }
 
 /// Returns a machine-readable text response.
-pub(super) fn text(text: String) -> Response<Answer> {
-    Response::new(Answer::Page(Some(Bytes::from(text))))
+pub(super) fn text(text: String) -> Response<ResponseBody> {
+    Response::new(ResponseBody::Page(Some(Bytes::from(text))))
 }
 
 fn html(status: StatusCode, text: &str) -> String {
@@ -39,15 +39,15 @@ fn html(status: StatusCode, text: &str) -> String {
 }
 
 /// Returns a redirect, or `None` if the location is not a valid header value.
-pub(super) fn redirect(to: &str) -> Option<Response<Answer>> {
-    let mut answer = Response::new(Answer::Page(None));
+pub(super) fn redirect(to: &str) -> Option<Response<ResponseBody>> {
+    let mut answer = Response::new(ResponseBody::Page(None));
     *answer.status_mut() = StatusCode::MOVED_PERMANENTLY;
     answer.headers_mut().insert(LOCATION, HeaderValue::from_str(to).ok()?);
     Some(answer)
 }
 
 /// Returns a basic authentication challenge.
-pub(super) fn ask_who(headers: &HeaderMap, realm: &str) -> Response<Answer> {
+pub(super) fn unauthorized(headers: &HeaderMap, realm: &str) -> Response<ResponseBody> {
     let text = "a username and password are required";
     let mut answer = page(StatusCode::UNAUTHORIZED, headers.get(ACCEPT), text);
     let realm = realm.replace(['"', '\\'], "");

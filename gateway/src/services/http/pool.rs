@@ -14,26 +14,26 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 /// How long a task may take to accept a connection.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of idle connections per task.
 const IDLE_MAX: usize = 64;
 /// Idle time after which a connection is not reused. Many servers close idle connections after 5
 /// seconds, and a request must not race with that.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The request body for a task: the client's body, or empty.
-pub(super) type Content = Either<Incoming, Empty<Bytes>>;
-pub(super) type Sender = http1::SendRequest<Content>;
+pub(super) type RequestBody = Either<Incoming, Empty<Bytes>>;
+pub(super) type Sender = http1::SendRequest<RequestBody>;
 
 /// Reusable connections, by backend address.
 #[derive(Clone, Default)]
-pub(super) struct Pool(Arc<Mutex<Open>>);
+pub(super) struct Pool(Arc<Mutex<PoolState>>);
 
 #[derive(Default)]
-struct Open {
+struct PoolState {
     idle: HashMap<SocketAddr, Vec<(Sender, Instant)>>,
     /// One multiplexed connection per backend for all HTTP/2 requests.
-    shared: HashMap<SocketAddr, http2::SendRequest<Content>>,
+    shared: HashMap<SocketAddr, http2::SendRequest<RequestBody>>,
 }
 
 /// A connection for one request.
@@ -45,13 +45,13 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Returns the connection to the pool after the response is complete.
-    pub fn give_back(self) {
+    pub fn release(self) {
         if self.sender.is_closed() {
             return;
         }
-        let mut open = self.pool.open();
+        let mut open = self.pool.state();
         let idle = open.idle.entry(self.server).or_default();
-        idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIME_MAX);
+        idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
         if idle.len() < IDLE_MAX {
             idle.push((self.sender, Instant::now()));
         }
@@ -59,45 +59,48 @@ impl Lease {
 }
 
 impl Pool {
-    fn open(&self) -> MutexGuard<'_, Open> {
+    fn state(&self) -> MutexGuard<'_, PoolState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a connection to a task. With `fresh`, it is always a new connection.
     pub async fn connect(&self, server: SocketAddr, fresh: bool) -> io::Result<Lease> {
-        if !fresh && let Some(sender) = self.waiting(server).await {
+        if !fresh && let Some(sender) = self.take_idle(server).await {
             return Ok(Lease { sender, server, pool: self.clone() });
         }
-        let stream = TokioIo::new(reach(server).await?);
+        let stream = TokioIo::new(connect_tcp(server).await?);
         let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection.with_upgrades());
         sender.ready().await.map_err(io::Error::other)?;
         Ok(Lease { sender, server, pool: self.clone() })
     }
 
-    async fn waiting(&self, server: SocketAddr) -> Option<Sender> {
+    async fn take_idle(&self, server: SocketAddr) -> Option<Sender> {
         loop {
-            let (mut sender, since) = self.open().idle.get_mut(&server)?.pop()?;
-            if since.elapsed() < IDLE_TIME_MAX && sender.ready().await.is_ok() {
+            let (mut sender, since) = self.state().idle.get_mut(&server)?.pop()?;
+            if since.elapsed() < IDLE_TIMEOUT && sender.ready().await.is_ok() {
                 return Some(sender);
             }
         }
     }
 
     /// Returns the shared HTTP/2 connection to a task.
-    pub async fn share(&self, server: SocketAddr) -> io::Result<http2::SendRequest<Content>> {
-        let known = self.open().shared.get(&server).cloned();
+    pub async fn connect_http2(
+        &self,
+        server: SocketAddr,
+    ) -> io::Result<http2::SendRequest<RequestBody>> {
+        let known = self.state().shared.get(&server).cloned();
         if let Some(mut sender) = known
             && sender.ready().await.is_ok()
         {
             return Ok(sender);
         }
-        let stream = TokioIo::new(reach(server).await?);
+        let stream = TokioIo::new(connect_tcp(server).await?);
         let builder = http2::Builder::new(TokioExecutor::new()).timer(TokioTimer::new()).clone();
         let (mut sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         sender.ready().await.map_err(io::Error::other)?;
-        let mut open = self.open();
+        let mut open = self.state();
         open.shared.retain(|_, sender| !sender.is_closed());
         open.shared.insert(server, sender.clone());
         Ok(sender)
@@ -105,11 +108,11 @@ impl Pool {
 
     /// Closes expired idle connections, and connections to tasks that `wanted` rejects. Returns
     /// whether this closed the last idle connection.
-    pub fn tidy(&self, wanted: impl Fn(&SocketAddr) -> bool) -> bool {
-        let mut open = self.open();
+    pub fn prune(&self, wanted: impl Fn(&SocketAddr) -> bool) -> bool {
+        let mut open = self.state();
         let waited = !open.idle.is_empty();
         open.idle.retain(|server, idle| {
-            idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIME_MAX);
+            idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIMEOUT);
             wanted(server) && !idle.is_empty()
         });
         open.shared.retain(|server, sender| wanted(server) && !sender.is_closed());
@@ -117,8 +120,8 @@ impl Pool {
     }
 }
 
-async fn reach(server: SocketAddr) -> io::Result<TcpStream> {
-    let stream = timeout(CONNECT_MAX, TcpStream::connect(server)).await??;
+async fn connect_tcp(server: SocketAddr) -> io::Result<TcpStream> {
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await??;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

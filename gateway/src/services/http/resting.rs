@@ -1,6 +1,6 @@
 //! HTTP/1 client connections that release their buffers while they are idle.
 
-use super::body::Answer;
+use super::body::ResponseBody;
 use bytes::{Buf, Bytes};
 use http::{Request, Response};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -18,9 +18,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{sleep, timeout};
 
 /// Time without a request after which a connection is considered idle.
-const REST_AFTER: Duration = Duration::from_millis(500);
+const IDLE_AFTER: Duration = Duration::from_millis(500);
 /// How long a connection may be idle before it is closed.
-const REST_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Serves the requests of a connection until it closes. The callback serves it until it is idle.
 ///
@@ -39,7 +39,7 @@ where
             continue;
         }
         let mut byte = [0; 1];
-        let Ok(Ok(1)) = timeout(REST_MAX, stream.read(&mut byte)).await else {
+        let Ok(Ok(1)) = timeout(IDLE_TIMEOUT, stream.read(&mut byte)).await else {
             // With TLS, this sends close_notify to the client.
             let _ = stream.shutdown().await;
             return;
@@ -50,7 +50,7 @@ where
 
 /// Serves the requests of a connection until it is idle. `first` holds bytes that were already
 /// read. Returns the stream and any partial request, or `None` if the connection closed.
-pub(super) async fn talk<S, F>(
+pub(super) async fn serve_until_idle<S, F>(
     stream: S,
     first: Bytes,
     builder: &Builder,
@@ -58,24 +58,28 @@ pub(super) async fn talk<S, F>(
 ) -> Option<(S, Bytes)>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    F: Future<Output = Response<Answer>>,
+    F: Future<Output = Response<ResponseBody>>,
 {
-    let life = Arc::new(Life::default());
+    let life = Arc::new(Activity::default());
     let service = service_fn(|request| {
-        let turn = Turn::begin(&life);
+        let turn = RequestGuard::begin(&life);
         let answer = answer(request);
-        async move { Ok::<_, Infallible>(answer.await.map(|answer| Held { answer, _turn: turn })) }
+        async move {
+            Ok::<_, Infallible>(
+                answer.await.map(|answer| GuardedBody { body: answer, _guard: turn }),
+            )
+        }
     });
-    let stream = Lent { stream, first, life: life.clone() };
+    let stream = PrefixedStream { stream, first, activity: life.clone() };
     let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
     loop {
-        let before = life.turns.load(Relaxed);
+        let before = life.started.load(Relaxed);
         tokio::select! {
             // Connection errors are ignored: both peers notice them.
             _ = &mut connection => return None,
-            () = sleep(REST_AFTER) => {}
+            () = sleep(IDLE_AFTER) => {}
         }
-        if life.rests_since(before) {
+        if life.is_idle_since(before) {
             break;
         }
     }
@@ -86,49 +90,49 @@ where
 
 /// Tracks the activity on a connection.
 #[derive(Default)]
-struct Life {
+struct Activity {
     /// Requests so far.
-    turns: AtomicUsize,
+    started: AtomicUsize,
     /// Requests whose response is complete.
-    ended: AtomicUsize,
+    completed: AtomicUsize,
     /// Whether a write is pending.
     blocked: AtomicBool,
 }
 
-impl Life {
+impl Activity {
     /// Returns whether all responses are complete and the request count is still `before`.
-    fn rests_since(&self, before: usize) -> bool {
-        let turns = self.turns.load(Relaxed);
+    fn is_idle_since(&self, before: usize) -> bool {
+        let turns = self.started.load(Relaxed);
         turns > 0
             && turns == before
-            && turns == self.ended.load(Relaxed)
+            && turns == self.completed.load(Relaxed)
             && !self.blocked.load(Relaxed)
     }
 }
 
 /// Marks a request as in flight until it is dropped.
-struct Turn(Arc<Life>);
+struct RequestGuard(Arc<Activity>);
 
-impl Turn {
-    fn begin(life: &Arc<Life>) -> Turn {
-        life.turns.fetch_add(1, Relaxed);
-        Turn(life.clone())
+impl RequestGuard {
+    fn begin(life: &Arc<Activity>) -> RequestGuard {
+        life.started.fetch_add(1, Relaxed);
+        RequestGuard(life.clone())
     }
 }
 
-impl Drop for Turn {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.0.ended.fetch_add(1, Relaxed);
+        self.0.completed.fetch_add(1, Relaxed);
     }
 }
 
 /// A response body that holds its request's guard until it is fully written.
-struct Held {
-    answer: Answer,
-    _turn: Turn,
+struct GuardedBody {
+    body: ResponseBody,
+    _guard: RequestGuard,
 }
 
-impl Body for Held {
+impl Body for GuardedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -136,26 +140,26 @@ impl Body for Held {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        Pin::new(&mut self.answer).poll_frame(context)
+        Pin::new(&mut self.body).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.answer.is_end_stream()
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.answer.size_hint()
+        self.body.size_hint()
     }
 }
 
 /// A stream that first replays bytes that were already read.
-struct Lent<S> {
+struct PrefixedStream<S> {
     stream: S,
     first: Bytes,
-    life: Arc<Life>,
+    activity: Arc<Activity>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Lent<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for PrefixedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -171,22 +175,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lent<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Lent<S> {
+impl<S: AsyncWrite + Unpin> PrefixedStream<S> {
     /// Records whether the write is pending.
-    fn noted<T>(&self, written: Poll<T>) -> Poll<T> {
-        self.life.blocked.store(written.is_pending(), Relaxed);
+    fn track_write<T>(&self, written: Poll<T>) -> Poll<T> {
+        self.activity.blocked.store(written.is_pending(), Relaxed);
         Poll::Ready(ready!(written))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Lent<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PrefixedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.noted(written)
+        self.track_write(written)
     }
 
     fn poll_write_vectored(
@@ -195,7 +199,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Lent<S> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
-        self.noted(written)
+        self.track_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -204,7 +208,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Lent<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
-        self.noted(flushed)
+        self.track_write(flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

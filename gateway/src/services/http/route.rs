@@ -1,9 +1,9 @@
 //! Matches a request to a route and checks that the client may use it.
 
-use super::body::Answer;
-use super::{Visit, Web, pages};
+use super::body::ResponseBody;
+use super::{ClientInfo, HttpProxy, pages};
 use crate::services::plan::{Target, Transport};
-use crate::services::relay::Known;
+use crate::services::relay::RoutingState;
 use bramble_core::services::{Cidr, HttpRoute};
 use http::header::ACCEPT;
 use http::request::Parts;
@@ -12,19 +12,19 @@ use hyper::body::Incoming;
 use std::sync::{Arc, LazyLock};
 
 /// Default route for an app that has none but shares its service port with apps that do.
-static PLAIN: LazyLock<Arc<HttpRoute>> = LazyLock::new(Arc::default);
+static DEFAULT_ROUTE: LazyLock<Arc<HttpRoute>> = LazyLock::new(Arc::default);
 
-impl Web {
-    pub(super) async fn answer(
+impl HttpProxy {
+    pub(super) async fn handle_request(
         &self,
         request: Request<Incoming>,
         host: &str,
-        visit: Visit,
-    ) -> Response<Answer> {
+        visit: ClientInfo,
+    ) -> Response<ResponseBody> {
         let (parts, body) = request.into_parts();
-        let known = self.known();
+        let known = self.state();
         let proof = known.plan.proof.as_ref();
-        if let Some(proof) = proof.and_then(|proof| proof.answer(host, parts.uri.path())) {
+        if let Some(proof) = proof.and_then(|proof| proof.respond(host, parts.uri.path())) {
             return pages::text(proof);
         }
         let Some((route, target)) = find(&known, host, parts.uri.path(), visit) else {
@@ -34,13 +34,13 @@ impl Web {
             };
             return pages::page(StatusCode::NOT_FOUND, parts.headers.get(ACCEPT), &text);
         };
-        if let Some(answer) = refuse(&known, route, target, &parts, host, visit) {
+        if let Some(answer) = intercept(&known, route, target, &parts, host, visit) {
             return answer;
         }
         if let Some(user) = &route.user
-            && !self.users.knows(&parts.headers, user).await
+            && !self.users.authenticate(&parts.headers, user).await
         {
-            return pages::ask_who(&parts.headers, &user.realm);
+            return pages::unauthorized(&parts.headers, &user.realm);
         }
         let start = route.start.as_deref().filter(|_| parts.uri.path() == "/");
         if let Some(answer) = start.and_then(pages::redirect) {
@@ -50,11 +50,11 @@ impl Web {
         // A long-running response must not keep an old table alive.
         drop(known);
         let app = target.app.clone();
-        let asking = app.as_ref().map(|app| self.counters.asking(app));
+        let asking = app.as_ref().map(|app| self.counters.start_request(app));
         let path = parts.uri.path().to_string();
         if target.options.wakes
             && target.servers.is_empty()
-            && let Some(awake) = self.awake((host, &path), visit).await
+            && let Some(awake) = self.wake_target((host, &path), visit).await
         {
             target = awake;
         }
@@ -68,42 +68,42 @@ impl Web {
 
     /// Wakes an app that may have scaled to zero, and returns the request's target once an instance
     /// is running.
-    pub(super) async fn awake(
+    pub(super) async fn wake_target(
         &self,
         (host, path): (&str, &str),
-        visit: Visit,
+        visit: ClientInfo,
     ) -> Option<Arc<Target>> {
-        let app = find(&self.known(), host, path, visit)?.1.app.clone()?;
-        let look = |known: &Known| {
+        let app = find(&self.state(), host, path, visit)?.1.app.clone()?;
+        let look = |known: &RoutingState| {
             let (_, target) = find(known, host, path, visit)?;
             (!target.servers.is_empty()).then(|| target.clone())
         };
-        self.waker.wake(&app, || self.known(), look).await
+        self.waker.wake(&app, || self.state(), look).await
     }
 }
 
 fn find<'a>(
-    known: &'a Known,
+    known: &'a RoutingState,
     host: &str,
     path: &str,
-    visit: Visit,
+    visit: ClientInfo,
 ) -> Option<(&'a Arc<HttpRoute>, &'a Arc<Target>)> {
     if let Some(routed) = known.plan.web.find(host, path) {
         return Some((&routed.route, &routed.target));
     }
     let target = known.plan.ports.get(&(Transport::Tcp, visit.port))?;
-    target.app.is_some().then_some((&*PLAIN, target))
+    target.app.is_some().then_some((&*DEFAULT_ROUTE, target))
 }
 
 /// Returns the response for a request that is denied or redirected before it reaches the app.
-fn refuse(
-    known: &Known,
+fn intercept(
+    known: &RoutingState,
     route: &HttpRoute,
     target: &Target,
     parts: &Parts,
     host: &str,
-    visit: Visit,
-) -> Option<Response<Answer>> {
+    visit: ClientInfo,
+) -> Option<Response<ResponseBody>> {
     let client = visit.client.ip().to_canonical();
     if !known.accepts(target, client) || !Cidr::list_admits(&route.clients, client) {
         let text = "your IP address is not allowed to access this app";

@@ -37,7 +37,7 @@ impl Tls {
     }
 
     /// Replaces the certificates, keyed by host.
-    pub fn learn(&self, certificates: &BTreeMap<String, Secret>) {
+    pub fn set_certificates(&self, certificates: &BTreeMap<String, Secret>) {
         let mut keys = BTreeMap::new();
         for (host, pem) in certificates {
             match certified_key(pem.expose()) {
@@ -52,7 +52,7 @@ impl Tls {
 }
 
 /// Returns the SNI host name, or `None` if the bytes are not a complete TLS ClientHello.
-pub(super) fn named_host(mut bytes: &[u8]) -> Option<String> {
+pub(super) fn sni_host(mut bytes: &[u8]) -> Option<String> {
     let mut acceptor = Acceptor::default();
     while !bytes.is_empty() {
         acceptor.read_tls(&mut bytes).ok()?;

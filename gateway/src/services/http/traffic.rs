@@ -1,7 +1,7 @@
 //! Per-app request metrics and an in-memory access log.
 
 use bramble_core::model::AppId;
-use bramble_protocol::gateway::{Access, AppTraffic, Traffic};
+use bramble_protocol::gateway::{AccessLogEntry, AppTraffic, Traffic};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,30 +13,30 @@ const LOG_MAX: usize = 1000;
 /// Maximum length of each text field in a log entry, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
 /// Number of latency buckets: 1 ms, 2 ms, 4 ms and so on up to 16 s, plus an overflow bucket.
-const LATENCIES: usize = 16;
+const LATENCY_BUCKETS: usize = 16;
 
 /// Request metrics since the gateway started.
 pub(super) struct Counters {
     since: Instant,
-    counted: Mutex<Counted>,
+    state: Mutex<CounterState>,
 }
 
 #[derive(Default)]
-struct Counted {
+struct CounterState {
     apps: BTreeMap<AppId, AppTraffic>,
-    under_way: BTreeMap<AppId, UnderWay>,
-    log: Log,
+    in_flight: BTreeMap<AppId, InFlight>,
+    log: AccessLog,
 }
 
 /// The in-flight requests of an app.
-struct UnderWay {
+struct InFlight {
     requests: u32,
     /// When the count last changed, and the summed duration of all requests up to then.
     changed: Instant,
     before: Duration,
 }
 
-impl UnderWay {
+impl InFlight {
     fn total(&self, now: Instant) -> Duration {
         self.before + (now - self.changed) * self.requests
     }
@@ -49,18 +49,18 @@ impl UnderWay {
 }
 
 /// Counts a request as in flight until it is dropped.
-pub(super) struct Asking<'a>(&'a Counters, &'a AppId);
+pub(super) struct InFlightGuard<'a>(&'a Counters, &'a AppId);
 
-impl Drop for Asking<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        if let Some(own) = self.0.counted().under_way.get_mut(self.1) {
+        if let Some(own) = self.0.state().in_flight.get_mut(self.1) {
             own.add(-1);
         }
     }
 }
 
 /// A completed request.
-pub(super) struct Answered<'a> {
+pub(super) struct CompletedRequest<'a> {
     pub unix_ms: u64,
     pub client: IpAddr,
     pub method: &'a str,
@@ -75,7 +75,7 @@ pub(super) struct Answered<'a> {
 /// The most recent requests. Their strings share one buffer: many small allocations between the
 /// connection buffers would fragment the heap and prevent that memory from being released.
 #[derive(Default)]
-struct Log {
+struct AccessLog {
     entries: VecDeque<Entry>,
     text: VecDeque<u8>,
 }
@@ -89,14 +89,14 @@ struct Entry {
     texts: [u16; 4],
 }
 
-impl Log {
-    fn push(&mut self, answered: &Answered<'_>) {
+impl AccessLog {
+    fn push(&mut self, answered: &CompletedRequest<'_>) {
         if self.entries.len() == LOG_MAX {
             let bytes = self.entries.pop_front().map_or(0, |first| first.bytes());
             self.text.drain(..bytes);
         }
         let app = answered.app.map_or("", AppId::as_str);
-        let texts = [answered.method, answered.host, answered.path, app].map(shortened);
+        let texts = [answered.method, answered.host, answered.path, app].map(truncated);
         texts.iter().for_each(|text| self.text.extend(text.as_bytes()));
         self.entries.push_back(Entry {
             unix_ms: answered.unix_ms,
@@ -107,7 +107,7 @@ impl Log {
         });
     }
 
-    fn all(&self) -> Vec<Access> {
+    fn all(&self) -> Vec<AccessLogEntry> {
         let mut text = self.text.iter().copied();
         let mut next = |length: u16| {
             let bytes = text.by_ref().take(length.into()).collect();
@@ -115,7 +115,7 @@ impl Log {
         };
         let access = |entry: &Entry| {
             let [method, host, path, app] = entry.texts.map(&mut next);
-            Access {
+            AccessLogEntry {
                 unix_ms: entry.unix_ms,
                 client: entry.client,
                 method,
@@ -137,7 +137,7 @@ impl Entry {
 }
 
 /// Truncates a string to the length that the log retains.
-fn shortened(text: &str) -> &str {
+fn truncated(text: &str) -> &str {
     let mut ends = (0..=text.len().min(TEXT_BYTES_MAX)).rev();
     let end = ends.find(|end| text.is_char_boundary(*end));
     &text[..end.unwrap_or_default()]
@@ -145,32 +145,32 @@ fn shortened(text: &str) -> &str {
 
 impl Counters {
     pub fn new() -> Self {
-        Self { since: Instant::now(), counted: Mutex::default() }
+        Self { since: Instant::now(), state: Mutex::default() }
     }
 
-    fn counted(&self) -> MutexGuard<'_, Counted> {
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, CounterState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the start of a request to an app.
-    pub fn asking<'a>(&'a self, app: &'a AppId) -> Asking<'a> {
-        let all = &mut self.counted().under_way;
+    pub fn start_request<'a>(&'a self, app: &'a AppId) -> InFlightGuard<'a> {
+        let all = &mut self.state().in_flight;
         match all.get_mut(app) {
             Some(own) => own.add(1),
             None => {
                 let (changed, before) = (Instant::now(), Duration::ZERO);
-                all.insert(app.clone(), UnderWay { requests: 1, changed, before });
+                all.insert(app.clone(), InFlight { requests: 1, changed, before });
             }
         }
-        Asking(self, app)
+        InFlightGuard(self, app)
     }
 
     /// Records a completed request.
-    pub fn note(&self, answered: &Answered<'_>) {
-        let mut counted = self.counted();
+    pub fn record(&self, answered: &CompletedRequest<'_>) {
+        let mut counted = self.state();
         if let Some(app) = answered.app {
             if !counted.apps.contains_key(app) {
-                let latency = vec![0; LATENCIES];
+                let latency = vec![0; LATENCY_BUCKETS];
                 counted.apps.insert(app.clone(), AppTraffic { latency, ..AppTraffic::default() });
             }
             if let Some(traffic) = counted.apps.get_mut(app) {
@@ -178,24 +178,24 @@ impl Counters {
                 traffic.errors += u64::from(answered.status >= 500);
                 traffic.total_ms += answered.took_ms;
                 let place = answered.took_ms.max(1).next_power_of_two().trailing_zeros() as usize;
-                traffic.latency[place.min(LATENCIES - 1)] += 1;
+                traffic.latency[place.min(LATENCY_BUCKETS - 1)] += 1;
             }
         }
         counted.log.push(answered);
     }
 
     /// Drops the counters of deleted apps.
-    pub fn keep(&self, is_there: impl Fn(&AppId) -> bool) {
-        let mut counted = self.counted();
+    pub fn retain_apps(&self, is_there: impl Fn(&AppId) -> bool) {
+        let mut counted = self.state();
         counted.apps.retain(|app, _| is_there(app));
-        counted.under_way.retain(|app, own| own.requests > 0 || is_there(app));
+        counted.in_flight.retain(|app, own| own.requests > 0 || is_there(app));
     }
 
     /// Returns the metrics, including the access log only if `with_log` is set.
     pub fn report(&self, with_log: bool) -> Traffic {
-        let counted = self.counted();
+        let counted = self.state();
         let (mut apps, now) = (counted.apps.clone(), Instant::now());
-        for (app, own) in &counted.under_way {
+        for (app, own) in &counted.in_flight {
             let ms = u64::try_from(own.total(now).as_millis()).ok();
             apps.entry(app.clone()).or_default().under_way_ms = ms;
         }
@@ -217,7 +217,7 @@ mod tests {
         let web = AppId::new("/web");
         let path = "/\u{e4}".repeat(200);
         let note = |status, took_ms, app| {
-            counters.note(&Answered {
+            counters.record(&CompletedRequest {
                 unix_ms: 0,
                 client: [192, 0, 2, 1].into(),
                 method: "GET",
@@ -237,21 +237,21 @@ mod tests {
         let report = counters.report(true);
         let traffic = &report.apps[&web];
         assert_eq!((traffic.requests, traffic.errors), (5, 1));
-        let within = [20, 60, 80, 100].map(|percent| traffic.within_ms(percent));
+        let within = [20, 60, 80, 100].map(|percent| traffic.percentile_ms(percent));
         assert_eq!(within, [Some(1), Some(4), Some(8), None]);
         assert_eq!(report.log.len(), LOG_MAX);
         assert!(report.log[0].app == Some(web) && report.log[0].took_ms == 60_000);
         let last = report.log.last().expect("one");
         assert_eq!((last.method.as_str(), last.host.as_str(), &last.app), ("GET", "a.com", &None));
         assert!(path.starts_with(&last.path) && last.path.len() > TEXT_BYTES_MAX - 2);
-        counters.keep(|_| false);
+        counters.retain_apps(|_| false);
         assert!(counters.report(true).apps.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_count_before_they_have_an_answer() {
+    async fn in_flight_requests_are_counted() {
         let (counters, web) = (Counters::new(), AppId::new("/web"));
-        let mut asking = vec![counters.asking(&web), counters.asking(&web)];
+        let mut asking = vec![counters.start_request(&web), counters.start_request(&web)];
         for expected in [2000, 3000, 3000] {
             tokio::time::advance(Duration::from_secs(1)).await;
             assert_eq!(counters.report(false).apps[&web].under_way_ms, Some(expected));

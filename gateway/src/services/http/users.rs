@@ -12,46 +12,46 @@ use tokio::task::spawn_blocking;
 
 /// Number of cached credentials. Verification takes milliseconds, and browsers send credentials
 /// with every request.
-const KNOWN_MAX: usize = 1000;
+const CACHE_MAX: usize = 1000;
 /// Maximum number of rounds in a password hash. More would use the CPU for too long.
 const ROUNDS_MAX: u32 = 200_000;
 
 /// Verifies credentials and caches the valid ones.
 #[derive(Default)]
-pub(super) struct Users {
-    known: Mutex<HashSet<(HttpUser, Vec<u8>)>>,
+pub(super) struct BasicAuth {
+    cache: Mutex<HashSet<(HttpUser, Vec<u8>)>>,
     /// Serializes verification, so that password guessing cannot starve other work of CPU.
     checking: tokio::sync::Mutex<()>,
 }
 
-impl Users {
+impl BasicAuth {
     /// Returns whether a request carries this user's name and password.
-    pub async fn knows(&self, headers: &HeaderMap, user: &HttpUser) -> bool {
+    pub async fn authenticate(&self, headers: &HeaderMap, user: &HttpUser) -> bool {
         let Some(password) = password(headers, &user.name) else { return false };
         let login = (user.clone(), password);
-        if self.known().contains(&login) {
+        if self.cache().contains(&login) {
             return true;
         }
         let _turn = self.checking.lock().await;
         // A request that waited ahead of this one may have had the same credentials.
-        if self.known().contains(&login) {
+        if self.cache().contains(&login) {
             return true;
         }
         let checked = spawn_blocking(move || {
             let (user, password) = &login;
-            is_right(&user.password, password).then_some(login)
+            matches_hash(&user.password, password).then_some(login)
         });
         let Ok(Some(login)) = checked.await else { return false };
-        let mut known = self.known();
-        if known.len() >= KNOWN_MAX {
+        let mut known = self.cache();
+        if known.len() >= CACHE_MAX {
             known.clear();
         }
         known.insert(login);
         true
     }
 
-    fn known(&self) -> MutexGuard<'_, HashSet<(HttpUser, Vec<u8>)>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, HashSet<(HttpUser, Vec<u8>)>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -63,7 +63,7 @@ fn password(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
     kind.eq_ignore_ascii_case("basic").then(|| rest.to_vec())
 }
 
-fn is_right(hash: &str, password: &[u8]) -> bool {
+fn matches_hash(hash: &str, password: &[u8]) -> bool {
     let rounds = hash.split('$').find_map(|part| part.strip_prefix("rounds="));
     let rounds = rounds.map_or(Some(0), |rounds| rounds.parse().ok());
     rounds.is_some_and(|rounds: u32| rounds <= ROUNDS_MAX)
@@ -76,7 +76,7 @@ mod tests {
     use http::HeaderValue;
 
     #[tokio::test]
-    async fn only_the_right_password_opens() {
+    async fn only_the_correct_password_is_accepted() {
         // Output of `openssl passwd -6 -salt saltsalt secret`.
         let hash = "$6$saltsalt$TVLlQcbpFVof5W3Yz4DTP6gRstiNuHwwTt6GLc1E5n0U0aDehy0S5knV8wiOQSpT0Y77vwPZN.Pq.H91p5hVO1";
         let user = |password: &str| HttpUser {
@@ -84,7 +84,7 @@ mod tests {
             name: "joe".into(),
             password: password.into(),
         };
-        let users = Users::default();
+        let users = BasicAuth::default();
         let given = |text: &str| {
             let value = format!("Basic {}", BASE64_STANDARD.encode(text));
             let value = HeaderValue::from_str(&value).expect("text");
@@ -92,16 +92,16 @@ mod tests {
         };
         // A browser sends its first requests at the same time.
         let (headers, joe) = (given("joe:secret"), user(hash));
-        let first = || users.knows(&headers, &joe);
+        let first = || users.authenticate(&headers, &joe);
         assert_eq!(tokio::join!(first(), first(), first()), (true, true, true));
-        assert!(users.knows(&given("joe:secret"), &user(hash)).await, "cached");
+        assert!(users.authenticate(&given("joe:secret"), &user(hash)).await, "cached");
         for wrong in ["joe:secre", "joe:secret ", "jo:secret", "joe", "joe:", ""] {
-            assert!(!users.knows(&given(wrong), &user(hash)).await, "{wrong}");
+            assert!(!users.authenticate(&given(wrong), &user(hash)).await, "{wrong}");
         }
-        assert!(!users.knows(&HeaderMap::new(), &user(hash)).await);
+        assert!(!users.authenticate(&HeaderMap::new(), &user(hash)).await);
         // An invalid hash matches no password, not even its own text.
         for bad in ["", "secret", "$6$rounds=999999999$saltsalt$x"] {
-            assert!(!users.knows(&given(&format!("joe:{bad}")), &user(bad)).await, "{bad}");
+            assert!(!users.authenticate(&given(&format!("joe:{bad}")), &user(bad)).await, "{bad}");
         }
     }
 }

@@ -1,18 +1,18 @@
 use super::*;
 use bramble_core::model::TaskId;
 use bramble_core::services::{Readiness, ServicePort, Vip};
-use bramble_protocol::gateway::Published;
+use bramble_protocol::gateway::PortForward;
 
 const HERE: [u8; 4] = [10, 0, 0, 1];
 
-fn machine() -> Machine {
+fn local_node() -> NodeNetwork {
     let to = "10.228.0.2:80".parse().expect("an address");
-    Machine {
+    NodeNetwork {
         services: Some("inet test".into()),
         reach: Some(HERE.into()),
-        published: vec![Published { udp: false, port: 31_001, to }],
+        published: vec![PortForward { udp: false, port: 31_001, to }],
         held: vec![31_001, 31_002, 8000],
-        ..Machine::default()
+        ..NodeNetwork::default()
     }
 }
 
@@ -28,7 +28,7 @@ fn service(port: ServicePort, tasks: &[([u8; 4], u16)]) -> Service {
     Service { ports: vec![port], backends: tasks.iter().map(backend).collect() }
 }
 
-fn plan(services: Vec<Service>, machine: &Machine, in_use: &Seen) -> Plan {
+fn plan(services: Vec<Service>, machine: &NodeNetwork, in_use: &HostObservation) -> Plan {
     let id = |at| AppId::new(format!("/{at}"));
     let services = services.into_iter().enumerate().map(|(at, one)| (id(at), one.into()));
     let table = ServiceTable { services: services.collect(), ..<_>::default() };
@@ -45,7 +45,7 @@ fn tcp(number: u16) -> ServicePort {
 }
 
 #[test]
-fn a_port_leads_to_tasks_and_to_nothing_else_of_this_machine() {
+fn a_port_routes_only_to_task_ports_on_this_node() {
     let tasks = [
         ([10, 0, 0, 2], 31_005),
         (HERE, 31_001),
@@ -53,21 +53,22 @@ fn a_port_leads_to_tasks_and_to_nothing_else_of_this_machine() {
         (HERE, 8080),
         ([127, 0, 0, 1], 31_002),
     ];
-    let found = plan(vec![service(tcp(80), &tasks)], &machine(), &Seen::default());
+    let found = plan(vec![service(tcp(80), &tasks)], &local_node(), &HostObservation::default());
     // A container is reached at its own address. Port 8080 belongs to no task, and a loopback
     // address differs per host.
     let want = ["10.0.0.2:31005", "10.228.0.2:80", "10.0.0.1:31002"].map(String::from);
     assert_eq!(servers(&found, 80), Some(want.to_vec()));
 
-    let alone = Machine { reach: None, ..machine() };
-    let found = plan(vec![service(tcp(80), &tasks[4..])], &alone, &Seen::default());
+    let alone = NodeNetwork { reach: None, ..local_node() };
+    let found = plan(vec![service(tcp(80), &tasks[4..])], &alone, &HostObservation::default());
     assert_eq!(servers(&found, 80), Some(vec!["127.0.0.1:31002".to_string()]));
 }
 
 #[test]
-fn ports_of_the_machine_stay_its_own() {
-    let in_use = Seen { tcp: [22].into(), udp: [10_001].into(), ..Seen::default() };
-    let of = |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &machine(), &in_use);
+fn host_ports_in_use_are_not_taken_over() {
+    let in_use =
+        HostObservation { tcp: [22].into(), udp: [10_001].into(), ..HostObservation::default() };
+    let of = |port, tasks: &[_]| plan(vec![service(tcp(port), tasks)], &local_node(), &in_use);
     let away = [([10, 0, 0, 2], 31_005)];
     for (port, answers) in [(22, false), (8000, false), (31_001, false), (10_001, true), (80, true)]
     {
@@ -78,26 +79,26 @@ fn ports_of_the_machine_stay_its_own() {
     // The app's own task holds the port on this node, so there is no conflict.
     let own = of(8000, &[(HERE, 8000)]);
     assert!(servers(&own, 8000).is_none() && own.occupied.is_empty());
-    let off = Machine { services: None, ..machine() };
+    let off = NodeNetwork { services: None, ..local_node() };
     let plan = plan(vec![service(tcp(80), &away)], &off, &in_use);
     assert_eq!(plan, Plan::default());
 }
 
 #[test]
-fn labels_and_settings_say_who_may_come() {
+fn labels_and_settings_limit_port_exposure() {
     let port = |open_to| ServicePort {
         options: PortOptions { open_to, ..PortOptions::default() },
         ..tcp(80)
     };
-    use OpenTo::{Cluster, Network, Nobody};
+    use PortExposure::{Cluster, Network, Nobody};
     for (label, setting, want) in [
         (Network, Network, Some(Network)),
         (Cluster, Network, Some(Cluster)),
         (Network, Cluster, Some(Cluster)),
         (Nobody, Network, None),
     ] {
-        let machine = Machine { open_to: setting, ..machine() };
-        let plan = plan(vec![service(port(label), &[])], &machine, &Seen::default());
+        let machine = NodeNetwork { open_to: setting, ..local_node() };
+        let plan = plan(vec![service(port(label), &[])], &machine, &HostObservation::default());
         let found = plan.ports.get(&(Transport::Tcp, 80)).map(|target| target.options.open_to);
         assert_eq!(found, want);
     }
@@ -116,7 +117,7 @@ fn a_virtual_address_adds_a_port_that_apps_can_share() {
             &[([10, 0, 0, 4], 31_007)],
         ),
     ];
-    let plan = plan(services, &machine(), &Seen::default());
+    let plan = plan(services, &local_node(), &HostObservation::default());
     let one = |server: &str| Some(vec![server.to_string()]);
     assert_eq!(servers(&plan, 10_000), one("10.0.0.2:31005"));
     assert_eq!(servers(&plan, 10_001), one("10.0.0.3:31006"));
@@ -125,12 +126,13 @@ fn a_virtual_address_adds_a_port_that_apps_can_share() {
 }
 
 #[test]
-fn machines_that_do_not_answer_are_left_out_while_others_do() {
+fn unreachable_nodes_are_skipped_unless_all_are_unreachable() {
     let tasks = [([10, 0, 0, 2], 31_005), ([10, 0, 0, 3], 31_006)];
     let found = |silent: &[u8]| {
         let silent = silent.iter().map(|last| IpAddr::from([10, 0, 0, *last])).collect();
-        let seen = Seen { silent, ..Seen::default() };
-        servers(&plan(vec![service(tcp(80), &tasks)], &machine(), &seen), 80).map(|all| all.len())
+        let seen = HostObservation { unreachable: silent, ..HostObservation::default() };
+        servers(&plan(vec![service(tcp(80), &tasks)], &local_node(), &seen), 80)
+            .map(|all| all.len())
     };
     assert_eq!([found(&[]), found(&[2]), found(&[2, 3])], [Some(2), Some(1), Some(2)]);
 }
@@ -139,7 +141,10 @@ fn machines_that_do_not_answer_are_left_out_while_others_do() {
 fn a_starting_backend_is_preferred_to_a_ready_one_that_is_unreachable() {
     let mut service = service(tcp(80), &[([10, 0, 0, 2], 31_005), ([10, 0, 0, 3], 31_006)]);
     service.backends[0].readiness = Readiness::Starting;
-    let seen = Seen { silent: [IpAddr::from([10, 0, 0, 3])].into(), ..Seen::default() };
-    let plan = plan(vec![service], &machine(), &seen);
+    let seen = HostObservation {
+        unreachable: [IpAddr::from([10, 0, 0, 3])].into(),
+        ..HostObservation::default()
+    };
+    let plan = plan(vec![service], &local_node(), &seen);
     assert_eq!(servers(&plan, 80), Some(vec!["10.0.0.2:31005".to_string()]));
 }

@@ -1,8 +1,8 @@
 //! Reads and replaces single files of an existing file system.
 
-use super::entry::{self, ENTRY, Found, Name};
+use super::entry::{self, DirEntry, ENTRY, Name};
 use super::{
-    CLUSTER_BITS, DESCRIPTION_SECTORS, END, END_FROM, FIRST_CLUSTER, FatError, Geometry, SECTOR,
+    CLUSTER_BITS, END, END_FROM, FIRST_CLUSTER, FSINFO_SECTORS, FatError, Geometry, SECTOR,
 };
 use std::io::{Read, Seek, SeekFrom, Write};
 
@@ -80,7 +80,11 @@ impl<D: Read + Write + Seek> Editor<D> {
         let first = clusters.first().copied().unwrap_or(0);
         match found {
             Some(found) => {
-                entry::point(&mut directory.bytes[found.place * ENTRY..][..ENTRY], first, size);
+                entry::set_cluster_and_size(
+                    &mut directory.bytes[found.place * ENTRY..][..ENTRY],
+                    first,
+                    size,
+                );
                 self.write_directory(&directory)?;
                 self.release(found.cluster)?;
             }
@@ -108,14 +112,14 @@ impl<D: Read + Write + Seek> Editor<D> {
         let used = self.table.iter().skip(FIRST_CLUSTER as usize);
         let free = used.filter(|entry| *entry & CLUSTER_BITS == 0).count() as u32;
         // This sector only has hints, so its copy need not be changed.
-        self.seek(DESCRIPTION_SECTORS[0] * SECTOR as u64)?;
-        self.disk.write_all(&super::description(free, u32::MAX))?;
+        self.seek(FSINFO_SECTORS[0] * SECTOR as u64)?;
+        self.disk.write_all(&super::fsinfo_sector(free, u32::MAX))?;
         self.disk.flush()?;
         Ok(self.disk)
     }
 
     /// Returns the directory of a path, and the file in it.
-    fn find(&mut self, path: &str) -> Result<(Directory, Option<Found>), FatError> {
+    fn find(&mut self, path: &str) -> Result<(Directory, Option<DirEntry>), FatError> {
         let mut directory = self.directory(FIRST_CLUSTER)?;
         let mut parts = path.split('/').peekable();
         while let Some(part) = parts.next() {

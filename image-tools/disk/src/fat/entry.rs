@@ -42,16 +42,17 @@ impl Name {
         let (stem, extension) = (short_part(stem), short_part(extension));
         let exact = join(&stem, &extension);
         let fits = stem.len() <= 8 && extension.len() <= 3 && !stem.is_empty();
-        let short = if fits && shown(&exact).eq_ignore_ascii_case(long) && taken.insert(exact) {
-            exact
-        } else {
-            let numbered = |number: u32| {
-                let tail = format!("~{number}");
-                let stem = &stem[..stem.len().min(8 - tail.len())];
-                join(&format!("{stem}{tail}"), &extension)
+        let short =
+            if fits && display_name(&exact).eq_ignore_ascii_case(long) && taken.insert(exact) {
+                exact
+            } else {
+                let numbered = |number: u32| {
+                    let tail = format!("~{number}");
+                    let stem = &stem[..stem.len().min(8 - tail.len())];
+                    join(&format!("{stem}{tail}"), &extension)
+                };
+                (1..=NUMBER_MAX).map(numbered).find(|short| taken.insert(*short)).ok_or_else(bad)?
             };
-            (1..=NUMBER_MAX).map(numbered).find(|short| taken.insert(*short)).ok_or_else(bad)?
-        };
         Ok(Name { long: long.into(), short })
     }
 
@@ -59,7 +60,7 @@ impl Name {
     /// one.
     pub fn entries(&self, directory: bool, cluster: u32, bytes: u32) -> Vec<u8> {
         let mut entries = Vec::new();
-        if shown(&self.short) != self.long {
+        if display_name(&self.short) != self.long {
             let mut units: Vec<u16> = self.long.encode_utf16().collect();
             if !units.len().is_multiple_of(LONG_UNITS) {
                 units.push(0);
@@ -97,7 +98,7 @@ fn join(stem: &str, extension: &str) -> [u8; 11] {
 }
 
 /// A short name with its dot.
-fn shown(short: &[u8; 11]) -> String {
+fn display_name(short: &[u8; 11]) -> String {
     let part = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_string();
     let (stem, extension) = (part(&short[..8]), part(&short[8..]));
     if extension.is_empty() { stem } else { format!("{stem}.{extension}") }
@@ -126,12 +127,12 @@ pub fn short_entry(short: &[u8; 11], attributes: u8, cluster: u32, bytes: u32) -
     for at in [16, 18, 24] {
         entry[at..at + 2].copy_from_slice(&DATE.to_le_bytes());
     }
-    point(&mut entry, cluster, bytes);
+    set_cluster_and_size(&mut entry, cluster, bytes);
     entry
 }
 
 /// Changes the first cluster and the size in an entry.
-pub fn point(entry: &mut [u8], cluster: u32, bytes: u32) {
+pub fn set_cluster_and_size(entry: &mut [u8], cluster: u32, bytes: u32) {
     entry[20..22].copy_from_slice(&((cluster >> 16) as u16).to_le_bytes());
     entry[26..28].copy_from_slice(&(cluster as u16).to_le_bytes());
     entry[28..32].copy_from_slice(&bytes.to_le_bytes());
@@ -139,7 +140,7 @@ pub fn point(entry: &mut [u8], cluster: u32, bytes: u32) {
 
 /// A parsed directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DirEntry {
     pub name: String,
     pub short: [u8; 11],
     pub directory: bool,
@@ -151,7 +152,7 @@ pub struct Found {
 
 /// Reads a directory. A long form that does not belong to its short one is ignored, as in other
 /// systems.
-pub fn read(directory: &[u8]) -> Vec<Found> {
+pub fn read(directory: &[u8]) -> Vec<DirEntry> {
     let mut found = Vec::new();
     let mut long: Vec<&[u8]> = Vec::new();
     for (place, entry) in directory.chunks_exact(ENTRY).enumerate() {
@@ -162,7 +163,7 @@ pub fn read(directory: &[u8]) -> Vec<Found> {
             (b'.', _) => long.clear(),
             (_, attributes) => {
                 if attributes & LABEL == 0 {
-                    found.push(one(entry, place, &long));
+                    found.push(parse_entry(entry, place, &long));
                 }
                 long.clear();
             }
@@ -171,7 +172,7 @@ pub fn read(directory: &[u8]) -> Vec<Found> {
     found
 }
 
-fn one(entry: &[u8], place: usize, long: &[&[u8]]) -> Found {
+fn parse_entry(entry: &[u8], place: usize, long: &[&[u8]]) -> DirEntry {
     let half = |at: usize| u32::from(u16::from_le_bytes([entry[at], entry[at + 1]]));
     let short: [u8; 11] = entry[..11].try_into().expect("eleven bytes were taken");
     let belongs = !long.is_empty() && long.iter().all(|part| part[13] == checksum(&short));
@@ -184,8 +185,8 @@ fn one(entry: &[u8], place: usize, long: &[&[u8]]) -> Found {
         }
     }
     let end = units.iter().position(|unit| *unit == 0 || *unit == 0xffff).unwrap_or(units.len());
-    let name = if belongs { String::from_utf16_lossy(&units[..end]) } else { shown(&short) };
-    Found {
+    let name = if belongs { String::from_utf16_lossy(&units[..end]) } else { display_name(&short) };
+    DirEntry {
         name,
         short,
         directory: entry[11] & DIRECTORY != 0,

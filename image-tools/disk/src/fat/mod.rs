@@ -12,13 +12,13 @@ mod entry;
 mod write;
 
 pub use edit::Editor;
-pub use write::{Content, Volume, Written};
+pub use write::{Content, Volume, VolumeSize};
 
 use thiserror::Error;
 
 const SECTOR: usize = 512;
 /// The FSInfo sector and its backup.
-const DESCRIPTION_SECTORS: [u64; 2] = [1, 7];
+const FSINFO_SECTORS: [u64; 2] = [1, 7];
 /// End-of-chain marker. Every value from `END_FROM` upwards also ends a chain.
 const END: u32 = 0x0fff_ffff;
 const END_FROM: u32 = 0x0fff_fff8;
@@ -135,7 +135,7 @@ impl Geometry {
     }
 
     /// Creates the boot sector.
-    fn first_sector(&self, label: &[u8; 11], serial: u32) -> [u8; SECTOR] {
+    fn boot_sector(&self, label: &[u8; 11], serial: u32) -> [u8; SECTOR] {
         let mut sector = [0; SECTOR];
         let mut put = |at: usize, bytes: &[u8]| sector[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, &[0xeb, 0x58, 0x90]);
@@ -162,7 +162,7 @@ impl Geometry {
 }
 
 /// Returns the FSInfo sector: the free cluster count and the next free cluster.
-fn description(free: u32, next: u32) -> [u8; SECTOR] {
+fn fsinfo_sector(free: u32, next: u32) -> [u8; SECTOR] {
     let mut sector = [0; SECTOR];
     sector[..4].copy_from_slice(b"RRaA");
     sector[484..488].copy_from_slice(b"rrAa");

@@ -40,7 +40,7 @@ fn files() -> BTreeMap<String, Vec<u8>> {
     files
 }
 
-fn write(path: &Path, start: u64, bytes: u64) -> Written {
+fn write(path: &Path, start: u64, bytes: u64) -> VolumeSize {
     let mut volume = Volume::new("BRAMBLE");
     for (name, content) in files() {
         volume.add(&name, Content::Bytes(content));
@@ -57,7 +57,7 @@ fn open(path: &Path, start: u64) -> Editor<File> {
 }
 
 #[test]
-fn what_is_written_is_sound_and_read_back() {
+fn written_volumes_pass_fsck_and_read_back() {
     let dir = tempfile::tempdir().unwrap();
     for mib in [33, 34, 64, 100, 112, 128, 300, 1024] {
         let path = dir.path().join(format!("{mib}.img"));
@@ -76,7 +76,7 @@ fn what_is_written_is_sound_and_read_back() {
 }
 
 #[test]
-fn the_same_files_give_the_same_bytes_and_the_used_part_is_enough() {
+fn volumes_are_reproducible_and_the_used_prefix_is_sufficient() {
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = (dir.path().join("1"), dir.path().join("2"));
     let written = write(&one, 0, 64 * MIB);
@@ -132,7 +132,7 @@ fn files_are_replaced_and_added() {
 }
 
 #[test]
-fn the_end_of_the_room_is_said() {
+fn lack_of_space_and_invalid_names_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk");
     let mut disk = File::create(&path).unwrap();
@@ -154,7 +154,7 @@ fn the_end_of_the_room_is_said() {
 }
 
 #[test]
-fn garbage_is_no_file_system() {
+fn garbage_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk");
     std::fs::write(&path, vec![0; 1 << 20]).unwrap();

@@ -2,7 +2,7 @@
 
 use super::entry::{self, Name};
 use super::{
-    CLUSTER_BITS, DESCRIPTION_SECTORS, END, FIRST_CLUSTER, FatError, Geometry, SECTOR, description,
+    CLUSTER_BITS, END, FIRST_CLUSTER, FSINFO_SECTORS, FatError, Geometry, SECTOR, fsinfo_sector,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -34,7 +34,7 @@ impl Content {
 
 /// The size of a file system that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct VolumeSize {
     /// From its start to the end of the last used cluster, in bytes.
     pub used: u64,
     /// Size of the file system, in bytes.
@@ -49,7 +49,7 @@ pub struct Volume {
 }
 
 /// A directory or file, with its position.
-struct Placed<'a> {
+struct AllocatedEntry<'a> {
     name: Name,
     cluster: u32,
     bytes: u64,
@@ -58,7 +58,7 @@ struct Placed<'a> {
 
 enum Kind<'a> {
     File(&'a str, &'a Content),
-    Directory(Vec<Placed<'a>>),
+    Directory(Vec<AllocatedEntry<'a>>),
 }
 
 impl Volume {
@@ -81,12 +81,16 @@ impl Volume {
     ///
     /// # Errors
     /// The files do not fit, a name is invalid, or reading or writing failed.
-    pub fn write(&self, disk: &mut (impl Write + Seek), bytes: u64) -> Result<Written, FatError> {
+    pub fn write(
+        &self,
+        disk: &mut (impl Write + Seek),
+        bytes: u64,
+    ) -> Result<VolumeSize, FatError> {
         let geometry = Geometry::new(bytes)?;
         let mut next = FIRST_CLUSTER;
         let files: Vec<_> = self.files().collect();
         let root_bytes = entry::ENTRY as u64 + directory_bytes("", &files)?;
-        let root_cluster = take(&mut next, root_bytes, &geometry);
+        let root_cluster = allocate(&mut next, root_bytes, &geometry);
         let root = place("", &files, &mut next, &geometry)?;
         let used = next - FIRST_CLUSTER;
         let missing = u64::from(used.saturating_sub(geometry.clusters()));
@@ -107,7 +111,7 @@ impl Volume {
         writer.directory(root_cluster, entries)?;
         writer.contents(&root, 0)?;
         writer.finish(&label, serial(&self.label, &files))?;
-        Ok(Written {
+        Ok(VolumeSize {
             used: geometry.position(next),
             bytes: u64::from(geometry.sectors) * SECTOR as u64,
         })
@@ -124,7 +128,7 @@ fn serial(label: &str, files: &[(&str, &Content)]) -> u32 {
         .fold(0x811c_9dc5, |sum: u32, byte| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-fn take(next: &mut u32, bytes: u64, geometry: &Geometry) -> u32 {
+fn allocate(next: &mut u32, bytes: u64, geometry: &Geometry) -> u32 {
     let clusters = bytes.div_ceil(geometry.cluster_bytes()) as u32;
     if clusters == 0 {
         return 0;
@@ -162,7 +166,7 @@ fn place<'a>(
     files: &[(&'a str, &'a Content)],
     next: &mut u32,
     geometry: &Geometry,
-) -> Result<Vec<Placed<'a>>, FatError> {
+) -> Result<Vec<AllocatedEntry<'a>>, FatError> {
     let children = children(within, files);
     let names = names(&children)?;
     let mut placed = Vec::new();
@@ -171,15 +175,15 @@ fn place<'a>(
         let entry = match inside.as_slice() {
             [(file, content)] if *file == path => {
                 let bytes = content.len()?;
-                let cluster = take(next, bytes, geometry);
-                Placed { name, cluster, bytes, kind: Kind::File(file, content) }
+                let cluster = allocate(next, bytes, geometry);
+                AllocatedEntry { name, cluster, bytes, kind: Kind::File(file, content) }
             }
             _ => {
                 let below = format!("{path}/");
                 let own = 2 * entry::ENTRY as u64 + directory_bytes(&below, &inside)?;
-                let cluster = take(next, own, geometry);
+                let cluster = allocate(next, own, geometry);
                 let kind = Kind::Directory(place(&below, &inside, next, geometry)?);
-                Placed { name, cluster, bytes: 0, kind }
+                AllocatedEntry { name, cluster, bytes: 0, kind }
             }
         };
         placed.push(entry);
@@ -187,7 +191,7 @@ fn place<'a>(
     Ok(placed)
 }
 
-fn entries_of(placed: &[Placed<'_>]) -> Vec<u8> {
+fn entries_of(placed: &[AllocatedEntry<'_>]) -> Vec<u8> {
     let entries = placed.iter().flat_map(|one| {
         let directory = matches!(one.kind, Kind::Directory(_));
         one.name.entries(directory, one.cluster, one.bytes as u32)
@@ -203,7 +207,7 @@ struct Writer<'d, D> {
 }
 
 impl<D: Write + Seek> Writer<'_, D> {
-    fn contents(&mut self, placed: &[Placed<'_>], parent: u32) -> Result<(), FatError> {
+    fn contents(&mut self, placed: &[AllocatedEntry<'_>], parent: u32) -> Result<(), FatError> {
         for one in placed {
             match &one.kind {
                 Kind::File(path, content) => self.file(path, one, content)?,
@@ -231,7 +235,12 @@ impl<D: Write + Seek> Writer<'_, D> {
         Ok(())
     }
 
-    fn file(&mut self, path: &str, one: &Placed<'_>, content: &Content) -> Result<(), FatError> {
+    fn file(
+        &mut self,
+        path: &str,
+        one: &AllocatedEntry<'_>,
+        content: &Content,
+    ) -> Result<(), FatError> {
         if one.bytes == 0 {
             return Ok(());
         }
@@ -274,9 +283,9 @@ impl<D: Write + Seek> Writer<'_, D> {
         let mut put = |sector: u64, bytes: &[u8; SECTOR]| {
             reserved[sector as usize * SECTOR..][..SECTOR].copy_from_slice(bytes);
         };
-        for at in DESCRIPTION_SECTORS {
-            put(at - 1, &geometry.first_sector(label, serial));
-            put(at, &description(free, used));
+        for at in FSINFO_SECTORS {
+            put(at - 1, &geometry.boot_sector(label, serial));
+            put(at, &fsinfo_sector(free, used));
         }
         self.seek(0)?;
         self.disk.write_all(&reserved)?;

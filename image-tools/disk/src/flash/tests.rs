@@ -1,6 +1,6 @@
 //! Flashing tests. SD cards are regular files, and the host's disks are in a fake sysfs.
 
-use super::used::use_of;
+use super::used::in_use_reason;
 use super::*;
 use crate::configure::read;
 use crate::fat::{Content, Volume};
@@ -66,7 +66,7 @@ fn a_card_holds_the_image_and_its_own_settings() {
 }
 
 #[test]
-fn packed_images_are_unpacked_and_others_refused() {
+fn compressed_images_are_flashed_and_invalid_ones_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
     let bytes = image(&path("x.img"));
@@ -114,7 +114,7 @@ fn packed_images_are_unpacked_and_others_refused() {
 }
 
 #[test]
-fn files_with_something_else_in_them_are_refused() {
+fn files_that_are_not_node_images_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);
     let refused = |path: &Path, sysfs: &Path| refuse_file(path, sysfs).map_err(|e| e.to_string());
@@ -164,8 +164,8 @@ fn disks_in_use_are_refused() {
         ("sdd", Some("part of dm-0")),
         ("sde", Some("write-protected")),
     ] {
-        let found = use_of(dir.path(), disk, mounts, swaps);
+        let found = in_use_reason(dir.path(), disk, mounts, swaps);
         assert!(found.as_deref().unwrap_or("-").contains(part.unwrap_or("-")), "{disk}: {found:?}");
     }
-    assert_eq!(use_of(dir.path(), "sdb", "", swaps), None);
+    assert_eq!(in_use_reason(dir.path(), "sdb", "", swaps), None);
 }

@@ -1,7 +1,7 @@
 //! Finds out whether a disk, or a file used as one, is in use, so that no data is overwritten.
 
 use crate::board::Board;
-use crate::error::{DiskError, Doing, at};
+use crate::error::{DiskError, ErrorContext, failed_to};
 use crate::mbr;
 use std::fs::{self, File};
 use std::io::Read;
@@ -17,9 +17,10 @@ pub const BLOCK_DEVICES: &str = "/sys/class/block";
 pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
     let Ok(mut file) = File::open(path) else { return Ok(()) };
     let mut first = Vec::new();
-    (&mut file).take(512).read_to_end(&mut first).doing(at("read", path))?;
-    let ours =
-        first.first_chunk().is_some_and(|first| Board::of_disk(mbr::signature(first)).is_some());
+    (&mut file).take(512).read_to_end(&mut first).with_context(failed_to("read", path))?;
+    let ours = first
+        .first_chunk()
+        .is_some_and(|first| Board::from_disk_signature(mbr::signature(first)).is_some());
     if !ours && first.iter().any(|byte| *byte != 0) {
         let text = format!(
             "{} is not a raw node image (it may be compressed or a VM image). Pass a raw \
@@ -28,7 +29,7 @@ pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
         );
         return Err(DiskError::Refused(text));
     }
-    let own = path.canonicalize().doing(at("resolve", path))?;
+    let own = path.canonicalize().with_context(failed_to("resolve", path))?;
     for disk in fs::read_dir(sysfs).into_iter().flatten().flatten() {
         let backing = fs::read_to_string(disk.path().join("loop/backing_file"));
         if backing.is_ok_and(|backing| Path::new(backing.trim_end_matches('\n')) == own) {
@@ -47,19 +48,19 @@ pub fn refuse_file(path: &Path, sysfs: &Path) -> Result<(), DiskError> {
 ///
 /// # Errors
 /// The disk is refused.
-pub fn refuse_used(path: &Path) -> Result<(), DiskError> {
-    let path = path.canonicalize().doing(at("resolve", path))?;
+pub fn reject_if_in_use(path: &Path) -> Result<(), DiskError> {
+    let path = path.canonicalize().with_context(failed_to("resolve", path))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let read = |name: &str| fs::read_to_string(name).unwrap_or_default();
     let (mounts, swaps) = (read("/proc/self/mountinfo"), read("/proc/swaps"));
-    match use_of(Path::new(BLOCK_DEVICES), &name, &mounts, &swaps) {
+    match in_use_reason(Path::new(BLOCK_DEVICES), &name, &mounts, &swaps) {
         None => Ok(()),
         Some(text) => Err(DiskError::Refused(format!("{} {text}", path.display()))),
     }
 }
 
 /// Returns the reason why a disk must not be written, if there is one.
-pub fn use_of(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Option<String> {
+pub fn in_use_reason(sysfs: &Path, name: &str, mounts: &str, swaps: &str) -> Option<String> {
     let disk = sysfs.join(name);
     if disk.join("partition").exists() {
         return Some("is a partition. Pass the whole disk".into());

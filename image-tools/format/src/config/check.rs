@@ -4,32 +4,33 @@ use super::Role;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// Describes the expected format of a value.
-type Form = &'static str;
+type FormatHint = &'static str;
 
-pub fn hostname(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use at most 63 letters, digits and '-', with no '-' at the start or end";
+pub fn hostname(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint =
+        "use at most 63 letters, digits and '-', with no '-' at the start or end";
     let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let edges = !text.starts_with('-') && !text.ends_with('-');
     let fits = (1..=63).contains(&text.len()) && edges && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
-pub fn cluster(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use at most 63 letters, digits, '-', '_' and '.'";
+pub fn cluster(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use at most 63 letters, digits, '-', '_' and '.'";
     let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let fits = (1..=63).contains(&text.len()) && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
 /// Checks only the format; bramble detects typos with the token's checksum.
-pub fn token(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use the output of `bramble token`, BRAMBLE-1-...";
+pub fn token(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use the output of `bramble token`, BRAMBLE-1-...";
     let good = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let fits = text.starts_with("BRAMBLE-") && text.len() <= 512 && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
-pub fn role(text: &str) -> Result<Role, Form> {
+pub fn role(text: &str) -> Result<Role, FormatHint> {
     match text {
         "auto" => Ok(Role::Auto),
         "master" => Ok(Role::Master),
@@ -39,27 +40,27 @@ pub fn role(text: &str) -> Result<Role, Form> {
 }
 
 /// Attributes are passed to bramble as `name:value;name:value`.
-pub fn attribute(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use a non-empty string without ':', ';' or line breaks";
+pub fn attribute(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use a non-empty string without ':', ';' or line breaks";
     let good = |c: char| !c.is_control() && c != ';' && c != ':';
     let fits = !text.trim().is_empty() && text.chars().all(good);
     fits.then(|| text.trim().to_string()).ok_or(FORM)
 }
 
-pub fn ssid(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use a network name of 1 to 32 bytes";
+pub fn ssid(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use a network name of 1 to 32 bytes";
     let fits = (1..=32).contains(&text.len()) && !text.chars().any(char::is_control);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
-pub fn wifi_password(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use 8 to 63 ASCII characters, or a key of 64 hexadecimal digits";
+pub fn wifi_password(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use 8 to 63 ASCII characters, or a key of 64 hexadecimal digits";
     let phrase = (8..=63).contains(&text.len()) && text.bytes().all(|b| (32..=126).contains(&b));
     let key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     (phrase || key).then(|| text.to_string()).ok_or(FORM)
 }
 
-pub fn country(text: &str) -> Result<String, Form> {
+pub fn country(text: &str) -> Result<String, FormatHint> {
     let code = text.to_ascii_uppercase();
     match code.as_str() {
         "UK" => Err("use GB for the United Kingdom"),
@@ -80,15 +81,16 @@ const COUNTRIES: &str = "\
     SX SY SZ TC TD TF TG TH TJ TK TL TM TN TO TR TT TV TW TZ UA UG UM US UY UZ VA VC VE VG VI \
     VN VU WF WS YE YT ZA ZM ZW";
 
-pub fn interface(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use a network interface name, for example \"eth1\"";
+pub fn interface(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use a network interface name, for example \"eth1\"";
     let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let fits = (1..=15).contains(&text.len()) && text.chars().all(good);
     fits.then(|| text.to_string()).ok_or(FORM)
 }
 
-pub fn address(text: &str) -> Result<(Ipv4Addr, u8), Form> {
-    const FORM: Form = "use an IPv4 address with a prefix length, for example \"192.168.1.5/24\"";
+pub fn address(text: &str) -> Result<(Ipv4Addr, u8), FormatHint> {
+    const FORM: FormatHint =
+        "use an IPv4 address with a prefix length, for example \"192.168.1.5/24\"";
     let (address, prefix) = text.split_once('/').ok_or(FORM)?;
     let address = host(address).ok_or(FORM)?;
     let prefix: u8 = prefix.parse().ok().filter(|prefix| (1..=32).contains(prefix)).ok_or(FORM)?;
@@ -112,11 +114,11 @@ fn broadcast(address: Ipv4Addr, prefix: u8) -> Ipv4Addr {
 }
 
 /// Returns whether a gateway is another host in the address's subnet.
-pub fn reaches((address, prefix): (Ipv4Addr, u8), gateway: Ipv4Addr) -> bool {
+pub fn is_valid_gateway((address, prefix): (Ipv4Addr, u8), gateway: Ipv4Addr) -> bool {
     gateway != address && network(gateway, prefix) == network(address, prefix)
 }
 
-pub fn gateway(text: &str) -> Result<Ipv4Addr, Form> {
+pub fn gateway(text: &str) -> Result<Ipv4Addr, FormatHint> {
     host(text).ok_or("use an IPv4 address, for example \"192.168.1.1\"")
 }
 
@@ -127,15 +129,15 @@ fn host(text: &str) -> Option<Ipv4Addr> {
     host.then_some(address)
 }
 
-pub fn resolver(text: &str) -> Result<IpAddr, Form> {
+pub fn resolver(text: &str) -> Result<IpAddr, FormatHint> {
     let address = text.parse().ok();
     let address = address.filter(|found: &IpAddr| !found.is_unspecified() && !found.is_multicast());
     address.ok_or("use IP addresses, for example [\"192.168.1.1\"]")
 }
 
 /// One line in the form of authorized_keys, without options.
-pub fn ssh_key(text: &str) -> Result<String, Form> {
-    const FORM: Form =
+pub fn ssh_key(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint =
         "use public keys as in id_ed25519.pub, for example \"ssh-ed25519 AAAA... me\"";
     const KINDS: [&str; 5] = [
         "ssh-ed25519",
@@ -156,8 +158,8 @@ pub fn ssh_key(text: &str) -> Result<String, Form> {
 ///
 /// # Errors
 /// The text holds no certificate, or a damaged one.
-pub fn ca_certificates(text: &str) -> Result<String, Form> {
-    const FORM: Form = "use a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- to its \
+pub fn ca_certificates(text: &str) -> Result<String, FormatHint> {
+    const FORM: FormatHint = "use a complete certificate in PEM format, from -----BEGIN CERTIFICATE----- to its \
          END line; `openssl x509 -inform der` converts a binary one";
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";

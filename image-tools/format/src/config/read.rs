@@ -1,17 +1,17 @@
 //! Parses TOML into validated values and records each error with its line number.
 
-use super::{Complaint, Setting, check};
+use super::{ConfigWarning, Setting, check};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// Limits the reported warnings, because an unrelated file would flood the console.
-const COMPLAINTS_MAX: usize = 20;
+const WARNINGS_MAX: usize = 20;
 /// Maximum number of bytes of a file that are read.
 const TEXT_MAX: usize = 64 << 10;
 /// Maximum number of characters of an invalid line that are shown.
 const SHOWN_MAX: usize = 60;
 /// Maximum edit distance for suggesting a known key in place of an unknown one.
-const SLIP_MAX: usize = 2;
+const TYPO_DISTANCE_MAX: usize = 2;
 
 /// A value, and its position.
 pub struct Value<'a> {
@@ -30,20 +30,20 @@ impl Value<'_> {
 /// Reads one file.
 pub struct Reader<'a> {
     text: &'a str,
-    complaints: Vec<Complaint>,
+    complaints: Vec<ConfigWarning>,
 }
 
 /// Blanks out lines that are not valid TOML. An invalid section header blanks the whole section,
 /// whose keys would otherwise join the previous one. All other text keeps its position.
-pub fn repair(text: &str) -> (String, Vec<Complaint>) {
+pub fn repair(text: &str) -> (String, Vec<ConfigWarning>) {
     // Some editors add a byte order mark.
     let mut text = text.strip_prefix('\u{feff}').unwrap_or(text).to_string();
     let mut complaints = Vec::new();
     if text.len() > TEXT_MAX {
         let told = "the file is larger than 64 KiB and is ignored".into();
-        return (String::new(), vec![Complaint { line: 1, text: told }]);
+        return (String::new(), vec![ConfigWarning { line: 1, text: told }]);
     }
-    for _ in 0..COMPLAINTS_MAX {
+    for _ in 0..WARNINGS_MAX {
         let Err(error) = DeTable::parse(&text) else { return (text, complaints) };
         let at = error.span().map_or(0, |span| span.start).min(text.len());
         let at = if text.is_char_boundary(at) { at } else { 0 };
@@ -59,7 +59,7 @@ pub fn repair(text: &str) -> (String, Vec<Complaint>) {
         let shown: String = bad.chars().take(SHOWN_MAX).collect();
         let shown = if is_secret(&bad) { "(redacted)".into() } else { format!("{shown:?}") };
         let told = format!("{}: {shown}; {what}", error.message().replace('\n', " "));
-        complaints.push(Complaint { line, text: told });
+        complaints.push(ConfigWarning { line, text: told });
         let blank: String =
             text[start..end].chars().map(|c| if c == '\n' { '\n' } else { ' ' }).collect();
         if bad.is_empty() {
@@ -68,8 +68,8 @@ pub fn repair(text: &str) -> (String, Vec<Complaint>) {
         text.replace_range(start..end, &blank);
     }
     let told = "the rest of the file is not valid TOML and is ignored".into();
-    let line = complaints.last().map_or(1, |last: &Complaint| last.line);
-    complaints.push(Complaint { line, text: told });
+    let line = complaints.last().map_or(1, |last: &ConfigWarning| last.line);
+    complaints.push(ConfigWarning { line, text: told });
     (String::new(), complaints)
 }
 
@@ -93,15 +93,15 @@ fn line_of(text: &str, at: usize) -> usize {
 
 impl<'a> Reader<'a> {
     /// Reads a valid TOML text; `complaints` has what was removed from it.
-    pub fn new(text: &'a str, complaints: Vec<Complaint>) -> Self {
+    pub fn new(text: &'a str, complaints: Vec<ConfigWarning>) -> Self {
         Self { text, complaints }
     }
 
     /// Returns all warnings, sorted by line.
-    pub fn finish(mut self) -> Vec<Complaint> {
+    pub fn finish(mut self) -> Vec<ConfigWarning> {
         self.complaints.sort_by_key(|complaint| complaint.line);
-        let more = self.complaints.len().saturating_sub(COMPLAINTS_MAX);
-        self.complaints.truncate(COMPLAINTS_MAX);
+        let more = self.complaints.len().saturating_sub(WARNINGS_MAX);
+        self.complaints.truncate(WARNINGS_MAX);
         if let (Some(last), true) = (self.complaints.last_mut(), more > 0) {
             last.text += &format!(" (and {more} more)");
         }
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
             DeValue::Table(table) => entries(&format!("{}.", value.name), table.clone()),
             _ => {
                 let text = format!("{} must be a section, [{}]", value.name, value.name);
-                self.complain(value, text);
+                self.warn(value, text);
                 Vec::new()
             }
         }
@@ -132,7 +132,7 @@ impl<'a> Reader<'a> {
         check: fn(&str) -> Result<T, &'static str>,
     ) -> Option<T> {
         let found = value.as_text().ok_or("use a quoted string").and_then(check);
-        found.map_err(|form| self.refuse(value, form)).ok()
+        found.map_err(|form| self.reject_value(value, form)).ok()
     }
 
     /// As [`Self::text`], for a value that must not be shown.
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
         check: fn(&str) -> Result<T, &'static str>,
     ) -> Option<T> {
         let found = value.as_text().ok_or("use a quoted string").and_then(check);
-        found.map_err(|form| self.complain(value, format!("{}: {form}", value.name))).ok()
+        found.map_err(|form| self.warn(value, format!("{}: {form}", value.name))).ok()
     }
 
     /// Returns the valid values of a list.
@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
             return match value.as_text() {
                 Some(_) => self.text(value, check).into_iter().collect(),
                 None => {
-                    self.refuse(value, "use a list of strings: [\"..\", \"..\"]");
+                    self.reject_value(value, "use a list of strings: [\"..\", \"..\"]");
                     Vec::new()
                 }
             };
@@ -176,7 +176,7 @@ impl<'a> Reader<'a> {
     /// Returns the value of an attribute, which may be a number too.
     pub fn attribute(&mut self, name: &str, value: &Value<'_>) -> Option<String> {
         if let Err(form) = check::attribute(name) {
-            self.complain(value, format!("invalid attribute name {name:?}; {form}"));
+            self.warn(value, format!("invalid attribute name {name:?}; {form}"));
             return None;
         }
         match &value.value {
@@ -196,12 +196,12 @@ impl<'a> Reader<'a> {
             _ => None,
         };
         if let Some(text) = elsewhere {
-            self.complain(value, format!("{} {text}", value.name));
+            self.warn(value, format!("{} {text}", value.name));
             return None;
         }
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_lowercase() || c == '-') {
             let form = "use a name from `bramble up --help`, without --";
-            self.complain(value, format!("invalid setting {:?} in [bramble]; {form}", key));
+            self.warn(value, format!("invalid setting {:?} in [bramble]; {form}", key));
             return None;
         }
         match &value.value {
@@ -211,11 +211,11 @@ impl<'a> Reader<'a> {
                 let number = i64::from_str_radix(number.as_str(), number.radix());
                 number
                     .map(Setting::Number)
-                    .map_err(|_| self.refuse(value, "the number is too large"))
+                    .map_err(|_| self.reject_value(value, "the number is too large"))
                     .ok()
             }
             _ => {
-                self.refuse(value, "use a string, a number, true or false");
+                self.reject_value(value, "use a string, a number, true or false");
                 None
             }
         }
@@ -224,25 +224,25 @@ impl<'a> Reader<'a> {
     /// Reports an unknown key and suggests the closest known one.
     pub fn unknown(&mut self, value: &Value<'_>, known: &[&str]) {
         let key = value.name.rsplit('.').next().unwrap_or_default();
-        let near = known.iter().find(|known| distance(key, known) <= SLIP_MAX);
+        let near = known.iter().find(|known| distance(key, known) <= TYPO_DISTANCE_MAX);
         let end = match near {
             Some(near) => format!("did you mean {near}?"),
             None => format!("valid keys: {}", known.join(", ")),
         };
-        self.complain(value, format!("unknown key {}; {end}", value.name));
+        self.warn(value, format!("unknown key {}; {end}", value.name));
     }
 
-    pub fn complain(&mut self, value: &Value<'_>, text: String) {
+    pub fn warn(&mut self, value: &Value<'_>, text: String) {
         self.push(value.at, text);
     }
 
     /// Reports a mistake at the first use of a key.
-    pub fn complain_at_key(&mut self, key: &str, text: String) {
+    pub fn warn_at_key(&mut self, key: &str, text: String) {
         let at = self.text.find(key).unwrap_or(0);
         self.push(at, text);
     }
 
-    fn refuse(&mut self, value: &Value<'_>, form: &str) {
+    fn reject_value(&mut self, value: &Value<'_>, form: &str) {
         let written = match &value.value {
             DeValue::String(text) => format!("{:?}", text.as_ref()),
             DeValue::Integer(number) => number.as_str().to_string(),
@@ -251,11 +251,11 @@ impl<'a> Reader<'a> {
         };
         // The value may be most of a token, so it is not shown.
         let written = if value.name == "token" { "not a token".into() } else { written };
-        self.complain(value, format!("{} is {written}; {form}", value.name));
+        self.warn(value, format!("{} is {written}; {form}", value.name));
     }
 
     fn push(&mut self, at: usize, text: String) {
-        self.complaints.push(Complaint { line: line_of(self.text, at), text });
+        self.complaints.push(ConfigWarning { line: line_of(self.text, at), text });
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 fn parse(text: &str) -> (NodeConfig, Vec<String>) {
     let (config, complaints) = NodeConfig::parse(text);
-    (config, complaints.iter().map(Complaint::to_string).collect())
+    (config, complaints.iter().map(ConfigWarning::to_string).collect())
 }
 
 #[test]
@@ -35,7 +35,7 @@ agent-timeout = "75s"
     assert_eq!(complaints, [""; 0]);
     assert_eq!(config.hostname.as_deref(), Some("pi-kitchen"));
     assert_eq!(config.token, Token::Given("BRAMBLE-1-ab-cd".into()));
-    assert_eq!((config.role, config.role.verb()), (Role::Agent, "agent"));
+    assert_eq!((config.role, config.role.subcommand()), (Role::Agent, "agent"));
     let attributes: Vec<_> = config.attributes.iter().map(|(k, v)| format!("{k}:{v}")).collect();
     assert_eq!(attributes, ["fan:true", "rack:1", "row:2"]);
     let wifi = config.wifi.unwrap();
@@ -50,7 +50,7 @@ agent-timeout = "75s"
 }
 
 #[test]
-fn the_template_is_empty_and_every_line_of_it_is_good() {
+fn the_template_sets_nothing_and_every_example_is_valid() {
     assert_eq!(parse(TEMPLATE), (NodeConfig::default(), Vec::new()));
     let set = TEMPLATE.lines().map(|line| match line.strip_prefix('#') {
         Some(rest) if !rest.starts_with(' ') => rest,
@@ -65,7 +65,7 @@ fn the_template_is_empty_and_every_line_of_it_is_good() {
 }
 
 #[test]
-fn every_slip_is_told_and_the_rest_counts() {
+fn every_mistake_is_reported_and_the_rest_applies() {
     let cases = [
         ("hostnam = \"a\"", "unknown key hostnam; did you mean hostname?"),
         (
@@ -154,7 +154,7 @@ fn every_slip_is_told_and_the_rest_counts() {
 }
 
 #[test]
-fn a_wrong_password_opens_nothing_and_is_not_shown() {
+fn an_invalid_password_disables_wifi_and_is_not_shown() {
     let (config, found) = parse("[wifi]\nssid = \"home\"\npassword = \"short\"");
     assert_eq!(config.wifi, None);
     assert!(found[0].starts_with("bramble.toml line 3: wifi.password: use 8 to 63"), "{found:?}");
@@ -164,10 +164,10 @@ fn a_wrong_password_opens_nothing_and_is_not_shown() {
 }
 
 #[test]
-fn a_token_that_is_none_is_not_a_cluster_of_ones_own() {
+fn an_invalid_token_does_not_create_a_new_cluster() {
     assert_eq!(parse("token = \"\"").0.token, Token::None);
     for text in ["token = 1", "token = \"bramble-1\"", "token = \"BRAMBLE-1-\\\"x\""] {
-        assert_eq!(parse(text).0.token, Token::Refused, "{text}");
+        assert_eq!(parse(text).0.token, Token::Invalid, "{text}");
     }
     for slip in [
         "token = BRAMBLE-1-ab-cd",
@@ -178,14 +178,14 @@ fn a_token_that_is_none_is_not_a_cluster_of_ones_own() {
         "  BRAMBLE-1-ab-cd",
     ] {
         let (config, found) = parse(slip);
-        assert_eq!(config.token, Token::Refused, "{slip}");
+        assert_eq!(config.token, Token::Invalid, "{slip}");
         assert!(found.len() == 1 && !found[0].contains("cd"), "{slip}: {found:?}");
     }
     assert_eq!(parse("#token = \"BRAMBLE-1-...\"\nhostname = \"a\"").0.token, Token::None);
 }
 
 #[test]
-fn a_line_that_is_no_toml_costs_that_line() {
+fn an_invalid_toml_line_is_skipped() {
     for broken in
         ["hostname = pi kitchen", "hostname = \"pi", "hostname", "= 3", "[wifi\nssid = \"a\""]
     {
@@ -199,7 +199,7 @@ fn a_line_that_is_no_toml_costs_that_line() {
 }
 
 #[test]
-fn other_files_are_told_shortly() {
+fn unrelated_files_produce_few_warnings() {
     let noise: String = (0..200).map(|n| format!("<p>{n}</p>\n")).collect();
     let (config, complaints) = parse(&noise);
     assert!(config == NodeConfig::default() && complaints.len() <= 21, "{complaints:?}");
@@ -209,7 +209,7 @@ fn other_files_are_told_shortly() {
 }
 
 #[test]
-fn brambles_file_is_what_the_node_was_given() {
+fn the_bramble_config_is_derived_from_the_node_config() {
     let (config, complaints) = parse(
         "token = \"BRAMBLE-1-a-b\"\nattributes = { rack = 1, zone = \"a\" }\n[bramble]\n\
          open-api = true\nresources = \"cpus:1\"\n",

@@ -3,8 +3,8 @@
 //! It is this program under another name (`/run/dhcp-event`): so no shell is needed, and the state
 //! of all interfaces has one format, a file per interface in `/run/net`.
 
-use super::super::console::{self, say};
-use super::super::tree::{RESOLV_CONF, put};
+use super::super::console::{self, log};
+use super::super::tree::{RESOLV_CONF, write_file};
 use super::{STATE_DIR, linklocal, netlink};
 use bramble_image_format::layout::{BUSYBOX, ROOT_INIT};
 use nix::sys::signal::{Signal, kill};
@@ -55,10 +55,10 @@ impl Lease {
     }
 
     /// Stores the lease, and updates the list of DNS servers.
-    pub fn keep(&self, interface: &str) {
+    pub fn save(&self, interface: &str) {
         let text = serde_json::to_string(self).unwrap_or_default();
-        put(&Self::path(interface).to_string_lossy(), &text, 0o644);
-        put(RESOLV_CONF, resolv_conf(&Lease::all()), 0o644);
+        write_file(&Self::path(interface).to_string_lossy(), &text, 0o644);
+        write_file(RESOLV_CONF, resolv_conf(&Lease::all()), 0o644);
     }
 }
 
@@ -100,7 +100,7 @@ pub fn event(event: &str) -> i32 {
         _ => Ok(()),
     };
     if let Err(error) = changed {
-        say(&format!("{interface}: {event}: {error}"));
+        log(&format!("{interface}: {event}: {error}"));
     }
     // PID 1 then reads the new state.
     let _ = kill(Pid::from_raw(1), Signal::SIGHUP);
@@ -130,7 +130,7 @@ fn bound(interface: &str, lease: &Lease) -> io::Result<()> {
     if before.address != lease.address
         && let Some((address, prefix)) = lease.address
     {
-        say(&format!("{interface}: leased {address}/{prefix} from DHCP"));
+        log(&format!("{interface}: leased {address}/{prefix} from DHCP"));
     }
     Ok(())
 }
@@ -149,7 +149,7 @@ pub fn apply(interface: &str, before: &Lease, lease: &Lease) -> io::Result<()> {
         let metric = if super::is_wifi(interface) { METRIC_WIFI } else { METRIC_WIRED };
         netlink::default_route(interface, gateway, metric)?;
     }
-    lease.keep(interface);
+    lease.save(interface);
     Ok(())
 }
 
@@ -159,13 +159,13 @@ fn failed(interface: &str) -> io::Result<()> {
     if before.own || !super::has_carrier(interface) {
         return Ok(());
     }
-    let address = linklocal::take(interface)?;
+    let address = linklocal::assign(interface)?;
     if let Some((old, prefix)) = before.address {
         netlink::remove_address(interface, old, prefix)?;
     }
     let lease =
         Lease { address: Some((address, linklocal::PREFIX)), own: true, ..Lease::default() };
-    lease.keep(interface);
+    lease.save(interface);
     Ok(())
 }
 
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn udhcpcs_words_are_read() {
+    fn udhcpc_variables_are_parsed() {
         let variables = [
             ("ip", "10.0.2.15"),
             ("mask", "22"),

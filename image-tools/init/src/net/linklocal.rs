@@ -1,7 +1,7 @@
 //! IPv4 addresses without a server (RFC 3927), so that nodes on a network without DHCP find each
 //! other.
 
-use super::super::console::say;
+use super::super::console::log;
 use super::super::sys;
 use super::netlink;
 use nix::sys::socket::{MsgFlags, recv, send};
@@ -24,9 +24,9 @@ const ARP_BYTES: usize = 42;
 ///
 /// # Errors
 /// The interface cannot be used or changed.
-pub fn take(interface: &str) -> io::Result<Ipv4Addr> {
+pub fn assign(interface: &str) -> io::Result<Ipv4Addr> {
     let card = fs::read_to_string(format!("/sys/class/net/{interface}/address"))?;
-    let card = bramble_image_format::name::card_address(&card).unwrap_or_default();
+    let card = bramble_image_format::name::parse_mac(&card).unwrap_or_default();
     let index = netlink::index(interface)?;
     let free = (0..TRIES_MAX).map(|n| candidate(card, n)).find(|address| {
         // If the check fails, the address is used.
@@ -34,7 +34,7 @@ pub fn take(interface: &str) -> io::Result<Ipv4Addr> {
     });
     let address = free.unwrap_or_else(|| candidate(card, TRIES_MAX));
     netlink::add_address(interface, address, PREFIX)?;
-    say(&format!("{interface}: no DHCP response, using link-local address {address}"));
+    log(&format!("{interface}: no DHCP response, using link-local address {address}"));
     Ok(address)
 }
 

@@ -6,8 +6,8 @@ mod linklocal;
 mod netlink;
 mod wifi;
 
-use super::console::say;
-use super::service::{Services, Spec};
+use super::console::log;
+use super::service::{ServiceSpec, Services};
 use bramble_image_format::NodeConfig;
 use dhcp::Lease;
 use nix::sys::signal::{Signal, kill};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// Directory with the state of each interface in a file.
 pub const STATE_DIR: &str = "/run/net";
 /// A Wi-Fi interface that is not connected after this time is reported to the user.
-const WIFI_CONNECTS: Duration = Duration::from_secs(45);
+const WIFI_CONNECT_TIMEOUT: Duration = Duration::from_secs(45);
 /// ARPHRD_ETHER: Ethernet and Wi-Fi.
 const ETHERNET: &str = "1";
 
@@ -31,7 +31,7 @@ pub struct Network {
     /// The interface with the static address.
     fixed: Option<String>,
     /// Problems to report to the user.
-    pub complaints: Vec<String>,
+    pub warnings: Vec<String>,
     /// When each Wi-Fi interface started connecting.
     radios: BTreeMap<String, Instant>,
     /// Each interface's carrier change count at the last check.
@@ -44,14 +44,14 @@ impl Network {
         let up =
             netlink::up("lo").and_then(|()| netlink::add_address("lo", Ipv4Addr::LOCALHOST, 8));
         if let Err(error) = up {
-            say(&format!("lo: {error}"));
+            log(&format!("lo: {error}"));
         }
         Self::default()
     }
 
     /// Sets up new interfaces and stops the services of removed ones.
-    pub fn look(&mut self, config: &NodeConfig, hostname: &str, services: &mut Services) {
-        let here = cards();
+    pub fn reconcile(&mut self, config: &NodeConfig, hostname: &str, services: &mut Services) {
+        let here = physical_interfaces();
         for gone in self.known.difference(&here).cloned().collect::<Vec<_>>() {
             self.known.remove(&gone);
             services.remove(&format!("dhcp {gone}"));
@@ -61,7 +61,7 @@ impl Network {
             if self.fixed.as_ref() == Some(&gone) {
                 self.fixed = None;
             }
-            say(&format!("{gone}: interface removed"));
+            log(&format!("{gone}: interface removed"));
         }
         for card in here.difference(&self.known.clone()) {
             self.known.insert(card.clone());
@@ -89,7 +89,7 @@ impl Network {
     pub fn unconnected(&self, config: &NodeConfig) -> Vec<String> {
         let Some(wifi) = &config.wifi else { return Vec::new() };
         let lost = |(radio, since): &(&String, &Instant)| {
-            since.elapsed() >= WIFI_CONNECTS && !has_carrier(radio)
+            since.elapsed() >= WIFI_CONNECT_TIMEOUT && !has_carrier(radio)
         };
         let told = |(radio, _): (&String, &Instant)| {
             let name = &wifi.ssid;
@@ -103,20 +103,21 @@ impl Network {
             let Some(wifi) = &config.wifi else { return };
             match wifi::supplicant(card, wifi) {
                 Ok(command) => {
-                    let wifi = Spec::background(&format!("wifi {card}"), command);
-                    services.add(Spec { logged: true, ..wifi });
+                    let wifi = ServiceSpec::background(&format!("wifi {card}"), command);
+                    services.add(ServiceSpec { logged: true, ..wifi });
                     self.radios.insert(card.into(), Instant::now());
                 }
-                Err(reason) => return self.complaints.push(reason),
+                Err(reason) => return self.warnings.push(reason),
             }
         }
         if let Err(error) = netlink::up(card) {
-            say(&format!("{card}: {error}"));
+            log(&format!("{card}: {error}"));
         }
         if is_wifi(card) {
             // The driver accepts this only while the interface is up.
-            let iw = Spec::background(&format!("iw {card}"), wifi::disable_power_saving(card));
-            services.add(Spec { once: true, logged: true, ..iw });
+            let iw =
+                ServiceSpec::background(&format!("iw {card}"), wifi::disable_power_saving(card));
+            services.add(ServiceSpec { once: true, logged: true, ..iw });
         }
         // If Wi-Fi is configured, the static address goes to the Wi-Fi interface unless the
         // settings name another.
@@ -134,20 +135,20 @@ impl Network {
                     ..Lease::default()
                 };
                 match dhcp::apply(card, &Lease::default(), &lease) {
-                    Ok(()) => say(&format!("{card}: {}/{}", address.0, address.1)),
-                    Err(error) => self.complaints.push(format!("{card}: {error}")),
+                    Ok(()) => log(&format!("{card}: {}/{}", address.0, address.1)),
+                    Err(error) => self.warnings.push(format!("{card}: {error}")),
                 }
             }
             _ => {
                 let command = dhcp::client(card, hostname);
-                services.add(Spec::background(&format!("dhcp {card}"), command));
+                services.add(ServiceSpec::background(&format!("dhcp {card}"), command));
             }
         }
     }
 }
 
 /// Returns the physical interfaces. Bridges and container interfaces have no device.
-fn cards() -> BTreeSet<String> {
+fn physical_interfaces() -> BTreeSet<String> {
     let Ok(entries) = fs::read_dir("/sys/class/net") else { return BTreeSet::new() };
     let is_card = |path: &Path| {
         let kind = fs::read_to_string(path.join("type")).unwrap_or_default();

@@ -43,7 +43,7 @@ pub fn up(interface: &str) -> io::Result<()> {
     body.extend(index(interface)?.to_ne_bytes());
     body.extend(IFF_UP.to_ne_bytes());
     body.extend(IFF_UP.to_ne_bytes());
-    ask(RTM_NEWLINK, 0, &body)
+    request(RTM_NEWLINK, 0, &body)
 }
 
 /// Adds an address to an interface.
@@ -51,12 +51,12 @@ pub fn add_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result
     let broadcast = u32::from(address) | u32::MAX.checked_shr(prefix.into()).unwrap_or(0);
     let mut body = address_body(interface, address, prefix)?;
     attribute(&mut body, IFA_BROADCAST, &broadcast.to_be_bytes());
-    ask(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &body)
+    request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, &body)
 }
 
 /// Removes an address from an interface. If the interface does not have it, that is no error.
 pub fn remove_address(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
-    match ask(RTM_DELADDR, 0, &address_body(interface, address, prefix)?) {
+    match request(RTM_DELADDR, 0, &address_body(interface, address, prefix)?) {
         Err(error) if error.raw_os_error() == Some(libc::EADDRNOTAVAIL) => Ok(()),
         other => other,
     }
@@ -71,7 +71,7 @@ pub fn default_route(interface: &str, gateway: Ipv4Addr, metric: u32) -> io::Res
     attribute(&mut body, RTA_GATEWAY, &gateway.octets());
     attribute(&mut body, RTA_OIF, &index(interface)?.to_ne_bytes());
     attribute(&mut body, RTA_PRIORITY, &metric.to_ne_bytes());
-    ask(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
+    request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &body)
 }
 
 fn address_body(interface: &str, address: Ipv4Addr, prefix: u8) -> io::Result<Vec<u8>> {
@@ -91,7 +91,7 @@ fn attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
 }
 
 /// Sends a request, and waits for the kernel's answer.
-fn ask(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
+fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
     let socket: OwnedFd = sys::netlink(libc::NETLINK_ROUTE, 0)?;
     let mut message = Vec::with_capacity(HEADER_BYTES + body.len());
     message.extend(((HEADER_BYTES + body.len()) as u32).to_ne_bytes());
@@ -103,10 +103,10 @@ fn ask(kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
     send(socket.as_raw_fd(), &message, MsgFlags::empty())?;
     let mut answer = [0; 4096];
     let count = recv(socket.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-    verdict(&answer[..count])
+    parse_ack(&answer[..count])
 }
 
-fn verdict(answer: &[u8]) -> io::Result<()> {
+fn parse_ack(answer: &[u8]) -> io::Result<()> {
     let kind = answer.get(4..6).map(|two| u16::from_ne_bytes([two[0], two[1]]));
     let code = answer.get(HEADER_BYTES..HEADER_BYTES + 4);
     match (kind, code) {
@@ -134,7 +134,7 @@ mod tests {
             Err(error) => assert_eq!(error.raw_os_error(), Some(libc::EPERM), "{error}"),
         }
         assert!(index("nothing").is_err());
-        assert!(verdict(&[0; 8]).is_err());
+        assert!(parse_ack(&[0; 8]).is_err());
     }
 
     #[test]

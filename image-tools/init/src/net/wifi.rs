@@ -1,6 +1,6 @@
 //! Wi-Fi: runs wpa_supplicant, which connects to the network in the node's settings.
 
-use super::super::tree::put;
+use super::super::tree::write_file;
 use bramble_image_format::config::Wifi;
 use std::path::Path;
 
@@ -12,7 +12,7 @@ pub fn supplicant(interface: &str, wifi: &Wifi) -> Result<Vec<String>, String> {
     if !Path::new(SUPPLICANT).exists() {
         return Err("Wi-Fi is unavailable: this image was built without wpa_supplicant".into());
     }
-    put(CONFIG, config(wifi), 0o600);
+    write_file(CONFIG, config(wifi), 0o600);
     let words = [SUPPLICANT, "-i", interface, "-c", CONFIG, "-D", "nl80211,wext"];
     Ok(words.map(String::from).to_vec())
 }

@@ -2,10 +2,10 @@
 
 use super::Node;
 use crate::alone;
-use crate::console::{chain, say};
-use crate::control::Asked;
+use crate::console::{error_chain, log};
+use crate::control::PendingRequest;
 use crate::slots::SlotError;
-use crate::sys::{self, Down};
+use crate::sys::{self, ShutdownMode};
 use crate::update;
 use bramble_image_format::control::{Reply, Request};
 use std::path::PathBuf;
@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Node {
-    pub(super) fn answer(&mut self, asked: Asked) {
-        let refused = |error: &dyn std::error::Error| Reply::Refused(chain(error));
+    pub(super) fn handle_request(&mut self, asked: PendingRequest) {
+        let refused = |error: &dyn std::error::Error| Reply::Refused(error_chain(error));
         let busy = self.staging.load(Ordering::SeqCst);
         let reply = match asked.request {
-            Request::Slots => Reply::Slots(self.slots.tell(busy)),
+            Request::Slots => Reply::Slots(self.slots.status(busy)),
             Request::Stage { .. } | Request::Try { .. } if busy => refused(&SlotError::Busy),
             Request::Stage { ref path } => {
                 let path = PathBuf::from(path);
@@ -26,7 +26,7 @@ impl Node {
             Request::Try { alone, drained } => match self.slots.try_spare() {
                 Ok(how) => {
                     if alone {
-                        alone::note(self.slots.running().other(), drained);
+                        alone::record(self.slots.running().other(), drained);
                     }
                     self.down = Some(how);
                     Reply::Done
@@ -38,11 +38,11 @@ impl Node {
                 Err(error) => refused(&error),
             },
             Request::Reboot => {
-                self.down = Some(Down::Reboot);
+                self.down = Some(ShutdownMode::Reboot);
                 Reply::Done
             }
             Request::Poweroff => {
-                self.down = Some(Down::Poweroff);
+                self.down = Some(ShutdownMode::Poweroff);
                 Reply::Done
             }
         };
@@ -51,9 +51,9 @@ impl Node {
     }
 
     /// Writes the spare slot on a thread of its own, because a card may be slow.
-    fn stage(&mut self, path: PathBuf, asked: Asked) {
+    fn stage(&mut self, path: PathBuf, asked: PendingRequest) {
         if let Err(error) = self.slots.free_spare() {
-            let _ = asked.reply.send(Reply::Refused(chain(&error)));
+            let _ = asked.reply.send(Reply::Refused(error_chain(&error)));
             return;
         }
         let (device, board) = (self.slots.spare_device(), self.slots.board().to_string());
@@ -63,15 +63,15 @@ impl Node {
         let write = move || {
             // With normal priority, writing would delay bramble, and the cluster could lose a busy
             // node.
-            if let Err(error) = sys::give_way() {
-                say(&format!("failed to lower the priority of the update writer: {error}"));
+            if let Err(error) = sys::lower_priority() {
+                log(&format!("failed to lower the priority of the update writer: {error}"));
             }
             let answer = match update::write(&path, &device, &board) {
                 Ok(version) => {
-                    say(&format!("wrote {version} to the spare slot"));
+                    log(&format!("wrote {version} to the spare slot"));
                     Reply::Done
                 }
-                Err(error) => Reply::Refused(chain(&error)),
+                Err(error) => Reply::Refused(error_chain(&error)),
             };
             staging.store(false, Ordering::SeqCst);
             let _ = asked.reply.send(answer);

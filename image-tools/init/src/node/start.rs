@@ -1,7 +1,7 @@
 //! One-time startup before the main loop: mounts, data partition, drivers, hostname and services.
 
-use super::{Node, Seen};
-use crate::console::{self, say};
+use super::{ClusterPoll, Node};
+use crate::console::{self, log};
 use crate::disk::Disk;
 use crate::events::Events;
 use crate::identity::MachineId;
@@ -10,7 +10,7 @@ use crate::net::Network;
 use crate::service::Services;
 use crate::settings::Settings;
 use crate::slots::Slots;
-use crate::status::Teller;
+use crate::status::StatusReporter;
 use crate::watchdog::Watchdog;
 use crate::{alone, bramble, clock, control, data, entropy, identity, ssh, sys, tree};
 use bramble_image_format::Slot;
@@ -54,10 +54,10 @@ impl Node {
             }
         };
         entropy::gather();
-        clock::go_on();
+        clock::restore();
         // Listen before searching for devices, so that none is missed: a card behind USB may appear
         // meanwhile.
-        let events = Events::listen().map_err(|error| say(&format!("uevents: {error}"))).ok();
+        let events = Events::listen().map_err(|error| log(&format!("uevents: {error}"))).ok();
         let mut modules = Modules::open();
         modules.coldplug();
         let mut settings = Settings::read();
@@ -69,13 +69,13 @@ impl Node {
         if has_data {
             complaints.extend(bramble::check(&mut settings.config));
         }
-        let token_refused = settings.config.token == Token::Refused;
+        let token_refused = settings.config.token == Token::Invalid;
         if token_refused {
             complaints.push(TOKEN_REFUSED.into());
         }
         // From here on, only the main loop may reap children.
         let signals = take_signals()?;
-        network.look(&settings.config, &hostname, &mut services);
+        network.reconcile(&settings.config, &hostname, &mut services);
         let runs = has_data && !token_refused;
         if runs {
             services.add(bramble::prepare(&settings, log_is_shown()));
@@ -86,27 +86,27 @@ impl Node {
         }
         let (wake, wakes) = io::pipe()?;
         let asked = control::listen(wakes)?;
-        clock::follow();
+        clock::start_sync();
         Ok(Node {
             config: settings.config,
-            left_out: settings.left_out,
-            complaints,
+            ignored_settings: settings.ignored_settings,
+            warnings: complaints,
             hostname,
             slots,
             services,
             network,
             modules,
             watchdog,
-            teller: Teller::new(),
-            seen: Seen::default(),
+            reporter: StatusReporter::new(),
+            cluster_poll: ClusterPoll::default(),
             runs,
-            alone: alone::noted(),
+            self_confirm_slot: alone::pending_slot(),
             loading: None,
             failed_loads: 0,
             staging: Arc::default(),
             signals,
             events,
-            asked,
+            requests: asked,
             wake,
             down: None,
         })
@@ -115,13 +115,13 @@ impl Node {
 
 /// Sets and returns the node's hostname.
 fn name(settings: &Settings, complaints: &mut Vec<String>) -> String {
-    let machine = MachineId::settle();
+    let machine = MachineId::load_or_create();
     if machine.moved {
         complaints.push(MOVED.into());
     }
     let given = settings.config.hostname.clone();
     let hostname = given.unwrap_or_else(|| identity::hostname(&machine));
-    tree::name_node(&hostname, &machine.id);
+    tree::set_hostname(&hostname, &machine.id);
     hostname
 }
 

@@ -31,10 +31,10 @@ fn a_missing_key_defaults_in_every_form_of_a_machine() {
 }
 
 #[test]
-fn the_example_is_right() {
+fn the_example_is_valid() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/VagrantConfig.yaml");
     let machines = super::read(Path::new(path)).unwrap();
-    let votes = machines.iter().filter(|one| one.kind.votes()).count();
+    let votes = machines.iter().filter(|one| one.kind.is_voter()).count();
     assert_eq!((machines.len(), votes), (6, 3));
     let p1 = machines.last().unwrap();
     assert_eq!((p1.name.as_str(), p1.kind, p1.memory_mib), ("p1", Kind::AgentPublic, 384));
@@ -42,7 +42,7 @@ fn the_example_is_right() {
 }
 
 #[test]
-fn every_mistake_is_named_with_its_place_and_what_to_write() {
+fn every_mistake_is_reported_with_its_location_and_a_fix() {
     for (text, want) in [
         ("", "m1: {type: master}"),
         ("{}", "m1: {type: master}"),
@@ -76,7 +76,7 @@ fn every_mistake_is_named_with_its_place_and_what_to_write() {
 }
 
 #[test]
-fn keys_of_older_files_are_passed_by() {
+fn legacy_keys_are_ignored() {
     let text = "m1: {box: debian/bookworm64, box-url: 'http://x/y', box-version: '1', memory: 512}";
     assert_eq!(parse(text, "f.yaml").unwrap()[0].memory_mib, 512);
     assert!(text.lines().any(has_old_key) && !has_old_key("m1: {aliases: [box.test]}"));

@@ -14,7 +14,7 @@ use super::model::{ConfigFile, DOCUMENT_BYTES_MAX, Document, DocumentError};
 use super::platform::Platform;
 use super::reference::ImageReference;
 use super::store::{
-    Bench, Blob, Image, Layer, LayerPart, Object, Parts, Session, Staged, Stopped, Store,
+    AsyncSession, Blob, Image, Layer, LayerPart, Object, Parts, Session, Staged, Stopped, Store,
     StoreError, failed,
 };
 use futures_util::stream::{StreamExt, TryStreamExt};
@@ -22,11 +22,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::AsyncRead;
-use transfer::Meter;
+use transfer::ProgressMeter;
 
 /// Layers of one image that are transferred or unpacked at the same time: one arrives while another
 /// is unpacked.
-const LAYERS_AT_ONCE: usize = 2;
+const CONCURRENT_LAYERS: usize = 2;
 
 /// Gets one line for the user per step.
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
@@ -57,7 +57,7 @@ pub enum ImportError {
     #[error("the peer's image is for {offered}, but this node is {host}")]
     Platform { offered: String, host: String },
     #[error("the peer sent corrupt data")]
-    Wrong(#[source] StoreError),
+    Corrupt(#[source] StoreError),
     #[error("the peer's image does not match digest {0}")]
     OtherImage(Digest),
     #[error("the peer's image is inconsistent")]
@@ -80,7 +80,7 @@ impl From<StoreError> for ImportError {
             StoreError::DigestMismatch { .. }
             | StoreError::SizeMismatch { .. }
             | StoreError::Unpack { .. }
-            | StoreError::Decompress { .. } => ImportError::Wrong(error),
+            | StoreError::Decompress { .. } => ImportError::Corrupt(error),
             error => ImportError::Store(error),
         }
     }
@@ -88,10 +88,10 @@ impl From<StoreError> for ImportError {
 
 impl ImportError {
     /// Whether the peer's copy is corrupt, as opposed to temporarily unavailable.
-    pub fn is_wrong(&self) -> bool {
+    pub fn is_corrupt(&self) -> bool {
         matches!(
             self,
-            ImportError::Wrong(_) | ImportError::OtherImage(_) | ImportError::Document(_)
+            ImportError::Corrupt(_) | ImportError::OtherImage(_) | ImportError::Document(_)
         )
     }
 
@@ -103,14 +103,14 @@ impl ImportError {
 
 /// A running import: several nodes may be tried one after the other.
 pub struct Import {
-    bench: Bench,
+    bench: AsyncSession,
     name: ImageReference,
     /// Received blobs that are not published yet.
-    came: Mutex<BTreeMap<Digest, Staged>>,
+    received: Mutex<BTreeMap<Digest, Staged>>,
 }
 
 /// The verified documents of an image.
-struct Proven {
+struct VerifiedDocuments {
     config: ConfigFile,
     index_digest: Option<Digest>,
     documents: Vec<Vec<u8>>,
@@ -122,9 +122,9 @@ impl Import {
     /// # Errors
     /// When the store cannot be written.
     pub async fn begin(store: &Arc<Store>, name: &ImageReference) -> Result<Import, ImportError> {
-        let bench = Bench::begin::<ImportError>(store).await?;
+        let bench = AsyncSession::begin::<ImportError>(store).await?;
         bench.work(|session| session.store().sweep_partials().map_err(ImportError::from)).await?;
-        Ok(Import { bench, name: name.clone(), came: Mutex::default() })
+        Ok(Import { bench, name: name.clone(), received: Mutex::default() })
     }
 
     /// Fetch everything that is still missing from one node, and name the image in the index.
@@ -137,7 +137,7 @@ impl Import {
         source: &S,
         progress: Progress<'_>,
     ) -> Result<Image, ImportError> {
-        let result = self.bring(parts, source, progress).await;
+        let result = self.fetch_image(parts, source, progress).await;
         // When one layer fails, another may still be written: its file must not be touched until
         // then.
         self.bench.idle().await;
@@ -152,14 +152,14 @@ impl Import {
         Ok(self.bench.end().await?)
     }
 
-    async fn bring<S: BlobSource>(
+    async fn fetch_image<S: BlobSource>(
         &self,
         parts: &Parts,
         source: &S,
         progress: Progress<'_>,
     ) -> Result<Image, ImportError> {
         let host = Platform::host();
-        let proven = self.prove(parts, source).await?;
+        let proven = self.verify(parts, source).await?;
         let platform = proven.config.platform(&host);
         if host.rank(&platform).is_none() {
             let (offered, host) = (platform.to_string(), host.to_string());
@@ -170,14 +170,14 @@ impl Import {
             }
             progress(format!("warning: {} is for {offered}, but this node is {host}", self.name));
         }
-        one_layer_a_blob(parts)?;
-        let meter = Meter::new(&self.name, source.name(), parts.layer_bytes(), progress);
+        check_one_layer_per_blob(parts)?;
+        let meter = ProgressMeter::new(&self.name, source.name(), parts.layer_bytes(), progress);
         // Created before the stream, as for a pull: the compiler does not accept a closure inside
         // it as `Send`.
         let layers: Vec<_> =
             parts.layers.iter().map(|layer| self.layer(layer, source, &meter)).collect();
         let layers: Vec<Layer> =
-            futures_util::stream::iter(layers).buffered(LAYERS_AT_ONCE).try_collect().await?;
+            futures_util::stream::iter(layers).buffered(CONCURRENT_LAYERS).try_collect().await?;
         let image = Image {
             reference: self.name.to_string(),
             digest: parts.digest().clone(),
@@ -193,7 +193,11 @@ impl Import {
     }
 
     /// Verifies the chain of digests from the image reference to the layers.
-    async fn prove<S: BlobSource>(&self, parts: &Parts, source: &S) -> Result<Proven, ImportError> {
+    async fn verify<S: BlobSource>(
+        &self,
+        parts: &Parts,
+        source: &S,
+    ) -> Result<VerifiedDocuments, ImportError> {
         let bytes = self.document(&parts.config, "configuration", source).await?;
         let config = ConfigFile::parse(&bytes).map_err(ImportError::Document)?;
         let told = parts.layers.iter().map(|layer| &layer.diff_id);
@@ -226,7 +230,7 @@ impl Import {
             Some(wanted) if wanted != parts.digest() && index_digest.as_ref() != Some(wanted) => {
                 Err(ImportError::OtherImage(wanted.clone()))
             }
-            _ => Ok(Proven { config, index_digest, documents }),
+            _ => Ok(VerifiedDocuments { config, index_digest, documents }),
         }
     }
 
@@ -234,7 +238,7 @@ impl Import {
         &self,
         part: &LayerPart,
         source: &S,
-        meter: &Meter<'_>,
+        meter: &ProgressMeter<'_>,
     ) -> Result<Layer, ImportError> {
         let session = self.bench.session();
         session.claim(&Object::Layer(part.diff_id.clone()));
@@ -252,7 +256,7 @@ impl Import {
         });
         if let Some((bytes, other)) = here.await? {
             meter.skip(part.blob.size);
-            let came = self.came().contains_key(&part.blob.digest);
+            let came = self.received().contains_key(&part.blob.digest);
             return Ok(layer(other.as_ref().filter(|_| !came).unwrap_or(&part.blob.digest), bytes));
         }
         let staged = self.blob(&part.blob, source, meter).await?;
@@ -261,7 +265,7 @@ impl Import {
             // Keeps the lock: if this import is dropped now, the work can still finish.
             let _held = held;
             let unpacked = session.unpack(&archive.path, &wanted).map_err(ImportError::from);
-            if unpacked.as_ref().is_err_and(ImportError::is_wrong) {
+            if unpacked.as_ref().is_err_and(ImportError::is_corrupt) {
                 // The blob is complete, but is not this layer, so it is useless.
                 let _ = std::fs::remove_file(&archive.path);
             }
@@ -271,7 +275,7 @@ impl Import {
         for note in unpacked.notes() {
             meter.note(note);
         }
-        self.came().insert(staged.digest.clone(), staged);
+        self.received().insert(staged.digest.clone(), staged);
         Ok(layer(&part.blob.digest, unpacked.bytes))
     }
 
@@ -279,7 +283,7 @@ impl Import {
         &self,
         blob: &Blob,
         source: &S,
-        meter: &Meter<'_>,
+        meter: &ProgressMeter<'_>,
     ) -> Result<Staged, ImportError> {
         let path = self.bench.session().store().path(&Object::Blob(blob.digest.clone()));
         if path.exists() {
@@ -310,7 +314,7 @@ impl Import {
     }
 
     async fn commit(&self, image: Image, documents: Vec<Vec<u8>>) -> Result<Image, ImportError> {
-        let came: Vec<Staged> = std::mem::take(&mut *self.came()).into_values().collect();
+        let came: Vec<Staged> = std::mem::take(&mut *self.received()).into_values().collect();
         let work = move |session: &Session| {
             for bytes in &documents {
                 session.publish_blob(&session.stage_bytes(bytes)?)?;
@@ -324,14 +328,14 @@ impl Import {
         self.bench.work(work).await
     }
 
-    fn came(&self) -> MutexGuard<'_, BTreeMap<Digest, Staged>> {
-        self.came.lock().unwrap_or_else(PoisonError::into_inner)
+    fn received(&self) -> MutexGuard<'_, BTreeMap<Digest, Staged>> {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Rejects a blob that is listed for two different layers. It can match only one, and both would be
 /// written to the same file.
-fn one_layer_a_blob(parts: &Parts) -> Result<(), ImportError> {
+fn check_one_layer_per_blob(parts: &Parts) -> Result<(), ImportError> {
     let mut layers = BTreeMap::new();
     for LayerPart { diff_id, blob, .. } in &parts.layers {
         let first = *layers.entry(&blob.digest).or_insert(diff_id);

@@ -73,7 +73,7 @@ impl BlobSource for Node {
     }
 }
 
-async fn bring(to: &Node, from: &Node, name: &str) -> Result<Image, ImportError> {
+async fn import_from(to: &Node, from: &Node, name: &str) -> Result<Image, ImportError> {
     let import = Import::begin(&to.store, &name.parse().unwrap()).await.unwrap();
     let result = import.from(&from.parts(name), from, &|_| {}).await;
     import.end().await.unwrap();
@@ -99,14 +99,14 @@ async fn images_of_every_origin_come_over_whole_and_can_be_passed_on() {
     for (origin, members) in cases {
         let (from, to, third) = (node(), node(), node());
         let image = from.load(&members);
-        let came = bring(&to, &from, "x:1").await.unwrap();
+        let came = import_from(&to, &from, "x:1").await.unwrap();
         assert_eq!(came, Image { created_unix_s: came.created_unix_s, ..image }, "{origin}");
         assert_eq!(to.parts("x:1").layers, from.parts("x:1").layers);
         let dirs = to.store.layer_dirs(&came);
         assert_eq!(std::fs::read(dirs[0].join("upper")).unwrap().len(), 40_000);
         assert_eq!(children(&to, "partial"), 0);
         assert_eq!(children(&to, "tmp"), 0);
-        bring(&third, &to, "x:1").await.unwrap();
+        import_from(&third, &to, "x:1").await.unwrap();
         assert_eq!(third.store.images().len(), 1);
     }
 }
@@ -125,14 +125,14 @@ async fn a_transfer_goes_on_where_it_broke_off_also_from_another_node() {
         holder.load(&docker_save_old(&large(), &["x"]));
     }
     from.cut.store(30_000, Ordering::SeqCst);
-    let error = bring(&to, &from, "x").await.unwrap_err();
+    let error = import_from(&to, &from, "x").await.unwrap_err();
     assert!(matches!(error, ImportError::Transfer { .. }), "{error:?}");
-    assert!(!error.is_wrong() && !error.is_local());
+    assert!(!error.is_corrupt() && !error.is_local());
     assert!(to.store.images().is_empty());
     assert_eq!((children(&to, "layers"), children(&to, "tmp")), (0, 0));
     assert!(children(&to, "partial") > 0);
 
-    bring(&to, &other, "x").await.unwrap();
+    import_from(&to, &other, "x").await.unwrap();
     // The interrupted layer resumes at its offset, and the other layer wherever it had stopped.
     let offsets = other.offsets();
     assert!(offsets.contains(&30_000), "{offsets:?}");
@@ -149,10 +149,10 @@ async fn blobs_that_came_whole_do_not_come_again() {
     from.load(&docker_save_old(&large(), &["x"]));
     // Only the lower layer is longer than this.
     from.cut.store(50_000, Ordering::SeqCst);
-    bring(&to, &from, "x").await.unwrap_err();
+    import_from(&to, &from, "x").await.unwrap_err();
     from.cut.store(u64::MAX, Ordering::SeqCst);
     from.offsets();
-    bring(&to, &from, "x").await.unwrap();
+    import_from(&to, &from, "x").await.unwrap();
     let offsets = from.offsets();
     assert!(offsets.contains(&50_000), "{offsets:?}");
 }
@@ -168,14 +168,14 @@ async fn a_corrupt_node_is_found_out_and_what_it_gave_is_thrown_away() {
         holder.load(&docker_save_old(&image, &["x"]));
     }
     bad.corrupt.store(true, Ordering::SeqCst);
-    let error = bring(&to, &bad, "x").await.unwrap_err();
-    assert!(error.is_wrong(), "{error:?}");
+    let error = import_from(&to, &bad, "x").await.unwrap_err();
+    assert!(error.is_corrupt(), "{error:?}");
     assert_eq!(bad.offsets(), [0], "asked once");
 
     // The bad node leaves a corrupt partial file, which must not be blamed on the good node.
     bad.cut.store(10_000, Ordering::SeqCst);
-    bring(&to, &bad, "x").await.unwrap_err();
-    bring(&to, &good, "x").await.unwrap();
+    import_from(&to, &bad, "x").await.unwrap_err();
+    import_from(&to, &good, "x").await.unwrap();
     assert_eq!(good.offsets(), [10_000, 0]);
 }
 
@@ -201,7 +201,7 @@ async fn nothing_is_believed_that_digests_do_not_prove() {
     ] {
         let import = Import::begin(&to.store, &"x:1".parse().unwrap()).await.unwrap();
         let error = import.from(&parts, &from, &|_| {}).await.unwrap_err();
-        assert!(error.is_wrong(), "{what}: {error:?}");
+        assert!(error.is_corrupt(), "{what}: {error:?}");
         import.end().await.unwrap();
     }
     // The image does not match the requested digest.

@@ -5,7 +5,7 @@
 
 use super::{BlobSource, ImportError, Progress};
 use crate::reference::ImageReference;
-use crate::store::{Bench, Blob, Partial, Session, Staged, StoreError};
+use crate::store::{AsyncSession, Blob, Partial, Session, Staged, StoreError};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,36 +18,43 @@ use tokio::time::{Instant, timeout};
 /// Timeout for each read. The peer link detects an unreachable node sooner.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Size of each chunk passed to the disk writer, and the number of chunks that may be queued.
-const PIECE_BYTES: usize = 64 * 1024;
-const PIECES_MAX: usize = 8;
+const CHUNK_BYTES: usize = 64 * 1024;
+const QUEUED_CHUNKS_MAX: usize = 8;
 /// Pause between two progress messages.
-const WORD_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counts the received bytes of an image, and reports them at intervals.
-pub(super) struct Meter<'a> {
+pub(super) struct ProgressMeter<'a> {
     name: &'a ImageReference,
     node: &'a str,
     total: u64,
     done: AtomicU64,
-    told: Mutex<Option<Instant>>,
+    last_report: Mutex<Option<Instant>>,
     progress: Progress<'a>,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> ProgressMeter<'a> {
     pub(super) fn new(
         name: &'a ImageReference,
         node: &'a str,
         total: u64,
         progress: Progress<'a>,
-    ) -> Meter<'a> {
-        Meter { name, node, total, done: AtomicU64::new(0), told: Mutex::new(None), progress }
+    ) -> ProgressMeter<'a> {
+        ProgressMeter {
+            name,
+            node,
+            total,
+            done: AtomicU64::new(0),
+            last_report: Mutex::new(None),
+            progress,
+        }
     }
 
     /// Counts bytes that were received now.
     fn add(&self, bytes: u64) {
         let done = self.done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.is_none_or(|at| at.elapsed() >= WORD_EVERY) {
+        let mut told = self.last_report.lock().unwrap_or_else(PoisonError::into_inner);
+        if told.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             *told = Some(Instant::now());
             let (name, node) = (self.name, self.node);
             let of = amount(done.min(self.total), self.total);
@@ -60,7 +67,7 @@ impl<'a> Meter<'a> {
         self.done.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn take_back(&self, bytes: u64) {
+    fn subtract(&self, bytes: u64) {
         self.done.fetch_sub(bytes, Ordering::Relaxed);
     }
 
@@ -82,10 +89,10 @@ fn amount(done: u64, total: u64) -> String {
 /// A blob with a wrong digest is removed. If a part of it came from an earlier transfer, this node
 /// may not be the cause: then the whole blob is requested once more.
 pub(super) async fn fetch<S: BlobSource>(
-    bench: &Bench,
+    bench: &AsyncSession,
     blob: &Blob,
     source: &S,
-    meter: &Meter<'_>,
+    meter: &ProgressMeter<'_>,
 ) -> Result<Staged, ImportError> {
     let digest = blob.digest.clone();
     let open =
@@ -101,7 +108,7 @@ pub(super) async fn fetch<S: BlobSource>(
             return Ok(partial.finish());
         }
         let resumed = partial.is_resumed();
-        meter.take_back(partial.size());
+        meter.subtract(partial.size());
         let empty = move |_: &Session| Ok::<_, ImportError>(partial.restart()?);
         partial = bench.work(empty).await?;
         if !resumed {
@@ -115,17 +122,17 @@ pub(super) async fn fetch<S: BlobSource>(
 /// Reads from the end of the file to the end of the blob. After an error the file is kept for the
 /// next try.
 async fn continue_from<S: BlobSource>(
-    bench: &Bench,
+    bench: &AsyncSession,
     mut partial: Partial,
     blob: &Blob,
     source: &S,
-    meter: &Meter<'_>,
+    meter: &ProgressMeter<'_>,
 ) -> Result<Partial, ImportError> {
     let what = || format!("layer {}", blob.digest);
     let broke = |source| ImportError::Transfer { what: what(), source };
     let left = blob.size - partial.size();
     let mut reader = source.open(&blob.digest, partial.size()).await.map_err(broke)?;
-    let (pieces, mut received) = mpsc::channel::<Bytes>(PIECES_MAX);
+    let (pieces, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let writing = bench.work(move |session| {
         while let Some(piece) = received.blocking_recv() {
             partial.writer().write(&piece, session.budget())?;
@@ -174,7 +181,7 @@ pub(super) async fn read<S: BlobSource>(
 }
 
 async fn next(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Bytes>> {
-    let mut buffer = BytesMut::with_capacity(PIECE_BYTES);
+    let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
     match timeout(READ_TIMEOUT, reader.read_buf(&mut buffer)).await {
         Ok(Ok(0)) => Ok(None),
         Ok(Ok(_)) => Ok(Some(buffer.freeze())),
@@ -188,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_told_in_the_larger_unit_that_says_something() {
+    fn formats_amounts_in_kb_or_mb() {
         let cases = [(0, 0, "0/0 kB"), (1500, 2001, "1/3 kB"), (3_400_000, 12_000_000, "3/12 MB")];
         for (done, total, told) in cases {
             assert_eq!(amount(done, total), told);

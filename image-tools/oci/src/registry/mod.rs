@@ -20,7 +20,7 @@ use super::model::{
 use super::platform::Platform;
 use super::reference::ImageReference;
 use super::store::{
-    Bench, Image, Layer, Object, Session, Staged, Store, StoreError, blocking, failed,
+    AsyncSession, Image, Layer, Object, Session, Staged, Store, StoreError, blocking, failed,
 };
 use client::Client;
 use futures_util::stream::{StreamExt, TryStreamExt};
@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 use transfer::{fetch_blob, fetch_document, head_digest};
 
 /// Maximum layers of one image that are fetched or unpacked concurrently.
-const LAYERS_AT_ONCE: usize = 3;
+const CONCURRENT_LAYERS: usize = 3;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Applies between two chunks of a body, not to the whole body.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,11 +56,11 @@ pub struct Registry {
     config: RegistryConfig,
     /// Sessions of pulls that the network interrupted: the next pull uses the layers that they
     /// fetched.
-    unfinished: Mutex<Vec<(Instant, Bench)>>,
+    unfinished: Mutex<Vec<(Instant, AsyncSession)>>,
 }
 
 /// The work of an interrupted pull is kept for this long.
-const UNFINISHED_FOR: Duration = Duration::from_secs(10 * 60);
+const UNFINISHED_RETENTION: Duration = Duration::from_secs(10 * 60);
 
 /// Called with lines for the user, one per step.
 type Progress<'a> = &'a (dyn Fn(String) + Send + Sync);
@@ -91,10 +91,11 @@ impl Registry {
         // too.
         pull.bench.idle().await;
         let broke_off = result.as_ref().is_err_and(PullError::is_transient);
-        let over: Vec<Bench> = {
+        let over: Vec<AsyncSession> = {
             let mut unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
-            let old = |(since, _): &mut (Instant, Bench)| since.elapsed() >= UNFINISHED_FOR;
-            let mut over: Vec<Bench> =
+            let old =
+                |(since, _): &mut (Instant, AsyncSession)| since.elapsed() >= UNFINISHED_RETENTION;
+            let mut over: Vec<AsyncSession> =
                 unfinished.extract_if(.., old).map(|(_, bench)| bench).collect();
             match broke_off {
                 true => unfinished.push((Instant::now(), pull.bench)),
@@ -131,10 +132,11 @@ impl Registry {
             .map_err(PullError::Client)?;
         // As in Docker, an insecure registry is tried with HTTPS first.
         let plain = insecure
-            && (is_here(&host) || http.get(format!("https://{host}/v2/")).send().await.is_err());
+            && (is_loopback(&host)
+                || http.get(format!("https://{host}/v2/")).send().await.is_err());
         let origin = format!("{}://{host}", if plain { "http" } else { "https" });
         let client = Client::new(http, origin, reference, credentials);
-        let bench = Bench::begin::<PullError>(store).await?;
+        let bench = AsyncSession::begin::<PullError>(store).await?;
         Ok(Pull { client, bench, name: reference.clone() })
     }
 
@@ -143,7 +145,7 @@ impl Registry {
     fn is_insecure(&self, registry: &str) -> bool {
         let host = host_of(registry);
         let mut known = self.config.insecure_registries.iter();
-        is_here(registry) || known.any(|known| known == registry || known == host)
+        is_loopback(registry) || known.any(|known| known == registry || known == host)
     }
 }
 
@@ -154,7 +156,7 @@ fn host_of(registry: &str) -> &str {
     }
 }
 
-fn is_here(registry: &str) -> bool {
+fn is_loopback(registry: &str) -> bool {
     let host = host_of(registry);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
@@ -162,7 +164,7 @@ fn is_here(registry: &str) -> bool {
 /// A pull in progress.
 struct Pull {
     client: Client,
-    bench: Bench,
+    bench: AsyncSession,
     name: ImageReference,
 }
 
@@ -205,7 +207,7 @@ impl Pull {
             })
             .collect();
         let layers: Vec<Layer> =
-            futures_util::stream::iter(layers).buffered(LAYERS_AT_ONCE).try_collect().await?;
+            futures_util::stream::iter(layers).buffered(CONCURRENT_LAYERS).try_collect().await?;
         let image = Image {
             reference,
             digest: resolved.digest,

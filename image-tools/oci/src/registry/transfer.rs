@@ -22,23 +22,23 @@ const ACCEPTED: [&str; 4] = [OCI_MANIFEST, DOCKER_MANIFEST, OCI_INDEX, DOCKER_LI
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Retry delays for a document. They are short because nothing has been transferred yet and the
 /// caller may have a cached image.
-pub(super) const DOCUMENT_PAUSES_MS: &[u64] = &[250, 500, 1_000];
+pub(super) const DOCUMENT_RETRY_DELAYS_MS: &[u64] = &[250, 500, 1_000];
 /// Retry delays for a blob. They cover the minute that a router takes to restart.
-const BLOB_PAUSES_MS: &[u64] = &[500, 5_000, 10_000, 15_000, 20_000];
+const BLOB_RETRY_DELAYS_MS: &[u64] = &[500, 5_000, 10_000, 15_000, 20_000];
 /// Shortens the retry delays in tests.
-const PAUSE_PARTS: u64 = if cfg!(test) { 500 } else { 1 };
+const RETRY_DELAY_DIVISOR: u64 = if cfg!(test) { 500 } else { 1 };
 /// Maximum body chunks (about 16 KiB each) queued for writing.
-const PIECES_MAX: usize = 32;
+const QUEUED_CHUNKS_MAX: usize = 32;
 
 /// Counts attempts and waits between them.
-struct Tries {
-    pauses: std::slice::Iter<'static, u64>,
+struct Retries {
+    delays: std::slice::Iter<'static, u64>,
     retry_after_max: Duration,
 }
 
-impl Tries {
+impl Retries {
     fn new(pauses_ms: &'static [u64]) -> Self {
-        Self { pauses: pauses_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
+        Self { delays: pauses_ms.iter(), retry_after_max: RETRY_AFTER_MAX }
     }
 
     /// Waits before the next try, or returns the error, if it is final or no tries are left.
@@ -47,8 +47,8 @@ impl Tries {
         if !error.is_transient() || requested > self.retry_after_max {
             return Err(error);
         }
-        let Some(pause_ms) = self.pauses.next() else { return Err(error) };
-        let pause = Duration::from_millis(pause_ms / PAUSE_PARTS).max(requested);
+        let Some(pause_ms) = self.delays.next() else { return Err(error) };
+        let pause = Duration::from_millis(pause_ms / RETRY_DELAY_DIVISOR).max(requested);
         tracing::debug!(%error, ?pause, "retrying a registry request");
         tokio::time::sleep(pause).await;
         Ok(())
@@ -76,7 +76,8 @@ fn announced_digest(response: &Response) -> Option<Digest> {
 /// if the registry does not report it.
 pub(super) async fn head_digest(pull: &Pull, version: &str) -> Result<Option<Digest>, PullError> {
     // The caller has a cached image to fall back to, so it does not wait for a rate limit.
-    let mut tries = Tries { retry_after_max: Duration::ZERO, ..Tries::new(DOCUMENT_PAUSES_MS) };
+    let mut tries =
+        Retries { retry_after_max: Duration::ZERO, ..Retries::new(DOCUMENT_RETRY_DELAYS_MS) };
     loop {
         match request_manifest(pull, Method::HEAD, version).await {
             Ok(response) => return Ok(announced_digest(&response)),
@@ -104,7 +105,7 @@ pub(super) async fn fetch_document(pull: &Pull, version: &str) -> Result<Vec<u8>
         }
         Ok(body)
     };
-    let mut tries = Tries::new(DOCUMENT_PAUSES_MS);
+    let mut tries = Retries::new(DOCUMENT_RETRY_DELAYS_MS);
     loop {
         match fetch().await {
             Ok(body) => return Ok(body),
@@ -119,7 +120,7 @@ pub(super) async fn fetch_blob(
     descriptor: &Descriptor,
     what: &str,
 ) -> Result<Staged, PullError> {
-    let mut tries = Tries::new(BLOB_PAUSES_MS);
+    let mut tries = Retries::new(BLOB_RETRY_DELAYS_MS);
     let mut writer = new_writer(pull).await?;
     let staged = loop {
         let response = match open(pull, descriptor, writer.size()).await {
@@ -167,7 +168,7 @@ async fn copy(
     size: u64,
     what: &str,
 ) -> Result<(BlobWriter, Result<(), PullError>), PullError> {
-    let (pieces, mut received) = mpsc::channel::<Bytes>(PIECES_MAX);
+    let (pieces, mut received) = mpsc::channel::<Bytes>(QUEUED_CHUNKS_MAX);
     let mut bytes = writer.size();
     let writing = pull.work(move |session| {
         while let Some(piece) = received.blocking_recv() {

@@ -10,20 +10,20 @@ use tokio::sync::RwLock;
 /// The runtime is shutting down, and the work was not done.
 pub(crate) struct Stopped;
 
-pub(crate) struct Bench {
+pub(crate) struct AsyncSession {
     session: Arc<Session>,
     /// Every piece of work holds a read lock, so that others can wait for its end.
     busy: Arc<RwLock<()>>,
 }
 
-impl Bench {
-    pub(crate) async fn begin<E>(store: &Arc<Store>) -> Result<Bench, E>
+impl AsyncSession {
+    pub(crate) async fn begin<E>(store: &Arc<Store>) -> Result<AsyncSession, E>
     where
         E: From<Stopped> + From<StoreError> + Send + 'static,
     {
         let store = Arc::clone(store);
         let session = blocking(move || Ok::<_, E>(Arc::new(Session::begin(&store)?))).await?;
-        Ok(Bench { session, busy: Arc::default() })
+        Ok(AsyncSession { session, busy: Arc::default() })
     }
 
     pub(crate) fn session(&self) -> &Session {

@@ -28,7 +28,7 @@ impl Store {
     }
 
     /// Save which directories of a layer have no entry.
-    pub(super) fn note_implied(
+    pub(super) fn save_implied(
         &self,
         diff_id: &Digest,
         paths: &[PathBuf],

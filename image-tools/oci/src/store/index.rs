@@ -107,7 +107,7 @@ impl Index {
     }
 
     /// True if an image needs this object.
-    pub(super) fn names(&self, object: &Object) -> bool {
+    pub(super) fn references(&self, object: &Object) -> bool {
         self.images.values().any(|image| match object {
             Object::Layer(digest) => image.layers.iter().any(|layer| layer.diff_id == *digest),
             Object::Blob(digest) => {

@@ -20,7 +20,7 @@ pub(super) const LINKS: &str = "links";
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Result of looking up a path in one layer.
-enum Shown {
+enum Lookup {
     File(Arc<OwnedFd>, OsString),
     /// Absent, and hidden in the lower layers.
     Hidden,
@@ -34,7 +34,7 @@ impl Store {
     }
 
     /// Save the links of a layer whose targets are in layers below.
-    pub(super) fn note_links(
+    pub(super) fn save_links(
         &self,
         diff_id: &Digest,
         links: &[LinkBelow],
@@ -66,24 +66,29 @@ impl Store {
             let names: Vec<&[u8]> = bytes.split(|byte| *byte == 0).collect();
             for link in names.chunks_exact(2) {
                 let (path, target) = (link[0], link[1]);
-                make(&dir, path, &below, target)?;
+                create_link(&dir, path, &below, target)?;
             }
         }
         Ok(())
     }
 }
 
-fn make(layer: &Path, path: &[u8], below: &[PathBuf], target: &[u8]) -> Result<(), StoreError> {
+fn create_link(
+    layer: &Path,
+    path: &[u8],
+    below: &[PathBuf],
+    target: &[u8],
+) -> Result<(), StoreError> {
     let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
     let linking = || failed("failed to create a hard link in", layer);
     let names = rootdir::clean(path).unwrap_or_default();
     let wanted = rootdir::clean(target).unwrap_or_default();
     // The target may be in the layer itself, if another link has created it there.
     let own =
-        RootDir::open(layer).and_then(|mut root| look(&mut root, &wanted)).map_err(linking())?;
+        RootDir::open(layer).and_then(|mut root| lookup(&mut root, &wanted)).map_err(linking())?;
     let found = match own {
-        Shown::File(parent, name) => Some((parent, name)),
-        Shown::Hidden | Shown::Transparent => find(below, &wanted).map_err(linking())?,
+        Lookup::File(parent, name) => Some((parent, name)),
+        Lookup::Hidden | Lookup::Transparent => find(below, &wanted).map_err(linking())?,
     };
     let (from, file) =
         found.ok_or_else(|| StoreError::LinkTarget { path: text(path), target: text(target) })?;
@@ -94,7 +99,7 @@ fn make(layer: &Path, path: &[u8], below: &[PathBuf], target: &[u8]) -> Result<(
         Ok(()) => Ok(()),
         // Another image has made this link, perhaps with other layers below.
         Err(rustix::io::Errno::EXIST) => {
-            match same(parent.as_fd(), name, from.as_fd(), &file).map_err(linking())? {
+            match same_content(parent.as_fd(), name, from.as_fd(), &file).map_err(linking())? {
                 true => Ok(()),
                 false => Err(StoreError::LinkDiffers { path: text(path), target: text(target) }),
             }
@@ -106,42 +111,42 @@ fn make(layer: &Path, path: &[u8], below: &[PathBuf], target: &[u8]) -> Result<(
 /// Finds a file as a container with these layers would, the topmost first.
 fn find(layers: &[PathBuf], names: &[OsString]) -> io::Result<Option<(Arc<OwnedFd>, OsString)>> {
     for layer in layers {
-        match look(&mut RootDir::open(layer)?, names)? {
-            Shown::File(parent, name) => return Ok(Some((parent, name))),
-            Shown::Hidden => return Ok(None),
-            Shown::Transparent => {}
+        match lookup(&mut RootDir::open(layer)?, names)? {
+            Lookup::File(parent, name) => return Ok(Some((parent, name))),
+            Lookup::Hidden => return Ok(None),
+            Lookup::Transparent => {}
         }
     }
     Ok(None)
 }
 
-fn look(root: &mut RootDir, names: &[OsString]) -> io::Result<Shown> {
+fn lookup(root: &mut RootDir, names: &[OsString]) -> io::Result<Lookup> {
     for (above, name) in names.iter().enumerate() {
         let parent = root.directory(&names[..above])?;
-        let Some(stat) = rootdir::look(parent.as_fd(), name)? else {
+        let Some(stat) = rootdir::lstat(parent.as_fd(), name)? else {
             let opaque = rootdir::is_opaque(parent.as_fd())?;
-            return Ok(if opaque { Shown::Hidden } else { Shown::Transparent });
+            return Ok(if opaque { Lookup::Hidden } else { Lookup::Transparent });
         };
         let last = above + 1 == names.len();
         match rootdir::file_type(&stat) {
             FileType::Directory if !last => {}
             FileType::RegularFile | FileType::Symlink if last => {
-                return Ok(Shown::File(parent, name.clone()));
+                return Ok(Lookup::File(parent, name.clone()));
             }
-            _ => return Ok(Shown::Hidden),
+            _ => return Ok(Lookup::Hidden),
         }
     }
-    Ok(Shown::Hidden)
+    Ok(Lookup::Hidden)
 }
 
 /// Whether both names mean the same file, or files with the same content.
-fn same(
+fn same_content(
     a_parent: BorrowedFd<'_>,
     a: &OsStr,
     b_parent: BorrowedFd<'_>,
     b: &OsStr,
 ) -> io::Result<bool> {
-    let (Some(a_stat), Some(b_stat)) = (rootdir::look(a_parent, a)?, rootdir::look(b_parent, b)?)
+    let (Some(a_stat), Some(b_stat)) = (rootdir::lstat(a_parent, a)?, rootdir::lstat(b_parent, b)?)
     else {
         return Ok(false);
     };

@@ -25,7 +25,7 @@ mod parts;
 mod session;
 mod tidy;
 
-pub(crate) use bench::{Bench, Stopped, blocking};
+pub(crate) use bench::{AsyncSession, Stopped, blocking};
 pub use implied::DirectoryOwner;
 pub use index::{Image, Layer};
 pub(crate) use partial::Partial;
@@ -229,7 +229,7 @@ impl Store {
     }
 
     /// Removes the metadata files that were saved when a layer was unpacked.
-    fn forget_notes(&self, object: &Object) {
+    fn remove_layer_metadata(&self, object: &Object) {
         for kind in [implied::IMPLIED, links::LINKS] {
             // Most layers have no such file.
             let _ = std::fs::remove_file(self.path(object).with_extension(kind));
@@ -239,7 +239,7 @@ impl Store {
     fn budget(&self) -> Result<Budget, StoreError> {
         match self.limit_bytes {
             Some(limit) => Ok(Budget::new(limit, &self.root)),
-            None => Budget::of_disk(&self.root)
+            None => Budget::from_free_space(&self.root)
                 .map_err(failed("failed to check the free space of", &self.root)),
         }
     }
@@ -276,7 +276,7 @@ impl Store {
         }
         state.claims.remove(object);
         let marker = self.marker(object);
-        if state.index.names(object) || !marker.exists() {
+        if state.index.references(object) || !marker.exists() {
             return;
         }
         // Only the rename must happen under the lock; removing a directory tree takes longer.
@@ -284,7 +284,7 @@ impl Store {
         let grave = self.root.join("tmp").join(format!("{session}-removed"));
         let moved = std::fs::rename(self.path(object), &grave);
         let unmarked = std::fs::remove_file(&marker);
-        self.forget_notes(object);
+        self.remove_layer_metadata(object);
         drop(state);
         let removed = match object {
             Object::Blob(_) => std::fs::remove_file(&grave),
@@ -351,9 +351,9 @@ impl Store {
                 let hex = marker.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
                 if let Some(digest) = Digest::from_hex(hex) {
                     let object = object(digest);
-                    if !self.state().index.names(&object) {
+                    if !self.state().index.references(&object) {
                         remove_any(&self.path(&object))?;
-                        self.forget_notes(&object);
+                        self.remove_layer_metadata(&object);
                     }
                 }
                 remove_any(&marker)?;

@@ -19,9 +19,9 @@ const PARTIALS_MAX: usize = 256;
 /// beginning.
 const STALE_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Longest wait for an earlier writer of a file.
-const WRITER_MAX: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two tries to lock a file.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 const READ_BUFFER_BYTES: usize = 128 * 1024;
 
 /// A blob that is being written, by one writer at a time.
@@ -76,14 +76,16 @@ impl Partial {
 
 /// Opens the file and locks it. A transfer that was given up may still write its last piece.
 fn lock(path: &Path) -> Result<File, StoreError> {
-    let until = Instant::now() + WRITER_MAX;
+    let until = Instant::now() + LOCK_TIMEOUT;
     loop {
         let mut options = File::options();
         let file = options.create(true).truncate(false).read(true).write(true).open(path);
         let file = file.map_err(failed("failed to open", path))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => return Ok(file),
-            Err(Errno::WOULDBLOCK) if Instant::now() < until => std::thread::sleep(LOOK_AGAIN),
+            Err(Errno::WOULDBLOCK) if Instant::now() < until => {
+                std::thread::sleep(LOCK_RETRY_DELAY)
+            }
             Err(error) => return Err(failed("failed to lock", path)(error.into())),
         }
     }
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_on_where_it_broke_off_and_is_believed_only_whole() {
+    fn resumes_after_restart_and_verifies_only_when_complete() {
         let dir = tempfile::tempdir().unwrap();
         let blob = Digest::of(b"hello world");
         let store = Store::open(dir.path()).unwrap();
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_came_back_for_goes_the_oldest_first() {
+    fn abandoned_partials_are_removed_oldest_first() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         let now = SystemTime::now();

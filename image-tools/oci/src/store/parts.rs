@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// The images that other nodes can fetch completely from here. Blocks briefly.
-    pub fn whole_images(&self) -> Vec<Image> {
+    pub fn complete_images(&self) -> Vec<Image> {
         self.images().into_iter().filter(|image| self.parts_of(image).is_some()).collect()
     }
 

@@ -123,8 +123,8 @@ impl Session {
             let what = "unpacked layer".to_owned();
             return Err(StoreError::DigestMismatch { what, expected: diff_id.clone(), actual });
         }
-        self.store.note_implied(diff_id, &unpacked.implied)?;
-        self.store.note_links(diff_id, &unpacked.links_below)?;
+        self.store.save_implied(diff_id, &unpacked.implied)?;
+        self.store.save_links(diff_id, &unpacked.links_below)?;
         self.store.publish(&dir, &Object::Layer(diff_id.clone()))?;
         Ok(unpacked)
     }
@@ -154,17 +154,17 @@ impl Session {
         let named = Object::clone;
         let objects: Vec<Object> = claims
             .iter()
-            .filter(|object| images.iter().any(|image| image_names(image, object)))
+            .filter(|object| images.iter().any(|image| image_references(image, object)))
             .map(named)
             .collect();
         self.store.commit(images, &objects)
     }
 }
 
-fn image_names(image: &Image, object: &Object) -> bool {
+fn image_references(image: &Image, object: &Object) -> bool {
     let index =
         super::Index { images: [(image.reference.clone(), image.clone())].into_iter().collect() };
-    index.names(object)
+    index.references(object)
 }
 
 impl Drop for Session {

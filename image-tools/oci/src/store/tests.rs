@@ -17,7 +17,7 @@ fn only_one_process_opens_it() {
 }
 
 #[test]
-fn a_damaged_index_is_not_taken_for_an_empty_one() {
+fn a_corrupt_index_is_not_treated_as_empty() {
     let dir = tempfile::tempdir().unwrap();
     let index = dir.path().join(INDEX_FILE);
     for (text, part) in [("{", "corrupt"), (r#"{"version":9,"images":7}"#, "version 9")] {
@@ -29,7 +29,7 @@ fn a_damaged_index_is_not_taken_for_an_empty_one() {
 }
 
 #[test]
-fn the_index_keeps_its_form() {
+fn the_index_format_is_stable() {
     // Written by version 0.1.0. If the format changed, existing nodes could not read their images.
     let golden = include_str!("images-v1.json");
     let dir = tempfile::tempdir().unwrap();
@@ -148,7 +148,7 @@ fn concurrent_loads_share_layers_and_failures_take_none_away() {
 }
 
 #[test]
-fn a_read_only_place_is_named() {
+fn an_unwritable_location_is_reported() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let error = Store::open(&file.path().join("store")).map(drop).unwrap_err();
     assert!(error.to_string().contains("failed to create directory"), "{error}");

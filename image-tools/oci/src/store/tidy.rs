@@ -47,7 +47,7 @@ impl Store {
                 let object = object(digest);
                 let grave = {
                     let state = self.state();
-                    if state.index.names(&object) || state.claims.contains_key(&object) {
+                    if state.index.references(&object) || state.claims.contains_key(&object) {
                         continue;
                     }
                     // Only the rename must happen under the lock; removing a directory tree takes
@@ -57,7 +57,7 @@ impl Store {
                     std::fs::rename(&path, &grave)
                         .map_err(super::failed("failed to remove", &path))?;
                     let _ = std::fs::remove_file(self.marker(&object));
-                    self.forget_notes(&object);
+                    self.remove_layer_metadata(&object);
                     grave
                 };
                 remove_any(&grave)?;

@@ -59,7 +59,7 @@ impl<'a> Request<'a> {
     /// Commits changes to a list of apps and responds with their deployment.
     async fn finish_many(&self, may_create: bool) -> Result<Reply, ApiError> {
         let updates = parse::app_updates(&self.body).map_err(wrong_type)?;
-        let changes = many(self, &updates, may_create)?;
+        let changes = changes_for_updates(self, &updates, may_create)?;
         let stopped = updates.iter().zip(&changes).filter(|(update, _)| update.only_stops());
         let stopped: Vec<AppId> = stopped.map(|(_, change)| change.app_id().clone()).collect();
         let started = change::apps(self.call, changes, self.force).await?;
@@ -77,10 +77,10 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
         }
         wrong_type(details)
     })?;
-    if let Some(other) = other_kind(&request.body) {
+    if let Some(other) = wrong_kind_error(&request.body) {
         return Err(ApiError::NotValid { details: vec![other] });
     }
-    let app = named(&update, request.now())?;
+    let app = new_app(&update, request.now())?;
     let id = app.id.clone();
     let api = request.call.api();
     if call.query.flag("dryRun", false) {
@@ -117,10 +117,17 @@ pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, Api
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
     // The app must not change between this read and the change, or another client's change would be
     // lost.
-    let _turn = call.shared.editing.one(&id).await;
+    let _turn = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id);
     let current = record.as_ref().map(|record| record.app.as_ref());
-    let change = next(&update, id, record.as_ref(), current, (request.partial, request.now()), "")?;
+    let change = change_for_update(
+        &update,
+        id,
+        record.as_ref(),
+        current,
+        (request.partial, request.now()),
+        "",
+    )?;
     if call.query.flag("dryRun", false)
         && let AppChange::Create(app) | AppChange::Update(app) = &change
     {
@@ -138,9 +145,16 @@ pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, Api
 pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
-    let _turn = call.shared.editing.one(&id).await;
+    let _turn = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-    let change = next(&update, id, Some(&record), Some(&record.app), (true, request.now()), "")?;
+    let change = change_for_update(
+        &update,
+        id,
+        Some(&record),
+        Some(&record.app),
+        (true, request.now()),
+        "",
+    )?;
     change::stay_stopped(call, update.only_stops().then(|| change.app_id().clone())).await?;
     request.finish_one(StatusCode::OK, change).await
 }
@@ -148,18 +162,18 @@ pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, A
 /// `PUT /v2/apps`: many apps in one deployment.
 pub(crate) async fn put_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
-    let _turn = call.shared.editing.all().await;
+    let _turn = call.shared.edit_locks.lock_all().await;
     request.finish_many(true).await
 }
 
 /// `PATCH /v2/apps`: many apps, all of which must exist.
 pub(crate) async fn patch_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
-    let _turn = call.shared.editing.all().await;
+    let _turn = call.shared.edit_locks.lock_all().await;
     request.finish_many(false).await
 }
 
-fn many(
+fn changes_for_updates(
     request: &Request<'_>,
     updates: &[AppUpdate],
     may_create: bool,
@@ -192,7 +206,14 @@ fn many(
         if current.is_none() && !may_create {
             return Err(ApiError::AppUnknown(id));
         }
-        match next(update, id.clone(), record.as_ref(), current, (partial, request.now()), &path) {
+        match change_for_update(
+            update,
+            id.clone(),
+            record.as_ref(),
+            current,
+            (partial, request.now()),
+            &path,
+        ) {
             Ok(change) => {
                 latest.insert(id, changes.len());
                 changes.push(change);
@@ -230,7 +251,7 @@ fn refuse_pod(call: &Call, id: &AppId) -> Result<(), ApiError> {
 }
 
 /// The change that one update makes to the `current` app.
-fn next(
+fn change_for_update(
     update: &AppUpdate,
     id: AppId,
     record: Option<&AppRecord>,
@@ -279,11 +300,13 @@ fn refuse(broken: &[Violation], path: &str) -> Result<(), ApiError> {
 }
 
 fn not_valid(details: Vec<FieldError>, path: &str) -> ApiError {
-    ApiError::NotValid { details: details.into_iter().map(|field| below(field, path)).collect() }
+    ApiError::NotValid {
+        details: details.into_iter().map(|field| prefix_path(field, path)).collect(),
+    }
 }
 
 /// The new app from a definition that contains its id.
-fn named(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
+fn new_app(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
     match own_id(update, "") {
         Err(ApiError::NotValid { mut details }) => {
             // Report all errors in one response: validate the rest with a placeholder id.
@@ -299,7 +322,7 @@ fn named(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
 
 /// The error for a group or a pod that is sent to an endpoint for apps: a message on a missing
 /// command would not help.
-fn other_kind(body: &Value) -> Option<FieldError> {
+fn wrong_kind_error(body: &Value) -> Option<FieldError> {
     let has = |key: &str| body.get(key).is_some_and(Value::is_array);
     if ["cmd", "args", "container"].iter().any(|key| body.get(key).is_some()) {
         return None;
@@ -321,11 +344,12 @@ fn own_id(update: &AppUpdate, path: &str) -> Result<AppId, ApiError> {
     let Some(text) = update.id.given() else {
         return Err(wrong_type(vec![no_id(path)]));
     };
-    resolve_id(text, "/").map_err(|error| ApiError::NotValid { details: vec![below(error, path)] })
+    resolve_id(text, "/")
+        .map_err(|error| ApiError::NotValid { details: vec![prefix_path(error, path)] })
 }
 
 /// Add the app's place in a list to the path of an error.
-fn below(field: FieldError, path: &str) -> FieldError {
+fn prefix_path(field: FieldError, path: &str) -> FieldError {
     match (path, field.path.as_str()) {
         ("", _) => field,
         (_, "/") => FieldError { path: path.to_string(), ..field },

@@ -20,13 +20,13 @@ struct Apps {
 }
 
 #[derive(Serialize)]
-struct Below {
+struct GroupApps {
     #[serde(rename = "*")]
     apps: Vec<AppInfo>,
 }
 
 #[derive(Serialize)]
-struct One {
+struct SingleApp {
     app: AppInfo,
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
     let filter = Filter::of(call)?;
     let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
-        let wanted = state.only_apps().filter(|record| filter.passes(&record.app));
+        let wanted = state.only_apps().filter(|record| filter.matches(&record.app));
         let apps: Vec<_> = wanted.map(|r| app_info(state, r, embed, now)).collect();
         Apps { apps }
     });
@@ -49,7 +49,7 @@ pub(crate) fn below(call: &Call, prefix: &str) -> Result<Reply, ApiError> {
         group_exists(state, prefix)?;
         let wanted = state.only_apps().filter(|r| r.app.id.as_str().starts_with(prefix));
         let apps: Vec<_> = wanted.map(|r| app_info(state, r, embed, now)).collect();
-        Ok::<_, ApiError>(Below { apps })
+        Ok::<_, ApiError>(GroupApps { apps })
     })?;
     Ok(reply::json(StatusCode::OK, &body))
 }
@@ -69,7 +69,7 @@ pub(crate) fn get(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
     let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
         let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
-        Ok::<_, ApiError>(One { app: app_info(state, record, embed, now) })
+        Ok::<_, ApiError>(SingleApp { app: app_info(state, record, embed, now) })
     })?;
     Ok(reply::json(StatusCode::OK, &body))
 }
@@ -112,7 +112,7 @@ impl Filter {
         Ok(Filter { cmd: text("cmd"), id: text("id"), labels: labels.collect::<Result<_, _>>()? })
     }
 
-    fn passes(&self, app: &App) -> bool {
+    fn matches(&self, app: &App) -> bool {
         let has = |text: Option<&str>, part: &Option<String>| {
             part.as_ref().is_none_or(|p| text.is_some_and(|t| t.to_lowercase().contains(p)))
         };

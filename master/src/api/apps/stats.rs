@@ -99,7 +99,7 @@ mod tests {
     use bramble_core::model::{AppId, State};
 
     #[test]
-    fn buckets_follow_versions_and_empty_ones_are_left_out() {
+    fn tasks_are_bucketed_by_version_and_empty_buckets_are_omitted() {
         let mut state = State::default();
         add_app(&mut state, "/a", 2);
         running(&mut state, "/a", "1");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_have_a_middle() {
+    fn life_time_has_average_and_median() {
         let median =
             |lives: &[u64]| life_time(lives).map(|l| (l.average_seconds, l.median_seconds));
         assert_eq!(median(&[]), None);

@@ -3,14 +3,16 @@
 //! One request is one deployment. This module reads the request and builds the changes; `core`
 //! decides whether they are allowed.
 
-use super::read::{earlier, existing, unknown};
+use super::read::{existing, require_version, unknown};
 use crate::api::body;
 use crate::api::call::Call;
 use crate::api::change::{self, Started};
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use crate::api::rights;
-use crate::normalize::group::{GroupWork, check_alone, define, resolve_group_id, restore, scale};
+use crate::normalize::group::{
+    GroupChanges, check_exclusive, define, resolve_group_id, restore, scale,
+};
 use axum::body::Body;
 use bramble_core::command::{Command, GroupChange, Rejection};
 use bramble_core::event::Event;
@@ -31,11 +33,11 @@ pub(crate) async fn create(call: &Call, base: GroupId, body: Body) -> Result<Rep
     let update = read(call, body).await?;
     let base = checked(&base)?;
     let id = own_id(&update, &base)?.unwrap_or(base);
-    let _turn = call.shared.editing.all().await;
+    let _turn = call.shared.edit_locks.lock_all().await;
     if call.api().store.read(|state| state.group(&id).is_some()) {
         return Err(ApiError::from(crate::propose::ProposeError::from(Rejection::GroupExists(id))));
     }
-    let mut work = work(call, &update, &id)?;
+    let mut work = compute_changes(call, &update, &id)?;
     // If the group was created meanwhile, the state machine refuses the change.
     for change in &mut work.groups {
         if let GroupChange::Put { id: put, dependencies } = change
@@ -61,8 +63,8 @@ pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply,
     // An id in the body names a group below the path: if it replaced the group of the path, all
     // apps there would be stopped.
     let id = own_id(&update, &path)?.unwrap_or(path);
-    let _turn = call.shared.editing.all().await;
-    let work = work(call, &update, &id)?;
+    let _turn = call.shared.edit_locks.lock_all().await;
+    let work = compute_changes(call, &update, &id)?;
     if call.query.flag("dryRun", false) {
         let none = DeploymentId::new("");
         rights::permit(call, &command(&none, &id, work.clone(), false))?;
@@ -86,7 +88,7 @@ pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply,
 
 /// `DELETE /v2/groups/{id}`: removes everything in it, and with `wipe` also the data.
 pub(crate) async fn delete(call: &Call, id: GroupId) -> Result<Reply, ApiError> {
-    let work = GroupWork { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
+    let work = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
     let started = start(call, &id, work).await?;
     let prefix = id.prefix();
     change::wipe(call, |app| app.0.starts_with(&prefix)).await?;
@@ -130,21 +132,26 @@ fn own_id(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiEr
 }
 
 /// Computes the changes that the request makes to the current state.
-fn work(call: &Call, update: &GroupUpdate, id: &GroupId) -> Result<GroupWork, ApiError> {
+fn compute_changes(
+    call: &Call,
+    update: &GroupUpdate,
+    id: &GroupId,
+) -> Result<GroupChanges, ApiError> {
     let not_valid = |details| ApiError::NotValid { details };
-    check_alone(update).map_err(not_valid)?;
+    check_exclusive(update).map_err(not_valid)?;
     let store = &call.api().store;
-    let compact = |work: GroupWork| {
+    let compact = |work: GroupChanges| {
         if store.read(|state| state.level) < level::LARGE_INPUT {
             return work;
         }
         let apps = work.apps.into_iter();
         let apps = store.read(|state| apps.map(|change| change.compact(state)).collect());
-        GroupWork { apps, groups: work.groups }
+        GroupChanges { apps, groups: work.groups }
     };
     if let Some(version) = update.version.given() {
         let (now, then) = store.read(|state| (state.root(), state.root_at(*version)));
-        let then = earlier(&then, id, *version).map_err(|e| ApiError::Argument(e.to_string()))?;
+        let then =
+            require_version(&then, id, *version).map_err(|e| ApiError::Argument(e.to_string()))?;
         return Ok(compact(restore(&now, id, &then)));
     }
     if let Some(factor) = update.scale_by_ppm.given() {
@@ -155,7 +162,7 @@ fn work(call: &Call, update: &GroupUpdate, id: &GroupId) -> Result<GroupWork, Ap
     define(update, id, &root, store.now()).map_err(not_valid)
 }
 
-fn command(id: &DeploymentId, group: &GroupId, work: GroupWork, force: bool) -> Command {
+fn command(id: &DeploymentId, group: &GroupId, work: GroupChanges, force: bool) -> Command {
     Command::ChangeGroup {
         deployment_id: id.clone(),
         group: group.clone(),
@@ -166,7 +173,7 @@ fn command(id: &DeploymentId, group: &GroupId, work: GroupWork, force: bool) -> 
     }
 }
 
-async fn start(call: &Call, group: &GroupId, work: GroupWork) -> Result<Started, ApiError> {
+async fn start(call: &Call, group: &GroupId, work: GroupChanges) -> Result<Started, ApiError> {
     let (api, force) = (call.api(), call.query.flag("force", false));
     let id = DeploymentId::new(Uuid::new_v4().to_string());
     let committed =

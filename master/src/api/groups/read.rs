@@ -3,7 +3,7 @@
 use crate::api::apps::{AppInfo, Embed, app_info};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::pods::standing;
+use crate::api::pods::current_status;
 use crate::api::query::Query;
 use crate::api::reply::{self, Reply};
 use bramble_core::model::{App, Group, GroupId, State, Time};
@@ -18,17 +18,17 @@ use serde_json::Value;
 
 /// The kinds of group members that a response includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Shown {
+struct GroupEmbed {
     apps: bool,
     groups: bool,
     pods: bool,
 }
 
-impl Shown {
+impl GroupEmbed {
     /// All members, unless the client names some. A client that asks for details of apps also gets
     /// the apps.
-    fn of(query: &Query) -> Shown {
-        let mut shown = Shown { apps: false, groups: false, pods: false };
+    fn of(query: &Query) -> GroupEmbed {
+        let mut shown = GroupEmbed { apps: false, groups: false, pods: false };
         let mut named = false;
         for value in query.all("embed") {
             match value {
@@ -40,7 +40,7 @@ impl Shown {
             }
             named = true;
         }
-        if named { shown } else { Shown { apps: true, groups: true, pods: true } }
+        if named { shown } else { GroupEmbed { apps: true, groups: true, pods: true } }
     }
 }
 
@@ -50,8 +50,8 @@ pub(crate) fn get(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
     let body = call.api().store.read(|state| {
         let root = existing(state, id)?;
         let info = |app: &App| state.apps.get(&app.id).map(|r| app_info(state, r, embed, now));
-        let pods = |app: &App| written(standing(state, state.apps.get(&app.id)?)?);
-        Ok::<_, ApiError>(tree(&root, id, Shown::of(&call.query), &info, &pods))
+        let pods = |app: &App| to_json(current_status(state, state.apps.get(&app.id)?)?);
+        Ok::<_, ApiError>(tree(&root, id, GroupEmbed::of(&call.query), &info, &pods))
     })?;
     Ok(reply::json(StatusCode::OK, &body))
 }
@@ -82,15 +82,15 @@ pub(crate) fn versions(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
 pub(crate) fn version(call: &Call, id: &GroupId, at: &str) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
-    let root = earlier(&call.api().store.read(|state| state.root_at(time)), id, time)?;
-    let shown = Shown::of(&call.query);
-    let (info, pods) = (|app: &App| Some(canonical(app)), |app: &App| written(pod(app)?));
+    let root = require_version(&call.api().store.read(|state| state.root_at(time)), id, time)?;
+    let shown = GroupEmbed::of(&call.query);
+    let (info, pods) = (|app: &App| Some(canonical(app)), |app: &App| to_json(pod(app)?));
     let body = tree(&root, id, shown, &info, &pods);
     Ok(reply::json(StatusCode::OK, &body))
 }
 
 /// The root group at `version`, if the group existed then.
-pub(super) fn earlier(
+pub(super) fn require_version(
     root: &Option<Group>,
     id: &GroupId,
     version: Time,
@@ -112,7 +112,7 @@ pub(super) fn existing(state: &State, id: &GroupId) -> Result<Group, ApiError> {
 fn tree<A: Serialize>(
     root: &Group,
     id: &GroupId,
-    shown: Shown,
+    shown: GroupEmbed,
     info: &dyn Fn(&App) -> Option<A>,
     pods: &dyn Fn(&App) -> Option<Value>,
 ) -> GroupJson<A> {
@@ -134,7 +134,7 @@ fn tree<A: Serialize>(
     json
 }
 
-fn written(pod: impl Serialize) -> Option<Value> {
+fn to_json(pod: impl Serialize) -> Option<Value> {
     serde_json::to_value(pod).ok()
 }
 
@@ -148,18 +148,18 @@ mod tests {
 
     #[test]
     fn embeds_choose_members() {
-        let all = Shown { apps: true, groups: true, pods: true };
-        let none = Shown { apps: false, groups: false, pods: false };
+        let all = GroupEmbed { apps: true, groups: true, pods: true };
+        let none = GroupEmbed { apps: false, groups: false, pods: false };
         let rows = [
             ("", all),
             ("embed=x&embed=tasks", all),
-            ("embed=group.groups", Shown { groups: true, ..none }),
-            ("embed=group.apps&embed=group.pods", Shown { groups: false, ..all }),
-            ("embed=group.apps.tasks", Shown { apps: true, ..none }),
+            ("embed=group.groups", GroupEmbed { groups: true, ..none }),
+            ("embed=group.apps&embed=group.pods", GroupEmbed { groups: false, ..all }),
+            ("embed=group.apps.tasks", GroupEmbed { apps: true, ..none }),
         ];
         for (query, want) in rows {
             let query = Query::of(&format!("/v2/groups?{query}").parse().unwrap());
-            assert_eq!(Shown::of(&query), want);
+            assert_eq!(GroupEmbed::of(&query), want);
         }
     }
 }

@@ -15,9 +15,9 @@ use http::StatusCode;
 use serde_json::Value;
 
 /// Path prefix of Chronos before version 3.
-const OLD: &str = "/scheduler/";
+const CHRONOS2_PREFIX: &str = "/scheduler/";
 /// Path prefix of bramble's native API.
-const OWN: &str = "/v1/bramble/";
+const NATIVE_PREFIX: &str = "/v1/bramble/";
 const DONE: StatusCode = StatusCode::NO_CONTENT;
 
 /// `POST iso8601`: without a schedule, the job starts now, once.
@@ -53,8 +53,8 @@ pub(in crate::api) async fn put_dependent(call: &Call, body: Body) -> Result<Rep
 /// Create or replace a job.
 pub(super) async fn put(call: &Call, body: &Value) -> Result<(), ApiError> {
     let dialect = match &call.path {
-        path if path.starts_with(OLD) => Dialect::Chronos2,
-        path if path.starts_with(OWN) => Dialect::Own,
+        path if path.starts_with(CHRONOS2_PREFIX) => Dialect::Chronos2,
+        path if path.starts_with(NATIVE_PREFIX) => Dialect::Native,
         _ => Dialect::Chronos3,
     };
     let store = &call.shared.api.store;
@@ -92,7 +92,7 @@ pub(super) async fn start(
     let app = given.map(|arguments| Box::new(with_arguments(&record.job, arguments)));
     let name = record.job.name.clone();
     let committed = change::commit(call, Command::RunJob { name, app }).await?;
-    super::native::added(&committed).ok_or(ApiError::ProposeTimeout)
+    super::native::added_run(&committed).ok_or(ApiError::ProposeTimeout)
 }
 
 /// `PUT job/success/{job}`: marks the job as successful so that its dependents can start.

@@ -11,12 +11,14 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// Default `limit` of a search.
-const FOUND_USUAL: usize = 10;
+const DEFAULT_SEARCH_LIMIT: usize = 10;
 
 /// `GET leader`.
 pub(in crate::api) fn leader(call: &Call) -> Result<Reply, ApiError> {
-    match call.shared.leads() {
-        true => Ok(reply::json(StatusCode::OK, &json!({ "leader": call.shared.reached_at() }))),
+    match call.shared.is_leader() {
+        true => {
+            Ok(reply::json(StatusCode::OK, &json!({ "leader": call.shared.advertised_address() })))
+        }
         false => Err(ApiError::NoLeader),
     }
 }
@@ -55,8 +57,11 @@ pub(in crate::api) fn search(call: &Call) -> Reply {
     };
     let number = |key: &str, usual: usize| call.query.number(key).unwrap_or(usual);
     let all = all(call);
-    let found =
-        all.iter().filter(fits).skip(number("offset", 0)).take(number("limit", FOUND_USUAL));
+    let found = all
+        .iter()
+        .filter(fits)
+        .skip(number("offset", 0))
+        .take(number("limit", DEFAULT_SEARCH_LIMIT));
     let jobs: Vec<JobView> = found.map(|record| JobView::of(record)).collect();
     reply::json(StatusCode::OK, &jobs)
 }

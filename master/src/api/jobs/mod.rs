@@ -50,15 +50,15 @@ fn as_chronos(answer: Result<Reply, ApiError>) -> Result<Reply, ApiError> {
         return Err(error);
     }
     let message = match &error {
-        ApiError::NotValid { details } | ApiError::WrongType { details } => spelled(details),
-        ApiError::BrokenJson { details } => format!("the body is not valid JSON: {details}"),
+        ApiError::NotValid { details } | ApiError::WrongType { details } => join_errors(details),
+        ApiError::MalformedJson { details } => format!("the body is not valid JSON: {details}"),
         error => error.message(),
     };
     Ok(reply::json(StatusCode::BAD_REQUEST, &ErrorView { message, status: "Bad Request" }))
 }
 
 /// Joins the field errors of a definition into one message.
-fn spelled(details: &[FieldError]) -> String {
+fn join_errors(details: &[FieldError]) -> String {
     let one = |field: &FieldError| {
         let told = field.errors.last().map(String::as_str).unwrap_or_default();
         match field.path.trim_start_matches('/') {
@@ -82,7 +82,7 @@ fn is_listed(record: &JobRecord) -> bool {
 }
 
 /// Returns the numbers of running and pending runs of a job.
-fn counted(state: &State, name: &JobName) -> (u32, u32) {
+fn count_runs(state: &State, name: &JobName) -> (u32, u32) {
     let runs = state.runs_of(name);
     let running = runs.iter().filter(|run| run.task.is_some()).count();
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -92,7 +92,7 @@ fn counted(state: &State, name: &JobName) -> (u32, u32) {
 /// Returns the job's state in Chronos' terms.
 fn activity(state: &State, name: &JobName) -> String {
     let is_queued = |one: &&Instance| one.task.is_none() && one.incarnation == 1;
-    match counted(state, name) {
+    match count_runs(state, name) {
         (0, _) if state.runs_of(name).iter().any(is_queued) => "queued".into(),
         (0, _) => "idle".into(),
         (running, _) => format!("{running} running"),

@@ -1,6 +1,6 @@
 //! Native job endpoints: jobs with their runs, and one-off runs.
 
-use super::{change, counted, stage};
+use super::{change, count_runs, stage};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
@@ -15,7 +15,7 @@ use bramble_core::model::{
     App, Instance, InstanceId, Job, JobName, JobRecord, Offer, Owner, PastRun, RunCounts, State,
     Time, Trigger,
 };
-use bramble_core::place::why_a_run_waits;
+use bramble_core::place::run_pending_reason;
 use bramble_protocol::chronos::schedule;
 use bramble_protocol::native::{JobDetails, JobSummary, RunStarted, RunView};
 use bramble_protocol::rest::error::FieldError;
@@ -53,7 +53,7 @@ pub(crate) fn details(
     now: Time,
 ) -> Option<JobDetails> {
     let record = state.jobs.get(name)?;
-    let view = |run| active(run, || why_a_run_waits(state, offers.to_vec(), run, now));
+    let view = |run| active(run, || run_pending_reason(state, offers.to_vec(), run, now));
     let mut present: Vec<RunView> = state.runs_of(name).into_iter().filter_map(view).collect();
     present.sort_by(|one, other| other.due.cmp(&one.due));
     let past = record.runs.iter().rev().map(past);
@@ -69,7 +69,7 @@ pub(crate) fn details(
 
 fn summary(state: &State, record: &JobRecord) -> JobSummary {
     let job = &record.job;
-    let (running, waiting) = counted(state, &job.name);
+    let (running, waiting) = count_runs(state, &job.name);
     let last = record.runs.back();
     let docker = job.app.container.as_ref().and_then(|container| container.docker.as_ref());
     let parents = match &job.trigger {
@@ -222,17 +222,17 @@ pub(in crate::api) async fn run_once(call: &Call, body: Body) -> Result<Reply, A
     app.instances = 1;
     app.health_checks.clear();
     app.readiness_checks.clear();
-    let name = JobName(single_name(&body));
+    let name = JobName(one_off_name(&body));
     let job = Box::new(Job::new(name.clone(), Trigger::Single, app));
     let (next, left, counts) = (None, None, RunCounts::default());
     log::commit(call, Command::PutJob { job, next, left, counts }).await?;
     let committed = log::commit(call, Command::RunJob { name: name.clone(), app: None }).await?;
-    let run = added(&committed).ok_or(ApiError::ProposeTimeout)?;
+    let run = added_run(&committed).ok_or(ApiError::ProposeTimeout)?;
     Ok(reply::json(StatusCode::CREATED, &RunStarted { job: name.0, run: run.0 }))
 }
 
 /// Generates a unique, recognizable name for a one-off run.
-fn single_name(body: &Value) -> String {
+fn one_off_name(body: &Value) -> String {
     let id = body.get("id").and_then(Value::as_str).unwrap_or_default();
     let fits = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
     let own: String = id.chars().filter(fits).take(NAME_CHARS_MAX).collect();
@@ -242,7 +242,7 @@ fn single_name(body: &Value) -> String {
 }
 
 /// The run that a command has added.
-pub(super) fn added(committed: &Committed) -> Option<InstanceId> {
+pub(super) fn added_run(committed: &Committed) -> Option<InstanceId> {
     committed.events.iter().find_map(|event| match event {
         Event::RunAdded { instance_id, .. } => Some(instance_id.clone()),
         _ => None,

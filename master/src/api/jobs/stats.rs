@@ -43,20 +43,20 @@ pub(in crate::api) fn stat(call: &Call, name: &str) -> Result<Reply, ApiError> {
             "count": taken.len(),
         });
         let mut history: Vec<Value> = call.api().store.read(|state| {
-            state.runs_of(&record.job.name).into_iter().filter_map(present).collect()
+            state.runs_of(&record.job.name).into_iter().filter_map(active_run_json).collect()
         });
         history.extend(record.runs.iter().rev().take(HISTORY_MAX).map(|run| past(name, run)));
         reply::json(StatusCode::OK, &json!({ "histogram": histogram, "taskStatHistory": history }))
     }))
 }
 
-fn present(instance: &Instance) -> Option<Value> {
+fn active_run_json(instance: &Instance) -> Option<Value> {
     let (run, task) = instance.owner.run().zip(instance.task.as_ref())?;
     Some(json!({
         "taskId": task.id.as_str(),
         "jobName": run.job,
         "slaveId": task.agent_id.as_str(),
-        "startTime": task.started_at.map_or("N/A".into(), american),
+        "startTime": task.started_at.map_or("N/A".into(), us_date_time),
         "endTime": "N/A",
         "duration": "N/A",
         "status": "Running",
@@ -74,8 +74,8 @@ fn past(name: &str, run: &PastRun) -> Value {
         "taskId": task,
         "jobName": name,
         "slaveId": agent,
-        "startTime": run.started.map_or("N/A".into(), american),
-        "endTime": american(run.ended),
+        "startTime": run.started.map_or("N/A".into(), us_date_time),
+        "endTime": us_date_time(run.ended),
         "duration": format!("{}m{}s", seconds / 60, seconds % 60),
         "status": match run.outcome {
             Outcome::Succeeded => "Success",
@@ -87,7 +87,7 @@ fn past(name: &str, run: &PastRun) -> Value {
 }
 
 /// `12/31/26 23:59:59`, in UTC.
-fn american(time: Time) -> String {
+fn us_date_time(time: Time) -> String {
     let text = time.to_timestamp();
     let part = |from: usize, to: usize| text.get(from..to).unwrap_or_default();
     format!("{}/{}/{} {}", part(5, 7), part(8, 10), part(2, 4), part(11, 19))

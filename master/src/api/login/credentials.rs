@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 /// Name of the cookie that holds the web UI's session token.
 pub(crate) const SESSION_COOKIE: &str = "bramble-session";
 /// The prefix of tokens, by which people and secret scanners recognise them.
-pub(super) const TOKEN_BEGIN: &str = "bramble-";
+pub(super) const TOKEN_PREFIX: &str = "bramble-";
 
 /// The credentials in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Credentials {
     }
 
     /// Returns whether these credentials could belong to a user, without verifying the password.
-    pub fn could_be_of(&self, state: &State) -> bool {
+    pub fn could_match_user(&self, state: &State) -> bool {
         match self {
             Credentials::Password { name, .. } => state.users.contains_key(name),
             Credentials::Token(_) => !state.users.is_empty(),
@@ -43,7 +43,7 @@ impl Credentials {
         match self {
             Credentials::Token(token) => Some(token_hash(token)),
             Credentials::Password { password, .. } => {
-                password.expose().starts_with(TOKEN_BEGIN.as_bytes()).then(|| token_hash(password))
+                password.expose().starts_with(TOKEN_PREFIX.as_bytes()).then(|| token_hash(password))
             }
         }
     }
@@ -69,7 +69,7 @@ impl Credentials {
 }
 
 /// Returns only the headers that carry credentials.
-pub(super) fn alone(headers: &HeaderMap) -> HeaderMap {
+pub(super) fn credential_headers(headers: &HeaderMap) -> HeaderMap {
     let kept = [AUTHORIZATION, COOKIE].into_iter();
     kept.flat_map(|name| {
         headers.get_all(&name).iter().map(move |value| (name.clone(), value.clone()))
@@ -99,7 +99,7 @@ mod tests {
     use http::HeaderValue;
 
     #[test]
-    fn clients_prove_who_they_are_in_three_ways() {
+    fn bearer_dcos_and_basic_credentials_are_parsed() {
         let of = |value: &str| {
             let value = HeaderValue::from_str(value).expect("text");
             Credentials::of(&HeaderMap::from_iter([(AUTHORIZATION, value)]))

@@ -13,9 +13,9 @@ use bramble_protocol::secret::Secret;
 use rand::Rng;
 
 /// Characters that are hard to confuse with each other.
-const SIGNS: &[u8; 32] = b"23456789ABCDEFGHJKLMNPQRSTUVWXYZ";
+const CODE_ALPHABET: &[u8; 32] = b"23456789ABCDEFGHJKLMNPQRSTUVWXYZ";
 /// Length of a code. 40 bits are enough because attempts are rate-limited.
-const CODE_SIGNS: usize = 8;
+const CODE_LENGTH: usize = 8;
 
 /// Returns the setup code, generating it on first use.
 ///
@@ -28,19 +28,19 @@ pub(crate) async fn code(call: &Call) -> Result<String, ApiError> {
         return Err(ApiError::HasUsers);
     }
     if api.store.read(|state| state.level) < level::USERS {
-        return Err(ApiError::NoUsersYet);
+        return Err(ApiError::UsersUnsupported);
     }
-    if let Some(code) = known(&call.shared)? {
+    if let Some(code) = stored_code(&call.shared)? {
         return Ok(code);
     }
     let code = {
         let mut random = rand::rng();
-        (0..CODE_SIGNS)
-            .map(|_| char::from(SIGNS[random.random_range(0..SIGNS.len())]))
+        (0..CODE_LENGTH)
+            .map(|_| char::from(CODE_ALPHABET[random.random_range(0..CODE_ALPHABET.len())]))
             .collect::<String>()
     };
     let value = Secret::new(code.clone().into_bytes());
-    change::within(api.vault.put(FIRST_USER_CODE, &value)).await??;
+    change::with_propose_timeout(api.vault.put(FIRST_USER_CODE, &value)).await??;
     Ok(code)
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn code(call: &Call) -> Result<String, ApiError> {
 ///
 /// # Errors
 /// This master cannot decrypt the code.
-pub(crate) fn known(shared: &Shared) -> Result<Option<String>, ApiError> {
+pub(crate) fn stored_code(shared: &Shared) -> Result<Option<String>, ApiError> {
     let api = &shared.api;
     let code = api.store.read(|state| match state.users.is_empty() {
         true => api.vault.open(state, FIRST_USER_CODE),
@@ -62,24 +62,24 @@ pub(crate) fn known(shared: &Shared) -> Result<Option<String>, ApiError> {
 /// # Errors
 /// The code is wrong, or the client is rate-limited.
 pub(crate) fn check(shared: &Shared, peer: Peer, typed: &str) -> Result<(), ApiError> {
-    let (tries, address) = (&shared.logins.tries, peer.address());
-    if let Some(seconds) = address.and_then(|address| tries.waits(address)) {
+    let (tries, address) = (&shared.logins.throttle, peer.address());
+    if let Some(seconds) = address.and_then(|address| tries.retry_after(address)) {
         return Err(ApiError::TooManyLogins { seconds });
     }
     let typed: String = typed.chars().filter(char::is_ascii_alphanumeric).collect();
     // Compare hashes so that timing reveals nothing about the code.
     let hash = |code: String| token_hash(&Secret::new(code.into_bytes()));
     let typed = hash(typed.to_ascii_uppercase());
-    let right = known(shared)?.is_some_and(|code| hash(code) == typed);
-    address.into_iter().for_each(|address| tries.note(address, right));
-    if right { Ok(()) } else { Err(ApiError::WrongLogin) }
+    let right = stored_code(shared)?.is_some_and(|code| hash(code) == typed);
+    address.into_iter().for_each(|address| tries.record(address, right));
+    if right { Ok(()) } else { Err(ApiError::InvalidCredentials) }
 }
 
 /// Deletes the setup code, which is single-use.
 ///
 /// # Errors
 /// The change was not committed.
-pub(crate) async fn forget(call: &Call) -> Result<(), ApiError> {
+pub(crate) async fn delete_code(call: &Call) -> Result<(), ApiError> {
     let name = FIRST_USER_CODE.to_string();
     change::commit(call, Command::RemoveSecret { name }).await.map(drop)
 }

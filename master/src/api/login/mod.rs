@@ -14,14 +14,14 @@ pub(crate) use passwords::{hash, new_token};
 
 use super::access::{self, Peer};
 use super::call::{Content, Shared};
-use super::endpoint::Matched;
+use super::endpoint::RouteMatch;
 use super::error::ApiError;
 use super::query::Query;
 use super::reply::Reply;
 use super::{endpoint, relay};
 use crate::api::call::Call;
 use crate::store::Store;
-use bramble_core::model::{Rights, State, Time};
+use bramble_core::model::{Permissions, State, Time};
 use bramble_protocol::native::WhoAmI;
 use bramble_protocol::secret::Secret;
 use credentials::Credentials;
@@ -32,42 +32,42 @@ use http_body_util::BodyExt;
 use passwords::Passwords;
 use std::net::IpAddr;
 use std::sync::Arc;
-use tries::Tries;
+use tries::LoginThrottle;
 
 /// The endpoint at which masters identify a client.
-const WHO_PATH: &str = "/v1/bramble/whoami";
+const WHOAMI_PATH: &str = "/v1/bramble/whoami";
 
 /// The identity of a client for authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum Principal {
     /// A trusted local client, or any client with `open-api`. Has full access.
-    Machine,
+    Trusted,
     User(Arc<Login>),
     /// A client with credentials that only a master can verify.
-    Unchecked,
+    Unverified,
 }
 
 /// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(crate) name: String,
-    pub(crate) rights: Rights,
+    pub(crate) rights: Permissions,
 }
 
 /// Authentication state shared by all requests.
 #[derive(Default)]
 pub(crate) struct Logins {
     passwords: Passwords,
-    tries: Tries,
+    throttle: LoginThrottle,
     /// Held while users are changed, or the code for the first one is created.
     pub(crate) editing: tokio::sync::Mutex<()>,
 }
 
-impl Who {
+impl Principal {
     pub(crate) fn user(&self) -> Option<&Login> {
         match self {
-            Who::User(login) => Some(login),
-            Who::Machine | Who::Unchecked => None,
+            Principal::User(login) => Some(login),
+            Principal::Trusted | Principal::Unverified => None,
         }
     }
 }
@@ -76,17 +76,17 @@ impl Who {
 ///
 /// # Errors
 /// The client may not use the API, or its credentials are invalid.
-pub(crate) async fn admit(
+pub(crate) async fn authenticate(
     shared: &Arc<Shared>,
     peer: Peer,
     method: &Method,
     headers: &HeaderMap,
-) -> Result<Who, ApiError> {
+) -> Result<Principal, ApiError> {
     let credentials = Credentials::of(headers);
     access::check(peer, method, headers, shared.open_api, credentials.is_some())?;
-    let Some(credentials) = credentials else { return Ok(Who::Machine) };
+    let Some(credentials) = credentials else { return Ok(Principal::Trusted) };
     // Browsers attach the cookie automatically, so require the Origin header to prevent CSRF.
-    if access::acts(method, headers)
+    if access::is_mutating(method, headers)
         && credentials::cookie(headers).is_some()
         && !headers.contains_key(ORIGIN)
     {
@@ -96,27 +96,27 @@ pub(crate) async fn admit(
     // send.
     let trusted = shared.open_api || access::check(peer, method, headers, false, false).is_ok();
     match (shared.api.has_state, trusted) {
-        (false, true) => Ok(Who::Machine),
-        (false, false) => Ok(Who::Unchecked),
+        (false, true) => Ok(Principal::Trusted),
+        (false, false) => Ok(Principal::Unverified),
         (true, false) => match verify(shared, peer, &credentials).await {
             // A follower may not have applied a new token or password yet.
-            Err(ApiError::WrongLogin) => {
-                let question = question(shared, peer, headers);
-                let answer = relay::ask_leader(&whoami()?, &question).await;
-                identity(answer.ok_or(ApiError::WrongLogin)?)
+            Err(ApiError::InvalidCredentials) => {
+                let question = whoami_request(shared, peer, headers);
+                let answer = relay::query_leader(&whoami()?, &question).await;
+                identity(answer.ok_or(ApiError::InvalidCredentials)?)
                     .await
-                    .map_err(|_| ApiError::WrongLogin)
+                    .map_err(|_| ApiError::InvalidCredentials)
             }
-            verified => verified.map(Who::User),
+            verified => verified.map(Principal::User),
         },
         // Invalid credentials of a trusted client cost no hashing if the user does not exist, and
         // never rate-limit others at its address.
-        (true, true) if !shared.api.store.read(|state| credentials.could_be_of(state)) => {
-            Ok(Who::Machine)
+        (true, true) if !shared.api.store.read(|state| credentials.could_match_user(state)) => {
+            Ok(Principal::Trusted)
         }
-        (true, true) => {
-            Ok(verify(shared, Peer::Unix, &credentials).await.map_or(Who::Machine, Who::User))
-        }
+        (true, true) => Ok(verify(shared, Peer::Unix, &credentials)
+            .await
+            .map_or(Principal::Trusted, Principal::User)),
     }
 }
 
@@ -125,31 +125,31 @@ pub(crate) async fn admit(
 ///
 /// # Errors
 /// The credentials are invalid, or the user no longer exists.
-pub(crate) async fn passed_on(
+pub(crate) async fn authenticate_forwarded(
     shared: &Shared,
     peer: Peer,
     user: Option<&str>,
     headers: &HeaderMap,
-) -> Result<Who, ApiError> {
+) -> Result<Principal, ApiError> {
     match user {
-        None => Ok(Who::Machine),
+        None => Ok(Principal::Trusted),
         Some(relay::UNCHECKED) => {
-            let credentials = Credentials::of(headers).ok_or(ApiError::WrongLogin)?;
-            verify(shared, peer, &credentials).await.map(Who::User)
+            let credentials = Credentials::of(headers).ok_or(ApiError::InvalidCredentials)?;
+            verify(shared, peer, &credentials).await.map(Principal::User)
         }
         Some(name) => {
             let login = shared.api.store.read(|state| login(state, name));
-            login.map(Who::User).ok_or(ApiError::WrongLogin)
+            login.map(Principal::User).ok_or(ApiError::InvalidCredentials)
         }
     }
 }
 
 /// Returns whether the request carries a valid token of this user. The forwarding node's claim
 /// alone is not enough.
-pub(crate) fn proves(call: &Call, name: &str) -> bool {
+pub(crate) fn has_token_of(call: &Call, name: &str) -> bool {
     let store = &call.shared.api.store;
     match Credentials::of(&call.headers) {
-        Some(Credentials::Token(token)) => passwords::is_of(store, &token, name),
+        Some(Credentials::Token(token)) => passwords::token_belongs_to(store, &token, name),
         _ => false,
     }
 }
@@ -186,7 +186,8 @@ fn kind_of(
     let Some(hash) = hash else { return Ok(Authentication::Password) };
     shared.api.store.read(|state| {
         let mut tokens = state.users.get(&login.name).into_iter().flat_map(|u| u.tokens.values());
-        let token = tokens.find(|token| token.sha256 == hash).ok_or(ApiError::WrongLogin)?;
+        let token =
+            tokens.find(|token| token.sha256 == hash).ok_or(ApiError::InvalidCredentials)?;
         Ok(Authentication::Token { expires_at: token.expires_at })
     })
 }
@@ -200,10 +201,10 @@ impl Logins {
         address: Option<IpAddr>,
         credentials: &Credentials,
     ) -> Result<Option<String>, ApiError> {
-        let Logins { passwords, tries, .. } = self;
+        let Logins { passwords, throttle: tries, .. } = self;
         // Tokens cannot be guessed, so only passwords are rate-limited.
         let guesser = address.filter(|_| matches!(credentials, Credentials::Password { .. }));
-        let waits = || match guesser.and_then(|address| tries.waits(address)) {
+        let waits = || match guesser.and_then(|address| tries.retry_after(address)) {
             Some(seconds) => Err(ApiError::TooManyLogins { seconds }),
             None => Ok(()),
         };
@@ -211,10 +212,11 @@ impl Logins {
         let _turn = match credentials {
             Credentials::Token(_) => None,
             Credentials::Password { .. } => {
-                let turn = passwords.turn().await.ok_or(ApiError::TooManyLogins { seconds: 1 })?;
+                let turn =
+                    passwords.acquire().await.ok_or(ApiError::TooManyLogins { seconds: 1 })?;
                 // While this check was queued, the same credentials may have been verified, or
                 // other attempts from the address may have failed.
-                if let Some(known) = passwords.remembered(store, credentials) {
+                if let Some(known) = passwords.cached_user(store, credentials) {
                     return Ok(Some(known));
                 }
                 waits()?;
@@ -222,7 +224,7 @@ impl Logins {
             }
         };
         let name = passwords.check(store, credentials).await;
-        guesser.into_iter().for_each(|address| tries.note(address, name.is_some()));
+        guesser.into_iter().for_each(|address| tries.record(address, name.is_some()));
         Ok(name)
     }
 }
@@ -233,7 +235,7 @@ async fn verify(
     credentials: &Credentials,
 ) -> Result<Arc<Login>, ApiError> {
     let (logins, store) = (shared.logins.clone(), shared.api.store.clone());
-    let mut name = logins.passwords.remembered(&store, credentials);
+    let mut name = logins.passwords.cached_user(&store, credentials);
     if name.is_none() {
         let (address, own) = (peer.address(), credentials.clone());
         // The check continues if the client disconnects. If it takes longer than the client's
@@ -242,14 +244,14 @@ async fn verify(
         name = check.await.map_err(|_| ApiError::TooManyRequests)??;
     }
     let login = name.and_then(|name| shared.api.store.read(|state| login(state, &name)));
-    login.ok_or(ApiError::WrongLogin)
+    login.ok_or(ApiError::InvalidCredentials)
 }
 
 /// Verifies a user name with a password or token from a form or request body.
 ///
 /// # Errors
 /// The credentials are invalid, or the client is rate-limited.
-pub(crate) async fn typed(
+pub(crate) async fn verify_submitted(
     shared: &Shared,
     peer: Peer,
     name: &str,
@@ -271,46 +273,46 @@ fn login(state: &State, name: &str) -> Option<Arc<Login>> {
 ///
 /// # Errors
 /// No master is reachable, or the credentials are invalid.
-pub(crate) async fn ask(call: &Call) -> Result<Who, ApiError> {
-    let question = Call { aim: call.aim, ..question(&call.shared, call.peer, &call.headers) };
+pub(crate) async fn verify_on_master(call: &Call) -> Result<Principal, ApiError> {
+    let question = Call { aim: call.aim, ..whoami_request(&call.shared, call.peer, &call.headers) };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
-    identity(settle(whoami()?, &question, content).await?).await
+    identity(route_boxed(whoami()?, &question, content).await?).await
 }
 
-/// Boxed, because a handler may call [`ask`] in turn.
-fn settle(
-    target: Matched,
+/// Boxed, because a handler may call [`verify_on_master`] in turn.
+fn route_boxed(
+    target: RouteMatch,
     call: &Call,
     content: Content,
 ) -> BoxFuture<'_, Result<Reply, ApiError>> {
-    Box::pin(relay::settle(target, call, content))
+    Box::pin(relay::route_request(target, call, content))
 }
 
-fn whoami() -> Result<Matched, ApiError> {
-    endpoint::find(&Method::GET, WHO_PATH).ok_or(ApiError::NoRoute)
+fn whoami() -> Result<RouteMatch, ApiError> {
+    endpoint::find(&Method::GET, WHOAMI_PATH).ok_or(ApiError::NoRoute)
 }
 
 /// A `whoami` request with a client's credentials, for a master to check.
-fn question(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
-    let uri = Uri::from_static(WHO_PATH);
+fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
+    let uri = Uri::from_static(WHOAMI_PATH);
     Call {
         shared: shared.clone(),
-        apart: None,
+        api_override: None,
         peer,
-        who: Who::Unchecked,
+        who: Principal::Unverified,
         aim: None,
         method: Method::GET,
-        headers: credentials::alone(headers),
+        headers: credentials::credential_headers(headers),
         query: Query::of(&uri),
         uri,
-        path: WHO_PATH.into(),
+        path: WHOAMI_PATH.into(),
         hangup: <_>::default(),
         access: <_>::default(),
     }
 }
 
-/// Read the response to a [`question`].
-async fn identity(answer: Reply) -> Result<Who, ApiError> {
+/// Read the response to a [`whoami_request`].
+async fn identity(answer: Reply) -> Result<Principal, ApiError> {
     let unavailable =
         || ApiError::NoMaster("no master is available to verify the credentials".into());
     if answer.status().is_server_error() {
@@ -319,9 +321,9 @@ async fn identity(answer: Reply) -> Result<Who, ApiError> {
     let answers = answer.status().is_success();
     let body = answer.into_body().collect().await.map_err(|_| unavailable())?.to_bytes();
     let who = serde_json::from_slice(&body).ok().filter(|_| answers);
-    let WhoAmI { user, rights } = who.ok_or(ApiError::WrongLogin)?;
+    let WhoAmI { user, rights } = who.ok_or(ApiError::InvalidCredentials)?;
     Ok(match user {
-        Some(name) => Who::User(Arc::new(Login { name, rights })),
-        None => Who::Machine,
+        Some(name) => Principal::User(Arc::new(Login { name, rights })),
+        None => Principal::Trusted,
     })
 }

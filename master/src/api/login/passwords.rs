@@ -1,7 +1,7 @@
 //! Verifies passwords and tokens. Valid credentials are cached for a while, because password
 //! hashing is deliberately slow.
 
-use super::credentials::{Credentials, TOKEN_BEGIN, token_hash};
+use super::credentials::{Credentials, TOKEN_PREFIX, token_hash};
 use crate::store::Store;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
@@ -26,13 +26,13 @@ const TOKEN_BYTES: usize = 32;
 /// Maximum number of queued password checks.
 const QUEUE_MAX: usize = 16;
 /// Lifetime and capacity of the cache of valid credentials.
-const REMEMBER: Duration = Duration::from_secs(5 * 60);
-const REMEMBERED_MAX: usize = 1000;
+const CACHE_TTL: Duration = Duration::from_secs(5 * 60);
+const CACHE_ENTRIES_MAX: usize = 1000;
 
 /// Verifies credentials and caches the valid ones.
 pub(super) struct Passwords {
     /// Keyed by the hash of the credentials and `salt`.
-    known: Mutex<HashMap<[u8; 32], Known>>,
+    cache: Mutex<HashMap<[u8; 32], CacheEntry>>,
     salt: [u8; 32],
     /// Serializes checks, so that password guessing cannot starve other work of memory and CPU.
     checking: tokio::sync::Mutex<()>,
@@ -41,12 +41,12 @@ pub(super) struct Passwords {
 }
 
 /// A permit to check a password.
-pub(super) struct Turn<'a> {
+pub(super) struct CheckPermit<'a> {
     _checking: tokio::sync::MutexGuard<'a, ()>,
     _place: OwnedSemaphorePermit,
 }
 
-struct Known {
+struct CacheEntry {
     user: String,
     /// The user's creation time and number of changes since.
     version: (Time, u64),
@@ -58,43 +58,43 @@ impl Default for Passwords {
         let mut salt = [0; 32];
         rand::rng().fill_bytes(&mut salt);
         let queue = Arc::new(Semaphore::new(QUEUE_MAX));
-        Self { known: Mutex::default(), salt, checking: tokio::sync::Mutex::default(), queue }
+        Self { cache: Mutex::default(), salt, checking: tokio::sync::Mutex::default(), queue }
     }
 }
 
 impl Passwords {
     /// Waits for a permit. Returns `None` if the queue is full.
-    pub async fn turn(&self) -> Option<Turn<'_>> {
+    pub async fn acquire(&self) -> Option<CheckPermit<'_>> {
         let _place = self.queue.clone().try_acquire_owned().ok()?;
-        Some(Turn { _checking: self.checking.lock().await, _place })
+        Some(CheckPermit { _checking: self.checking.lock().await, _place })
     }
 
     /// Returns the user of cached credentials.
-    pub fn remembered(&self, store: &Store, credentials: &Credentials) -> Option<String> {
+    pub fn cached_user(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let key = self.key(credentials);
-        let known = self.known();
-        let Known { user, version, .. } =
+        let known = self.lock_cache();
+        let CacheEntry { user, version, .. } =
             known.get(&key).filter(|known| known.until > Instant::now())?;
         let is_same =
-            |state: &State| state.users.get(user).is_some_and(|u| u.edition() == *version);
+            |state: &State| state.users.get(user).is_some_and(|u| u.revision() == *version);
         store.read(is_same).then(|| user.clone())
     }
 
     /// The user to whom these credentials belong.
     pub async fn check(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let (user, version, left) = self.find(store, credentials).await?;
-        let mut known = self.known();
-        if known.len() >= REMEMBERED_MAX {
+        let mut known = self.lock_cache();
+        if known.len() >= CACHE_ENTRIES_MAX {
             known.clear();
         }
-        let remember = left.map_or(REMEMBER, |left| REMEMBER.min(Duration::from_millis(left)));
+        let remember = left.map_or(CACHE_TTL, |left| CACHE_TTL.min(Duration::from_millis(left)));
         let until = Instant::now() + remember;
-        known.insert(self.key(credentials), Known { user: user.clone(), version, until });
+        known.insert(self.key(credentials), CacheEntry { user: user.clone(), version, until });
         Some(user)
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<[u8; 32], Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_cache(&self) -> MutexGuard<'_, HashMap<[u8; 32], CacheEntry>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn key(&self, credentials: &Credentials) -> [u8; 32] {
@@ -116,33 +116,33 @@ impl Passwords {
         let now = store.now();
         let (name, password) = match credentials {
             Credentials::Token(token) => {
-                return store.read(|state| of_token(state, None, token, now));
+                return store.read(|state| user_for_token(state, None, token, now));
             }
             Credentials::Password { name, password } => (name, password),
         };
-        if password.expose().starts_with(TOKEN_BEGIN.as_bytes()) {
-            return store.read(|state| of_token(state, Some(name), password, now));
+        if password.expose().starts_with(TOKEN_PREFIX.as_bytes()) {
+            return store.read(|state| user_for_token(state, Some(name), password, now));
         }
         let user = |state: &State| {
             let user = state.users.get(name)?;
-            Some((user.password.clone()?, user.edition()))
+            Some((user.password.clone()?, user.revision()))
         };
         let known = store.read(user);
         // Timing must not reveal which user names exist.
         let version = known.as_ref().map(|(_, version)| *version);
         let (hash, password) = (known.map(|(hash, _)| hash), password.clone());
-        let right = spawn_blocking(move || is_right(hash.as_deref(), &password)).await;
+        let right = spawn_blocking(move || password_matches(hash.as_deref(), &password)).await;
         right.unwrap_or_default().then_some((name.clone(), version?, None))
     }
 }
 
 /// Returns whether a token belongs to this user.
-pub(super) fn is_of(store: &Store, token: &Secret, name: &str) -> bool {
+pub(super) fn token_belongs_to(store: &Store, token: &Secret, name: &str) -> bool {
     let now = store.now();
-    store.read(|state| of_token(state, Some(name), token, now)).is_some()
+    store.read(|state| user_for_token(state, Some(name), token, now)).is_some()
 }
 
-fn of_token(
+fn user_for_token(
     state: &State,
     name: Option<&str>,
     token: &Secret,
@@ -154,7 +154,7 @@ fn of_token(
         let mut tokens = user.tokens.values();
         let token = tokens.find(|token| token.sha256 == hash && token.is_valid_at(now))?;
         let left = token.expires_at.map(|end| end.since_ms(now));
-        Some((user_name.clone(), user.edition(), left))
+        Some((user_name.clone(), user.revision(), left))
     })
 }
 
@@ -164,7 +164,7 @@ fn argon() -> Argon2<'static> {
 }
 
 /// Verifies a password against a hash. Without a hash, it takes equally long and returns false.
-fn is_right(hash: Option<&str>, password: &Secret) -> bool {
+fn password_matches(hash: Option<&str>, password: &Secret) -> bool {
     match hash {
         Some(hash) => argon().verify_password(password.expose(), hash).is_ok(),
         None => {
@@ -184,6 +184,6 @@ pub(crate) async fn hash(password: Secret) -> Option<String> {
 pub(crate) fn new_token() -> Secret {
     let mut bytes = [0; TOKEN_BYTES];
     rand::rng().fill_bytes(&mut bytes);
-    let text = format!("{TOKEN_BEGIN}{}", BASE64_URL_SAFE_NO_PAD.encode(bytes));
+    let text = format!("{TOKEN_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(bytes));
     Secret::new(text.into_bytes())
 }

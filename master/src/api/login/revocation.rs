@@ -1,12 +1,12 @@
 //! Ends a user's open requests and streams when their credential or permissions are revoked.
 
 use super::credentials::Credentials;
-use super::{Login, Who, ask};
+use super::{Login, Principal, verify_on_master};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::Reply;
 use axum::body::{Body, HttpBody};
-use bramble_core::model::{Rights, State, Time, grade_at};
+use bramble_core::model::{Permissions, State, Time, role_at};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Interval between checks of an open request. Polling also catches tokens that expire.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for a request that revokes its own credential, such as a logout, to get its response.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -47,15 +47,15 @@ impl Access {
 
 /// Start checking the access of a request, if it is a user's.
 pub(crate) fn watch(call: &Call) {
-    let Who::User(login) = call.who.clone() else { return };
+    let Principal::User(login) = call.who.clone() else { return };
     let (access, hangup) = (call.access.clone(), call.hangup.clone());
     let ended = access.ended.clone();
     // The watcher must not keep itself alive.
-    let call = Call { access: Access::default(), who: Who::Unchecked, ..call.clone() };
+    let call = Call { access: Access::default(), who: Principal::Unverified, ..call.clone() };
     let proof = call.shared.api.store.read(|state| Proof::of(state, &login, &call));
     let watcher = async move {
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             if !is_granted(&call, &login, &proof).await {
                 break;
             }
@@ -78,10 +78,10 @@ async fn is_granted(call: &Call, login: &Login, proof: &Proof) -> bool {
         let now = api.store.now();
         return api.store.read(|state| proof.holds(state, login, now));
     }
-    match ask(call).await {
+    match verify_on_master(call).await {
         Ok(who) => who.user().is_some_and(|now| covers(&now.rights, &login.rights)),
         // Nothing can be revoked while no master responds.
-        Err(error) => !matches!(error, ApiError::WrongLogin),
+        Err(error) => !matches!(error, ApiError::InvalidCredentials),
     }
 }
 
@@ -111,8 +111,8 @@ impl Proof {
     }
 }
 
-fn covers(now: &Rights, before: &Rights) -> bool {
-    before.iter().all(|(group, grade)| grade_at(now, group.as_str()) >= Some(*grade))
+fn covers(now: &Permissions, before: &Permissions) -> bool {
+    before.iter().all(|(group, grade)| role_at(now, group.as_str()) >= Some(*grade))
 }
 
 struct Watched {

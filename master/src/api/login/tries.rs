@@ -7,36 +7,36 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Failed attempts from one address before delays begin.
-const FREE: u32 = 5;
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const FREE_ATTEMPTS: u32 = 5;
+const DELAY_MAX: Duration = Duration::from_secs(60);
 /// Time without a failure after which an address's count resets.
-const FORGET_AFTER: Duration = Duration::from_secs(15 * 60);
+const RESET_AFTER: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of tracked addresses. The least recently failed are evicted first.
 const ADDRESSES_MAX: usize = 10_000;
 
 /// Failed login attempts by client address.
 #[derive(Default)]
-pub(super) struct Tries(Mutex<HashMap<IpAddr, Failed>>);
+pub(super) struct LoginThrottle(Mutex<HashMap<IpAddr, Failures>>);
 
-struct Failed {
+struct Failures {
     times: u32,
     last: Instant,
 }
 
-impl Failed {
+impl Failures {
     fn until(&self) -> Instant {
-        let more = self.times.saturating_sub(FREE);
+        let more = self.times.saturating_sub(FREE_ATTEMPTS);
         let wait = match more {
             0 => Duration::ZERO,
-            more => Duration::from_secs(1 << more.min(6)).min(WAIT_MAX),
+            more => Duration::from_secs(1 << more.min(6)).min(DELAY_MAX),
         };
         self.last + wait
     }
 }
 
-impl Tries {
+impl LoginThrottle {
     /// Returns the seconds until an address may try again, if it is rate-limited.
-    pub fn waits(&self, address: IpAddr) -> Option<u64> {
+    pub fn retry_after(&self, address: IpAddr) -> Option<u64> {
         let failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let until = failed.get(&network(address))?.until();
         let left = until.saturating_duration_since(Instant::now());
@@ -44,7 +44,7 @@ impl Tries {
     }
 
     /// Records the result of a login attempt.
-    pub fn note(&self, address: IpAddr, right: bool) {
+    pub fn record(&self, address: IpAddr, right: bool) {
         let (address, now) = (network(address), Instant::now());
         let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if right {
@@ -52,14 +52,14 @@ impl Tries {
             return;
         }
         if failed.len() >= ADDRESSES_MAX {
-            failed.retain(|_, one| now.duration_since(one.last) < FORGET_AFTER);
+            failed.retain(|_, one| now.duration_since(one.last) < RESET_AFTER);
             let oldest = failed.iter().min_by_key(|(_, one)| one.last).map(|(address, _)| *address);
             if failed.len() >= ADDRESSES_MAX {
                 oldest.map(|address| failed.remove(&address));
             }
         }
-        let one = failed.entry(address).or_insert(Failed { times: 0, last: now });
-        if now.duration_since(one.last) >= FORGET_AFTER {
+        let one = failed.entry(address).or_insert(Failures { times: 0, last: now });
+        if now.duration_since(one.last) >= RESET_AFTER {
             one.times = 0;
         }
         (one.times, one.last) = (one.times.saturating_add(1), now);
@@ -80,27 +80,27 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_who_guesses_has_to_wait() {
-        let tries = Tries::default();
+    async fn only_the_failing_address_is_rate_limited() {
+        let tries = LoginThrottle::default();
         let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
         let (guesser, other) = (ip("2001:db8::1"), ip("2001:db8:1::1"));
-        for _ in 0..FREE {
-            tries.note(guesser, false);
-            assert_eq!(tries.waits(guesser), None);
+        for _ in 0..FREE_ATTEMPTS {
+            tries.record(guesser, false);
+            assert_eq!(tries.retry_after(guesser), None);
         }
-        tries.note(ip("2001:db8::ffff"), false);
-        assert!(tries.waits(guesser).is_some_and(|wait| wait <= 3));
-        assert_eq!(tries.waits(other), None);
+        tries.record(ip("2001:db8::ffff"), false);
+        assert!(tries.retry_after(guesser).is_some_and(|wait| wait <= 3));
+        assert_eq!(tries.retry_after(other), None);
         tokio::time::advance(Duration::from_secs(3)).await;
-        assert_eq!(tries.waits(guesser), None);
+        assert_eq!(tries.retry_after(guesser), None);
         for _ in 0..20 {
-            tries.note(guesser, false);
+            tries.record(guesser, false);
         }
-        assert!(tries.waits(guesser).is_some_and(|wait| wait <= 61));
-        tries.note(guesser, true);
-        assert_eq!(tries.waits(guesser), None);
+        assert!(tries.retry_after(guesser).is_some_and(|wait| wait <= 61));
+        tries.record(guesser, true);
+        assert_eq!(tries.retry_after(guesser), None);
         for number in 0..=ADDRESSES_MAX as u32 {
-            tries.note(std::net::Ipv4Addr::from_bits(number).into(), false);
+            tries.record(std::net::Ipv4Addr::from_bits(number).into(), false);
         }
         assert!(tries.0.lock().expect("a lock").len() <= ADDRESSES_MAX);
     }

@@ -9,8 +9,8 @@ use crate::api::tasks::active;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{
-    Agent, AgentChange, AgentId, BYTES_PER_MIB, Offer, OfferedDevice, ROLE_ANY, Resources, State,
-    Task, Trouble, Vitals,
+    Agent, AgentChange, AgentId, BYTES_PER_MIB, Occurrence, Offer, OfferedDevice, ROLE_ANY,
+    Resources, State, Task, Vitals,
 };
 use bramble_protocol::native::{AgentPatch, AgentView, Amounts, DeviceView, HardwareView};
 use http::StatusCode;
@@ -22,14 +22,14 @@ const VALUE_BYTES_MAX: usize = 1024;
 
 /// `GET agents`.
 pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
-    let live = Live::of(call);
+    let live = LiveAgents::of(call);
     let answer = call.api().store.read(|state| views(state, &live));
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
 /// `GET agents/{agent}`.
 pub(in crate::api) fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
-    let live = Live::of(call);
+    let live = LiveAgents::of(call);
     let answer = call.api().store.read(|state| {
         let agent = find(state, name)?;
         Ok::<_, ApiError>(view(state, agent, &live))
@@ -45,7 +45,7 @@ pub(in crate::api) async fn change(call: &Call, name: &str, body: Body) -> Resul
         let form = r#"expected {"attributes": {"rack": "r1", "old": null}, "roles": ["*"]}"#;
         ApiError::Argument(format!("{form}: {error}"))
     })?;
-    let wanted = wanted(patch)?;
+    let wanted = validate_patch(patch)?;
     tracing::info!(%agent_id, change = ?wanted, "changing agent settings");
     change::commit(call, Command::ChangeAgent { agent_id, change: wanted }).await?;
     one(call, name)
@@ -70,9 +70,9 @@ pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiErr
     }
 }
 
-fn wanted(patch: AgentPatch) -> Result<AgentChange, ApiError> {
+fn validate_patch(patch: AgentPatch) -> Result<AgentChange, ApiError> {
     for (name, value) in &patch.attributes {
-        if !is_plain(name) {
+        if !is_valid_name(name) {
             return Err(ApiError::Argument(format!(
                 "invalid attribute name '{name}': use at most {NAME_BYTES_MAX} bytes \
                  without spaces; hostname is reserved for the agent's name"
@@ -96,7 +96,7 @@ fn wanted(patch: AgentPatch) -> Result<AgentChange, ApiError> {
     Ok(AgentChange { attributes: patch.attributes, roles })
 }
 
-fn is_plain(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let fits = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
     let taken = ["hostname", "@hostname"].contains(&name);
     fits && !taken && !name.chars().any(|c| c.is_whitespace() || c.is_control())
@@ -104,16 +104,16 @@ fn is_plain(name: &str) -> bool {
 
 /// Mesos' rules for roles.
 fn is_role(role: &str) -> bool {
-    is_plain(role) && !role.starts_with(['-', '.']) && !role.contains('/')
+    is_valid_name(role) && !role.starts_with(['-', '.']) && !role.contains('/')
 }
 
 /// Agent data that is not replicated: connections and current offers.
-pub(in crate::api) struct Live {
+pub(in crate::api) struct LiveAgents {
     connected: Vec<AgentId>,
     pub offers: Vec<Offer>,
 }
 
-impl Live {
+impl LiveAgents {
     pub fn of(call: &Call) -> Self {
         let api = call.api();
         Self { connected: api.streams.connected(), offers: api.offers.current() }
@@ -124,11 +124,11 @@ impl Live {
     }
 }
 
-pub(super) fn views(state: &State, live: &Live) -> Vec<AgentView> {
+pub(super) fn views(state: &State, live: &LiveAgents) -> Vec<AgentView> {
     state.agents.values().map(|agent| view(state, agent, live)).collect()
 }
 
-fn view(state: &State, agent: &Agent, live: &Live) -> AgentView {
+fn view(state: &State, agent: &Agent, live: &LiveAgents) -> AgentView {
     let offer = live.offers.iter().find(|offer| offer.agent_id == agent.id);
     let devices = offer.map_or(&[][..], |offer| &offer.devices);
     let mut roles: Vec<String> = state.roles_of(&agent.id).into_iter().collect();
@@ -154,7 +154,7 @@ fn view(state: &State, agent: &Agent, live: &Live) -> AgentView {
 }
 
 fn hardware(vitals: &Vitals) -> HardwareView {
-    let word = |trouble: Trouble| trouble.as_str().to_string();
+    let word = |trouble: Occurrence| trouble.as_str().to_string();
     HardwareView {
         temperature: vitals.temperature_c,
         undervoltage: vitals.undervoltage.map(word),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_set_is_named() {
+    fn invalid_attributes_and_roles_are_reported() {
         let rows = [
             (r#"{"attributes":{"rack":"r1","old":null},"roles":["*","gpu"]}"#, None),
             (r#"{}"#, None),
@@ -250,7 +250,7 @@ mod tests {
         ];
         for (body, problem) in rows {
             let patch: AgentPatch = serde_json::from_str(body).expect("well formed");
-            let said = wanted(patch).err().map(|error| error.to_string());
+            let said = validate_patch(patch).err().map(|error| error.to_string());
             match (problem, &said) {
                 (None, None) => {}
                 (Some(part), Some(said)) if said.contains(part) => {}

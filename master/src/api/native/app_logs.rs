@@ -8,7 +8,7 @@ use crate::api::limits::RELAY_BYTES;
 use crate::api::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::{AgentId, AppId, State, TaskId};
-use bramble_protocol::lines::Lines;
+use bramble_protocol::lines::LinePrefixer;
 use bramble_protocol::message::StreamRequest;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 /// Tasks whose output is read at once.
 const TASKS_MAX: usize = 20;
 /// Chunks buffered for a slow reader.
-const PIECES_MAX: usize = 16;
+const CHUNKS_MAX: usize = 16;
 /// Characters of an instance's id that are shown.
 const INSTANCE_CHARS: usize = 6;
 
@@ -39,7 +39,7 @@ pub(in crate::api) fn logs_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiE
         return Err(ApiError::AppUnknown(id.clone()));
     }
     let permit = stream_permit(&call.shared)?;
-    let (pieces, output) = mpsc::channel(PIECES_MAX);
+    let (pieces, output) = mpsc::channel(CHUNKS_MAX);
     let (shared, id) = (call.shared.clone(), id.clone());
     let (follow, tail) = (call.query.flag("follow", false), call.query.number("tail"));
     tokio::spawn(async move {
@@ -125,13 +125,13 @@ async fn copy(
     let Ok(mut stream) = open(&shared.api, &source.agent_id, request).await else { return };
     let instance = source.task_id.as_str().split_once(".instance-").map_or("", |(_, id)| id);
     let instance: String = instance.chars().take(INSTANCE_CHARS).collect();
-    let mut lines = Lines::new(format!("{} {instance} | ", source.host));
+    let mut lines = LinePrefixer::new(format!("{} {instance} | ", source.host));
     while let Ok(Some(chunk)) = stream.receive.read_chunk(RELAY_BYTES, true).await {
-        let whole = lines.take(&chunk.bytes);
+        let whole = lines.push(&chunk.bytes);
         if !whole.is_empty() && pieces.send(whole).await.is_err() {
             return;
         }
     }
     // A send error means that the client has disconnected.
-    let _ = pieces.send(lines.rest()).await;
+    let _ = pieces.send(lines.flush()).await;
 }

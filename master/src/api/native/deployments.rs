@@ -6,9 +6,9 @@ use crate::api::change::{self, Started};
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use bramble_core::command::Command;
-use bramble_core::deploy::{Progress, Set, Stage, progress};
-use bramble_core::model::{Deployment, DeploymentId, State, UndoReason};
-use bramble_protocol::native::{DeploymentView, RolloutView, SetView, UndoView};
+use bramble_core::deploy::{Progress, Stage, VersionProgress, progress};
+use bramble_core::model::{Deployment, DeploymentId, RollbackReason, State};
+use bramble_protocol::native::{DeploymentView, InstanceSetView, RollbackView, RolloutView};
 use bramble_protocol::timestamp;
 use http::StatusCode;
 
@@ -32,7 +32,7 @@ pub(in crate::api) async fn promote(call: &Call, id: String) -> Result<Reply, Ap
 /// rollback deployment.
 pub(in crate::api) async fn withdraw(call: &Call, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
-    let started = change::roll_back(call, id, UndoReason::Withdrawn).await?;
+    let started = change::roll_back(call, id, RollbackReason::Withdrawn).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
@@ -48,7 +48,7 @@ fn view(deployment: &Deployment, state: &State) -> DeploymentView {
         current_step: deployment.current_step.saturating_add(1).min(steps),
         total_steps: steps,
         waiting: apps.iter().any(waits) && !apps.iter().any(starts),
-        undoes: deployment.undoes.as_ref().map(|undo| UndoView {
+        undoes: deployment.undoes.as_ref().map(|undo| RollbackView {
             deployment_id: undo.id.0.clone(),
             reason: undo.reason.to_string(),
         }),
@@ -68,8 +68,8 @@ fn rollout(app: &Progress<'_>) -> RolloutView {
     }
 }
 
-fn set(set: &Set) -> SetView {
-    SetView {
+fn set(set: &VersionProgress) -> InstanceSetView {
+    InstanceSetView {
         version: set.version.map(timestamp::format),
         wanted: set.wanted,
         instances: set.instances,

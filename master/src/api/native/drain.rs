@@ -6,7 +6,7 @@ use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use bramble_core::command::Command;
-use bramble_core::deploy::{self, Left, Stay};
+use bramble_core::deploy::{self, DrainStatus, RemainingTask};
 use bramble_core::model::{AgentId, State};
 use bramble_core::place::Reason;
 use bramble_protocol::native::{DrainTask, DrainView};
@@ -33,7 +33,7 @@ pub(in crate::api) async fn change(call: &Call, name: &str, on: bool) -> Result<
 
 fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
     let agent = find(state, name)?;
-    let tasks = deploy::left(state, &agent.id);
+    let tasks = deploy::remaining_tasks(state, &agent.id);
     Ok(DrainView {
         agent_id: agent.id.to_string(),
         host: agent.name.clone(),
@@ -43,34 +43,36 @@ fn view(state: &State, name: &str) -> Result<DrainView, ApiError> {
     })
 }
 
-fn task(state: &State, agent_id: &AgentId, left: &Left<'_>) -> DrainTask {
+fn task(state: &State, agent_id: &AgentId, left: &RemainingTask<'_>) -> DrainTask {
     DrainTask {
         id: left.task.id.0.clone(),
         app: left.instance.app_id.0.clone(),
-        goes: left.stay.goes(),
-        message: words(state, agent_id, &left.stay),
+        goes: left.stay.leaves_unaided(),
+        message: describe_stay(state, agent_id, &left.stay),
     }
 }
 
 /// Explains why a task is still on an agent.
-fn words(state: &State, agent_id: &AgentId, stay: &Stay) -> String {
+fn describe_stay(state: &State, agent_id: &AgentId, stay: &DrainStatus) -> String {
     match stay {
-        Stay::Run => "waiting for the job run to finish".into(),
-        Stay::Open => "its agent is not draining".into(),
-        Stay::Stopping => "stopping".into(),
-        Stay::Going => "will migrate as soon as its app can spare it".into(),
-        Stay::Away => "its agent is unreachable; the app's unreachableStrategy applies".into(),
-        Stay::Data => "cannot migrate: its app has a persistent volume on this node".into(),
-        Stay::Device => {
+        DrainStatus::Run => "waiting for the job run to finish".into(),
+        DrainStatus::NotDraining => "its agent is not draining".into(),
+        DrainStatus::Stopping => "stopping".into(),
+        DrainStatus::Migrating => "will migrate as soon as its app can spare it".into(),
+        DrainStatus::Unreachable => {
+            "its agent is unreachable; the app's unreachableStrategy applies".into()
+        }
+        DrainStatus::Data => "cannot migrate: its app has a persistent volume on this node".into(),
+        DrainStatus::Device => {
             "cannot migrate: it uses a device on this node. Unplug the device to move the \
              task"
                 .into()
         }
-        Stay::Deployments(ids) => {
+        DrainStatus::Deployments(ids) => {
             let ids: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
             format!("will migrate after deployment {} finishes", ids.join(", "))
         }
-        Stay::NoRoom(agents) => {
+        DrainStatus::NoCapacity(agents) => {
             let others = agents.iter().filter(|(id, _)| id != agent_id);
             let others: Vec<String> = others.map(|(id, why)| refusal(state, id, why)).collect();
             match others.is_empty() {

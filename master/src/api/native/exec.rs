@@ -4,7 +4,7 @@ use super::name::find;
 use super::{open, stream_permit};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::limits::LINGER_MAX;
+use crate::api::limits::LINGER_TIMEOUT;
 use crate::api::reply::{self, Reply};
 use crate::api::rights;
 use crate::streams::AgentStream;
@@ -31,7 +31,7 @@ pub(in crate::api) async fn exec(
     upgrade: Option<OnUpgrade>,
 ) -> Result<Reply, ApiError> {
     let upgrade = upgrade
-        .filter(|_| asks_for_exec(&call.headers))
+        .filter(|_| is_exec_upgrade(&call.headers))
         .ok_or(ApiError::UpgradeNeeded(EXEC_UPGRADE))?;
     let (permit, stream) = begin(call, name, call.query.flag("tty", false)).await?;
     let (access, name) = (call.access.clone(), name.to_string());
@@ -86,7 +86,7 @@ pub(super) async fn begin(
     Ok((permit, open(call.api(), &found.agent_id, request).await?))
 }
 
-fn asks_for_exec(headers: &HeaderMap) -> bool {
+fn is_exec_upgrade(headers: &HeaderMap) -> bool {
     let has = |name, token: &str| {
         headers
             .get_all(name)
@@ -107,7 +107,7 @@ async fn relay(
 ) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let ended = {
-        let input = carry_input(&mut from_client, &mut agent.send);
+        let input = forward_input(&mut from_client, &mut agent.send);
         tokio::pin!(input);
         tokio::select! {
             () = stop.cancelled() => Ok(()),
@@ -116,7 +116,7 @@ async fn relay(
                 to_client.shutdown().await?;
                 // Closing a socket with unread input resets it, and the client could lose the exit
                 // code: read on until the client has read it and closes.
-                let _ = tokio::time::timeout(LINGER_MAX, input).await;
+                let _ = tokio::time::timeout(LINGER_TIMEOUT, input).await;
                 down.map(drop)
             }
         }
@@ -128,7 +128,7 @@ async fn relay(
 }
 
 /// Copy the client's input to the command; returns once the client is gone.
-async fn carry_input(
+async fn forward_input(
     client: &mut (impl AsyncRead + Unpin),
     command: &mut (impl AsyncWrite + Unpin),
 ) {

@@ -18,7 +18,8 @@ pub(in crate::api) fn dry_run(call: &Call, app: &App) -> Reply {
 }
 
 pub(super) fn view(state: &State, app: &App, forecast: Forecast) -> ForecastView {
-    let Forecast { wanted, landings, unplaced, in_the_way, silent } = forecast;
+    let Forecast { desired: wanted, placements: landings, unplaced, blockers: in_the_way, silent } =
+        forecast;
     let host = |id: &AgentId| state.agents.get(id).map_or_else(|| id.0.clone(), |a| a.name.clone());
     let placement = |(id, instances): (AgentId, u32)| PlacementView {
         host: host(&id),

@@ -3,7 +3,7 @@
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
-use bramble_core::model::{AppId, AppNote, AppRecord, Deed};
+use bramble_core::model::{AppId, AppRecord, AuditEntry, AuditRecord};
 use bramble_protocol::native::{AppChange, AppHistory};
 use bramble_protocol::rest::app::differences;
 use bramble_protocol::timestamp;
@@ -19,7 +19,7 @@ pub(in crate::api) fn history(call: &Call, id: &AppId) -> Result<Reply, ApiError
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
-fn change(record: &AppRecord, note: &AppNote) -> AppChange {
+fn change(record: &AppRecord, note: &AuditRecord) -> AppChange {
     let all = || record.versions.iter().chain([&record.app]);
     let before = all().rfind(|app| app.version < note.at);
     let differs = match (before, record.at_version(note.at)) {
@@ -27,14 +27,14 @@ fn change(record: &AppRecord, note: &AppNote) -> AppChange {
         _ => Vec::new(),
     };
     let what = match &note.deed {
-        Deed::Deployed if before.is_none() => "created".into(),
-        Deed::Deployed if differs.is_empty() => "restarted".into(),
-        Deed::Deployed => "changed".into(),
-        Deed::TakenBack => "taken back".into(),
-        Deed::Promoted => "promoted".into(),
-        Deed::Stopped { tasks: 0 } => "stopped: no request starts it any more".into(),
-        Deed::Stopped { tasks } => format!("tasks stopped: {tasks}"),
-        Deed::Scaled { reason, .. } => format!("scaled itself: {reason}"),
+        AuditEntry::Deployed if before.is_none() => "created".into(),
+        AuditEntry::Deployed if differs.is_empty() => "restarted".into(),
+        AuditEntry::Deployed => "changed".into(),
+        AuditEntry::TakenBack => "taken back".into(),
+        AuditEntry::Promoted => "promoted".into(),
+        AuditEntry::Stopped { tasks: 0 } => "stopped: no request starts it any more".into(),
+        AuditEntry::Stopped { tasks } => format!("tasks stopped: {tasks}"),
+        AuditEntry::Scaled { reason, .. } => format!("scaled itself: {reason}"),
     };
     let (at, user, from) = (timestamp::format(note.at), note.user.clone(), note.from.clone());
     AppChange { at, user, from, what, differs }

@@ -3,18 +3,18 @@
 //! An archive is never buffered or stored here: each piece goes to every agent before the next one
 //! is read, so the slowest agent limits the speed.
 
-use super::{ask, open, stream_permit};
+use super::{open, query_agent, stream_permit};
 use crate::api::body;
 use crate::api::call::{Call, Shared};
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::limits::{AGENT_ARRIVES_MAX, AGENT_LOOK_EVERY, LOAD_LINES_BUFFERED_MAX};
+use crate::api::limits::{AGENT_CONNECT_TIMEOUT, AGENT_POLL_INTERVAL, LOAD_LINES_BUFFERED_MAX};
 use crate::api::reply::{self, Reply};
 use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::level;
-use bramble_core::model::{AgentId, State, whole_name};
+use bramble_core::model::{AgentId, State, qualified_name};
 use bramble_net::read_frame;
 use bramble_protocol::message::{ImageSummary, LoadProgress, StreamRequest};
 use bramble_protocol::native::{ImageView, LoadLine};
@@ -37,7 +37,8 @@ pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
 /// The images of the connected agents.
 pub(in crate::api) async fn all(call: &Call) -> Vec<ImageView> {
     let agents = call.api().streams.connected();
-    let held = |agent| ask::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
+    let held =
+        |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
     let held = join_all(agents.iter().map(held)).await;
     let mut all = Vec::new();
     for (agent, held) in agents.iter().zip(held) {
@@ -78,8 +79,8 @@ pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, Ap
     let (name, file) = (text("name"), text("file"));
     let named_request = StreamRequest::LoadNamed { name: name.clone(), file: file.clone() };
     let (agents, all) = match call.query.get("agent") {
-        Some(agent) => (vec![named(call, agent)?], false),
-        None => (arrived(call).await?, true),
+        Some(agent) => (vec![find_agent(call, agent)?], false),
+        None => (wait_for_agents(call).await?, true),
     };
     let mut opened = Vec::new();
     let mut away = Vec::new();
@@ -105,11 +106,11 @@ pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, Ap
     for (agent_id, error) in &away {
         tracing::info!(%agent_id, %error, "skipping unavailable agent for image load");
     }
-    relayed(call, opened, archive, Some(call.shared.clone()))
+    start_upload(call, opened, archive, Some(call.shared.clone()))
 }
 
 /// Records in the cluster state which digests the loaded names refer to from now on.
-async fn name(shared: &Shared, images: &[ImageView]) {
+async fn record_names(shared: &Shared, images: &[ImageView]) {
     let api = &shared.api;
     if images.is_empty() || api.store.read(|state| state.level) < level::IMAGE_NAMES {
         return;
@@ -119,7 +120,8 @@ async fn name(shared: &Shared, images: &[ImageView]) {
         names.entry(image.reference.clone()).or_default().insert(image.digest.clone());
     }
     if let Err(error) =
-        change::within(api.propose.propose(Command::NameImages { images: names })).await
+        change::with_propose_timeout(api.propose.propose(Command::NameImages { images: names }))
+            .await
     {
         tracing::warn!(%error, "failed to record image names, unreachable agents may keep using an older image");
     }
@@ -129,11 +131,11 @@ async fn name(shared: &Shared, images: &[ImageView]) {
 /// agents that had it.
 pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
     if !call.query.flag("force", false) {
-        let wanted = whole_name(name);
+        let wanted = qualified_name(name);
         let user =
             call.api().store.read(|state| Some(state.image_users().get(&wanted)?.id.clone()));
         if let Some(app) = user {
-            return Err(ApiError::ImageUsed { name: name.into(), app });
+            return Err(ApiError::ImageInUse { name: name.into(), app });
         }
     }
     let images = remove_all(call, vec![name.to_string()]).await?;
@@ -146,10 +148,11 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
 /// `DELETE images`: all images that no version of any app uses.
 pub(in crate::api) async fn prune(call: &Call) -> Result<Reply, ApiError> {
     let agents = call.api().streams.connected();
-    let held = |agent| ask::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
+    let held =
+        |agent| query_agent::<Vec<ImageSummary>>(call.api(), agent, StreamRequest::ListImages);
     let held = join_all(agents.iter().map(held)).await.into_iter().flatten().flatten();
     let held: BTreeSet<String> = held.map(|image| image.reference).collect();
-    let named = call.api().store.read(names_of_apps);
+    let named = call.api().store.read(referenced_images);
     let unused: Vec<String> = held.into_iter().filter(|name| !named.contains(name)).collect();
     let images = match unused.is_empty() {
         true => BTreeMap::new(),
@@ -159,7 +162,7 @@ pub(in crate::api) async fn prune(call: &Call) -> Result<Reply, ApiError> {
 }
 
 /// Full names of the images of all jobs, and of all versions of apps and pods.
-fn names_of_apps(state: &State) -> BTreeSet<String> {
+fn referenced_images(state: &State) -> BTreeSet<String> {
     let records = state.apps.values().chain(state.leaving.values());
     let versions = records.flat_map(|record| record.versions.iter().chain([&record.app]));
     versions.flat_map(|app| app.images()).chain(state.image_users().into_keys()).collect()
@@ -172,7 +175,7 @@ async fn remove_all(
 ) -> Result<BTreeMap<String, Vec<String>>, ApiError> {
     let request = StreamRequest::RemoveImages { references };
     let agents = call.api().streams.connected();
-    let removed = |agent| ask::<Vec<String>>(call.api(), agent, request.clone());
+    let removed = |agent| query_agent::<Vec<String>>(call.api(), agent, request.clone());
     let answers = join_all(agents.iter().map(removed)).await;
     let (mut images, mut refusal) = (BTreeMap::new(), None);
     for (agent, answer) in agents.iter().zip(answers) {
@@ -207,11 +210,11 @@ pub(super) async fn upload(
         let stream = open(call.api(), &agent, request.clone()).await?;
         opened.push((agent, stream));
     }
-    relayed(call, opened, archive, None)
+    start_upload(call, opened, archive, None)
 }
 
 /// Start the upload. `names`: where to record the names of the loaded images.
-fn relayed(
+fn start_upload(
     call: &Call,
     agents: Vec<(AgentId, AgentStream)>,
     archive: Body,
@@ -244,21 +247,21 @@ fn relayed(
 }
 
 /// Wait for the first agent to connect; returns the connected agents.
-async fn arrived(call: &Call) -> Result<Vec<AgentId>, ApiError> {
+async fn wait_for_agents(call: &Call) -> Result<Vec<AgentId>, ApiError> {
     let looking = async {
         loop {
             let agents = call.api().streams.connected();
             if !agents.is_empty() {
                 return agents;
             }
-            tokio::time::sleep(AGENT_LOOK_EVERY).await;
+            tokio::time::sleep(AGENT_POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(AGENT_ARRIVES_MAX, looking).await.map_err(|_| ApiError::NoAgent)
+    tokio::time::timeout(AGENT_CONNECT_TIMEOUT, looking).await.map_err(|_| ApiError::NoAgent)
 }
 
 /// An agent by id or by its node's name.
-fn named(call: &Call, name: &str) -> Result<AgentId, ApiError> {
+fn find_agent(call: &Call, name: &str) -> Result<AgentId, ApiError> {
     let known = call.api().store.read(|state| {
         let mut agents = state.agents.values();
         agents.find(|a| a.id.as_str() == name || a.name == name).map(|a| a.id.clone())
@@ -277,7 +280,7 @@ async fn relay(
     let progress = Progress::new(receivers.len(), lines);
     let verdicts = join_all(receivers.into_iter().enumerate().map(|(seat, (agent, receive))| {
         let progress = &progress;
-        async move { (agent, follow(seat, receive, progress).await) }
+        async move { (agent, follow_progress(seat, receive, progress).await) }
     }));
     let mut verdicts = std::pin::pin!(verdicts);
     // An agent that refuses the archive reports that before it has read everything.
@@ -291,14 +294,14 @@ async fn relay(
         }
     };
     let last = match sent {
-        Ok(()) => conclude(verdicts),
+        Ok(()) => combine_results(verdicts),
         Err(reason) => LoadLine::Failed(reason),
     };
     if matches!(last, LoadLine::Failed(_) | LoadLine::Lost(_)) {
         body::discard(archive).await;
     }
     if let (LoadLine::Done(images), Some(shared)) = (&last, names) {
-        name(shared, images).await;
+        record_names(shared, images).await;
     }
     let _ = lines.send(last).await;
 }
@@ -341,18 +344,18 @@ impl Drop for Upload {
 }
 
 /// The kind of output line for an agent's failure to load an archive, and the reason.
-type Fault = (fn(String) -> LoadLine, String);
+type LoadFailure = (fn(String) -> LoadLine, String);
 
 /// Relay the progress of one agent until its result.
-async fn follow(
+async fn follow_progress(
     seat: usize,
     mut receive: quinn::RecvStream,
     progress: &Progress<'_>,
-) -> Result<Vec<ImageSummary>, Fault> {
+) -> Result<Vec<ImageSummary>, LoadFailure> {
     loop {
         match read_frame(&mut receive).await {
             Ok(Some(LoadProgress::Read(bytes))) => progress.read(seat, bytes),
-            Ok(Some(LoadProgress::Note(note))) => progress.say(LoadLine::Note(note)),
+            Ok(Some(LoadProgress::Note(note))) => progress.report(LoadLine::Note(note)),
             Ok(Some(LoadProgress::Done(images))) => return Ok(images),
             Ok(Some(LoadProgress::Failed(reason))) => return Err((LoadLine::Failed, reason)),
             Ok(None) => {
@@ -370,7 +373,9 @@ async fn follow(
 
 /// An agent that was lost meanwhile fetches the image from others later, so it counts as a failure
 /// only if no agent has the image.
-fn conclude(mut verdicts: Vec<(AgentId, Result<Vec<ImageSummary>, Fault>)>) -> LoadLine {
+fn combine_results(
+    mut verdicts: Vec<(AgentId, Result<Vec<ImageSummary>, LoadFailure>)>,
+) -> LoadLine {
     if verdicts.iter().any(|(_, verdict)| verdict.is_ok()) {
         let is_lost =
             |line: &fn(String) -> LoadLine| matches!(line(String::new()), LoadLine::Lost(_));
@@ -408,11 +413,11 @@ impl<'a> Progress<'a> {
             (before, read.iter().copied().min())
         };
         if let Some(slowest) = after.filter(|_| after > before) {
-            self.say(LoadLine::Read(slowest));
+            self.report(LoadLine::Read(slowest));
         }
     }
 
-    fn say(&self, line: LoadLine) {
+    fn report(&self, line: LoadLine) {
         let _ = self.lines.try_send(line);
     }
 }
@@ -432,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn holders_of_one_image_share_its_item() {
+    fn an_image_on_several_agents_is_listed_once() {
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
         let merged = merge(vec![
             (a.clone(), image("y", 9)),
@@ -450,15 +455,15 @@ mod tests {
     fn one_failure_fails_the_load_and_names_the_agent_among_several() {
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
         let bad = || Err((LoadLine::Failed as fn(String) -> LoadLine, "truncated".to_string()));
-        assert_eq!(conclude(vec![(a.clone(), bad())]), LoadLine::Failed("truncated".into()));
-        let two = conclude(vec![(a, Ok(vec![image("x", 1)])), (b, bad())]);
+        assert_eq!(combine_results(vec![(a.clone(), bad())]), LoadLine::Failed("truncated".into()));
+        let two = combine_results(vec![(a, Ok(vec![image("x", 1)])), (b, bad())]);
         assert_eq!(two, LoadLine::Failed("agent b: truncated".into()));
         let gone = || Err((LoadLine::Lost as fn(String) -> LoadLine, "gone".to_string()));
         let (a, b) = (AgentId::new("a"), AgentId::new("b"));
-        let one = conclude(vec![(a.clone(), Ok(vec![image("x", 1)])), (b.clone(), gone())]);
+        let one = combine_results(vec![(a.clone(), Ok(vec![image("x", 1)])), (b.clone(), gone())]);
         assert!(matches!(one, LoadLine::Done(images) if images[0].agents == ["a"]));
         assert_eq!(
-            conclude(vec![(a, gone()), (b, gone())]),
+            combine_results(vec![(a, gone()), (b, gone())]),
             LoadLine::Lost("agent a: gone".into())
         );
     }
@@ -471,7 +476,7 @@ mod tests {
         progress.read(1, 4);
         progress.read(0, 20);
         progress.read(1, 12);
-        progress.say(LoadLine::Note("dropped".into()));
+        progress.report(LoadLine::Note("dropped".into()));
         assert_eq!(output.try_recv(), Ok(LoadLine::Read(4)));
         assert_eq!(output.try_recv(), Ok(LoadLine::Read(12)));
         assert!(output.try_recv().is_err());

@@ -21,7 +21,7 @@ pub(in crate::api) async fn logs(call: &Call, name: &str) -> Result<Reply, ApiEr
     let permit = stream_permit(&call.shared)?;
     let stream = match call.api().store.read(|state| find(state, name)) {
         Ok(found) => open(call.api(), &found.agent_id, request(call, found.task_id)).await?,
-        Err(unknown) => of_the_past(call, name).await.ok_or(unknown)?,
+        Err(unknown) => open_exited_task_log(call, name).await.ok_or(unknown)?,
     };
     let relay = Relay { stream, stop: call.shared.shutdown.clone(), _permit: permit };
     let body = Body::from_stream(futures_util::stream::unfold(relay, next));
@@ -44,7 +44,7 @@ fn request(call: &Call, task_id: TaskId) -> StreamRequest {
 
 /// Opens the log of an exited task. The cluster no longer tracks the task, but its agent retains
 /// the output for a while. Returns `None` if `name` is not a full task id or no agent has the log.
-async fn of_the_past(call: &Call, name: &str) -> Option<AgentStream> {
+async fn open_exited_task_log(call: &Call, name: &str) -> Option<AgentStream> {
     let task_id = TaskId::new(name);
     task_id.instance()?;
     for agent in call.api().streams.connected() {

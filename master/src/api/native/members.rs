@@ -1,8 +1,8 @@
 //! Members of the cluster: listing masters, removing nodes, replacing the join token.
 
-use super::agents::Live;
+use super::agents::LiveAgents;
 use crate::api::call::Call;
-use crate::api::change::within;
+use crate::api::change::with_propose_timeout;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use crate::membership::administration::Administration;
@@ -12,7 +12,7 @@ use http::StatusCode;
 use std::sync::Arc;
 
 /// A master counts as reachable if it sent a message within this time.
-const PRESENT_SECONDS: u64 = 5;
+const REACHABLE_SECONDS: u64 = 5;
 
 /// `GET masters`.
 pub(in crate::api) fn masters(call: &Call) -> Result<Reply, ApiError> {
@@ -27,7 +27,7 @@ pub(in crate::api) fn views(call: &Call) -> Result<Vec<MasterView>, ApiError> {
     let roster = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
     let mut views = call.api().store.read(|state| roster.views(state));
     // A request reaches a follower only if no leader responds. Raft still names the last one.
-    views.iter_mut().for_each(|view| view.leader &= call.shared.leads());
+    views.iter_mut().for_each(|view| view.leader &= call.shared.is_leader());
     Ok(views)
 }
 
@@ -41,11 +41,11 @@ pub(in crate::api) async fn remove_node(call: &Call, name: &str) -> Result<Reply
     // leadership midway, and the removal must not stop there.
     let (administration, name) = (administration(call)?.clone(), name.to_string());
     let removing = tokio::spawn(async move { administration.remove(&name).await });
-    let removed = within(removing).await?.map_err(|_| ApiError::NoLeader)?;
+    let removed = with_propose_timeout(removing).await?.map_err(|_| ApiError::NoLeader)?;
     match removed.map_err(ApiError::from) {
         Ok(removed) => Ok(reply::json(StatusCode::OK, &removed)),
         Err(ApiError::Ambiguous { name, candidates, .. }) => {
-            let away = away(call, &candidates);
+            let away = unreachable_nodes(call, &candidates);
             Err(ApiError::Ambiguous { name, candidates, away })
         }
         Err(error) => Err(error),
@@ -53,13 +53,13 @@ pub(in crate::api) async fn remove_node(call: &Call, name: &str) -> Result<Reply
 }
 
 /// Returns the nodes that have no session with this leader and no recent contact as masters.
-fn away(call: &Call, ids: &[String]) -> Vec<String> {
-    let live = Live::of(call);
+fn unreachable_nodes(call: &Call, ids: &[String]) -> Vec<String> {
+    let live = LiveAgents::of(call);
     let roster = call.api().roster.as_ref();
     let masters = call.api().store.read(|state| roster.map(|roster| roster.views(state)));
     let answers = |id: &String| {
         masters.iter().flatten().filter(|master| master.id == *id).any(|master| {
-            master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < PRESENT_SECONDS)
+            master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < REACHABLE_SECONDS)
         })
     };
     let here = |id: &String| live.is_connected(&AgentId::new(id.as_str())) || answers(id);
@@ -68,6 +68,6 @@ fn away(call: &Call, ids: &[String]) -> Vec<String> {
 
 /// `POST token/rotate`. Clients that may not see the token may not replace it either.
 pub(in crate::api) async fn rotate_token(call: &Call) -> Result<Reply, ApiError> {
-    let token = within(administration(call)?.rotate_token()).await??;
+    let token = with_propose_timeout(administration(call)?.rotate_token()).await??;
     Ok(reply::json(StatusCode::OK, &Token { token }))
 }

@@ -26,7 +26,7 @@ mod volumes;
 mod wake;
 mod why;
 
-pub(super) use agents::{Live, change as change_agent, list as agents, one as agent};
+pub(super) use agents::{LiveAgents, change as change_agent, list as agents, one as agent};
 pub(super) use app_logs::logs_of_app;
 pub(super) use backup::{backup, seal as seal_backup};
 pub(super) use certificates::certificates;
@@ -50,7 +50,7 @@ pub(super) use secrets::{
 pub(super) use status::{own_node, status, token};
 pub(super) use terminal::terminal;
 pub(super) use translate::translate;
-pub(super) use usage::{steps_of_app, steps_of_machine, usage};
+pub(super) use usage::{steps_of_app, steps_of_node, usage};
 pub(super) use users::{
     first_user_code, own_tokens, put_administrator, put_own_password, put_own_token, put_token,
     put_user, remove_own_token, remove_token, remove_user, users, whoami,
@@ -62,7 +62,7 @@ pub(super) use why::{ended, why};
 use super::Api;
 use super::call::Shared;
 use super::error::ApiError;
-use super::limits::AGENT_TIME_MAX;
+use super::limits::AGENT_TIMEOUT;
 use crate::streams::{AgentStream, StreamError};
 use bramble_core::model::AgentId;
 use bramble_protocol::message::StreamRequest;
@@ -71,36 +71,36 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// Opens a stream to an agent, with a timeout.
 async fn open(api: &Api, agent: &AgentId, request: StreamRequest) -> Result<AgentStream, ApiError> {
-    tokio::time::timeout(AGENT_TIME_MAX, api.streams.open(agent, request))
+    tokio::time::timeout(AGENT_TIMEOUT, api.streams.open(agent, request))
         .await
         .map_err(|_| ApiError::AgentTimeout)?
         .map_err(|error| match error {
-            StreamError::AgentAway(id) => away(api, id),
+            StreamError::AgentNotConnected(id) => unreachable_error(api, id),
             other => ApiError::Stream(other),
         })
 }
 
 /// Builds the error for an unreachable agent, using its name instead of its id.
-fn away(api: &Api, agent: AgentId) -> ApiError {
+fn unreachable_error(api: &Api, agent: AgentId) -> ApiError {
     let now = api.store.now();
     let known = api.store.read(|state| {
         let name = state.agents.get(&agent)?.name.clone();
         Some((name, state.away.get(&agent).map(|since| now.since_ms(*since) / 1000)))
     });
     match known {
-        Some((name, seconds)) => ApiError::AgentAway { name, seconds: seconds.unwrap_or(0) },
-        None => ApiError::Stream(StreamError::AgentAway(agent)),
+        Some((name, seconds)) => ApiError::AgentUnreachable { name, seconds: seconds.unwrap_or(0) },
+        None => ApiError::Stream(StreamError::AgentNotConnected(agent)),
     }
 }
 
 /// Sends a request to an agent and reads its single-frame response.
-async fn ask<T: DeserializeOwned>(
+async fn query_agent<T: DeserializeOwned>(
     api: &Api,
     agent: &AgentId,
     request: StreamRequest,
 ) -> Result<T, ApiError> {
     let stream = open(api, agent, request).await?;
-    let answer = tokio::time::timeout(AGENT_TIME_MAX, stream.answer()).await;
+    let answer = tokio::time::timeout(AGENT_TIMEOUT, stream.read_response()).await;
     answer.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)
 }
 

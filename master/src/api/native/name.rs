@@ -7,22 +7,26 @@ use bramble_core::model::{
 
 /// A task and where it runs or ran.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct TaskMatch {
     pub(super) task_id: TaskId,
     pub(super) agent_id: AgentId,
     pub(super) running: bool,
 }
 
-impl Found {
+impl TaskMatch {
     /// The entries that a user can select for a task: the task itself, or each container of a pod.
-    fn all_of(task: &Task) -> Vec<Found> {
+    fn all_of(task: &Task) -> Vec<TaskMatch> {
         let agent_id = &task.agent_id;
         if task.containers.is_empty() {
             let running = task.state == TaskState::Running;
-            return vec![Found { task_id: task.id.clone(), agent_id: agent_id.clone(), running }];
+            return vec![TaskMatch {
+                task_id: task.id.clone(),
+                agent_id: agent_id.clone(),
+                running,
+            }];
         }
         let one = |container: &TaskContainer| {
-            Some(Found {
+            Some(TaskMatch {
                 task_id: task.id.of_container(&container.status.name)?,
                 agent_id: agent_id.clone(),
                 running: container.status.state == TaskState::Running,
@@ -38,26 +42,27 @@ impl Found {
 ///
 /// # Errors
 /// 404 if nothing matches, 409 with the candidates if several tasks match equally well.
-pub(super) fn find(state: &State, name: &str) -> Result<Found, ApiError> {
-    let all = || state.instances.values().filter_map(|i| i.task.as_ref()).flat_map(Found::all_of);
+pub(super) fn find(state: &State, name: &str) -> Result<TaskMatch, ApiError> {
+    let all =
+        || state.instances.values().filter_map(|i| i.task.as_ref()).flat_map(TaskMatch::all_of);
     if let Some(found) = all().find(|found| found.task_id.as_str() == name) {
         return Ok(found);
     }
     let path = format!("/{}", name.trim_matches('/'));
     if let Some(record) = state.apps.get(&AppId::new(path.as_str())) {
-        return only(name, of_app(state, record));
+        return unique_match(name, of_app(state, record));
     }
     if let Some((pod, container)) = path.rsplit_once('/')
         && let Some(record) = state.pod(&AppId::new(pod))
     {
         let ends = format!(".{container}.");
-        let named = |found: &Found| found.task_id.as_str().contains(&ends);
-        return only(name, of_app(state, record).into_iter().filter(named).collect());
+        let named = |found: &TaskMatch| found.task_id.as_str().contains(&ends);
+        return unique_match(name, of_app(state, record).into_iter().filter(named).collect());
     }
-    only(name, all().filter(|found| found.task_id.as_str().starts_with(name)).collect())
+    unique_match(name, all().filter(|found| found.task_id.as_str().starts_with(name)).collect())
 }
 
-fn only(name: &str, mut fits: Vec<Found>) -> Result<Found, ApiError> {
+fn unique_match(name: &str, mut fits: Vec<TaskMatch>) -> Result<TaskMatch, ApiError> {
     if fits.len() > 1 {
         let candidates = fits.into_iter().map(|found| found.task_id.0).collect();
         return Err(ApiError::Ambiguous { name: name.to_string(), candidates, away: Vec::new() });
@@ -66,17 +71,17 @@ fn only(name: &str, mut fits: Vec<Found>) -> Result<Found, ApiError> {
 }
 
 /// The entries that a user can select for an app's best task.
-fn of_app(state: &State, record: &AppRecord) -> Vec<Found> {
+fn of_app(state: &State, record: &AppRecord) -> Vec<TaskMatch> {
     let tasks = state.instances_of(&record.app.id).filter_map(|i| i.task.as_ref());
     let best =
         tasks.min_by_key(|task| (task.state != TaskState::Running, task.started_at, &task.id));
     if let Some(task) = best {
-        return Found::all_of(task);
+        return TaskMatch::all_of(task);
     }
     let last = record.ends.last().map(|end| (&end.task_id, &end.agent_id));
     let failed = record.last_failure.as_ref().map(|failure| (&failure.task_id, &failure.agent_id));
     let Some((ended, agent_id)) = last.or(failed) else { return Vec::new() };
-    let found = |task_id: TaskId| Found { task_id, agent_id: agent_id.clone(), running: false };
+    let found = |task_id: TaskId| TaskMatch { task_id, agent_id: agent_id.clone(), running: false };
     match &record.app.pod {
         None => vec![found(ended.clone())],
         Some(pod) => {

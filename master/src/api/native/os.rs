@@ -4,7 +4,7 @@
 //! The client orders the updates: it waits for each node to come back before it updates the next.
 
 use super::agents::find;
-use super::{ask, images};
+use super::{images, query_agent};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
@@ -42,7 +42,7 @@ fn masters_only(state: &State) -> impl Iterator<Item = OsView> {
 
 /// `GET agents/{agent}/os`.
 pub(in crate::api) async fn one(call: &Call, name: &str) -> Result<Reply, ApiError> {
-    let (id, view) = named(call, name)?;
+    let (id, view) = find_node(call, name)?;
     let slots = Some(slots(call, &id).await?);
     Ok(reply::json(StatusCode::OK, &OsView { slots, ..view }))
 }
@@ -50,7 +50,7 @@ pub(in crate::api) async fn one(call: &Call, name: &str) -> Result<Reply, ApiErr
 /// `POST agents/{agent}/os`: install an update file in the spare slot. Progress is reported as for
 /// images.
 pub(in crate::api) async fn stage(call: &Call, name: &str, file: Body) -> Result<Reply, ApiError> {
-    let (id, _) = named(call, name)?;
+    let (id, _) = find_node(call, name)?;
     // Query first, so that a node without slots fails before a hundred megabytes are uploaded.
     slots(call, &id).await?;
     tracing::info!(agent_id = %id, "sending OS update to agent");
@@ -61,18 +61,18 @@ pub(in crate::api) async fn stage(call: &Call, name: &str, file: Body) -> Result
 pub(in crate::api) async fn try_spare(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let alone = call.query.flag("alone", false);
     let drained = call.query.flag("drained", false);
-    tell(call, name, OsRequest::Try { alone, drained }).await
+    send_os_request(call, name, OsRequest::Try { alone, drained }).await
 }
 
 /// `POST agents/{agent}/os/confirm`.
 pub(in crate::api) async fn confirm(call: &Call, name: &str) -> Result<Reply, ApiError> {
-    tell(call, name, OsRequest::Confirm).await
+    send_os_request(call, name, OsRequest::Confirm).await
 }
 
-async fn tell(call: &Call, name: &str, request: OsRequest) -> Result<Reply, ApiError> {
-    let (id, view) = named(call, name)?;
+async fn send_os_request(call: &Call, name: &str, request: OsRequest) -> Result<Reply, ApiError> {
+    let (id, view) = find_node(call, name)?;
     tracing::info!(agent_id = %id, ?request, "sending OS request to agent");
-    match ask(call.api(), &id, StreamRequest::Os(request)).await? {
+    match query_agent(call.api(), &id, StreamRequest::Os(request)).await? {
         OsReply::Refused(reason) => Err(refused(reason)),
         OsReply::Slots(slots) => {
             Ok(reply::json(StatusCode::OK, &OsView { slots: Some(slots), ..view }))
@@ -82,7 +82,7 @@ async fn tell(call: &Call, name: &str, request: OsRequest) -> Result<Reply, ApiE
 }
 
 async fn slots(call: &Call, agent: &AgentId) -> Result<OsSlots, ApiError> {
-    match ask(call.api(), agent, StreamRequest::Os(OsRequest::Slots)).await? {
+    match query_agent(call.api(), agent, StreamRequest::Os(OsRequest::Slots)).await? {
         OsReply::Slots(slots) => Ok(slots),
         OsReply::Refused(reason) => Err(refused(reason)),
         OsReply::Done => Err(refused("unexpected response from the agent".into())),
@@ -93,7 +93,7 @@ fn refused(reason: String) -> ApiError {
     ApiError::Stream(StreamError::Failed(reason))
 }
 
-fn named(call: &Call, name: &str) -> Result<(AgentId, OsView), ApiError> {
+fn find_node(call: &Call, name: &str) -> Result<(AgentId, OsView), ApiError> {
     call.api().store.read(|state| {
         let master = masters_only(state).find(|view| view.agent_id == name || view.host == name);
         match (find(state, name), master) {

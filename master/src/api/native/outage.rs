@@ -1,43 +1,41 @@
 //! Alerts that only a master can raise, because they are not in the replicated state.
 
 use crate::api::call::Call;
-use bramble_protocol::native::AttentionView;
+use bramble_protocol::native::AlertView;
 
 /// The alert for a request that is served without a leader; `None` on the leader.
-pub(super) async fn outage(call: &Call) -> Option<AttentionView> {
-    if call.shared.leads() {
+pub(super) async fn outage(call: &Call) -> Option<AlertView> {
+    if call.shared.is_leader() {
         return None;
     }
     Some(match call.api().dismissal() {
-        Some(dismissal) => AttentionView {
+        Some(dismissal) => AlertView {
             kind: "node-refused".into(),
             subject: call.shared.hostname.clone(),
             what: dismissal.reason().into(),
-            remedy: dismissal.told(),
+            remedy: dismissal.message(),
         },
-        None => AttentionView::no_quorum(&call.api().absence().await),
+        None => AlertView::no_quorum(&call.api().no_leader_reason().await),
     })
 }
 
 /// The leader's alerts about data that has too few copies.
-pub(super) fn data_at_risk(call: &Call) -> Vec<AttentionView> {
+pub(super) fn data_at_risk(call: &Call) -> Vec<AlertView> {
     let api = call.api();
     let lost = api.roster.iter().flat_map(|roster| roster.membership.lost_logs());
     let names =
         lost.filter_map(|id| api.store.read(|state| Some(state.nodes.get(&id)?.name.clone())));
-    let logs = names.map(|name| AttentionView {
+    let logs = names.map(|name| AlertView {
         kind: "log-damaged".into(),
         subject: name,
         what: "its Raft log is damaged, and it is rejoining as a learner".into(),
         remedy: "wait a few seconds, and check its disk".into(),
     });
-    let images =
-        api.streams.single_copy_images().into_iter().map(|(image, reason)| AttentionView {
-            kind: "image-single-copy".into(),
-            subject: image,
-            what: format!("only one node has this image, and copying it failed: {reason}"),
-            remedy: "free disk space on another node, or load the image for its architecture"
-                .into(),
-        });
+    let images = api.streams.single_copy_images().into_iter().map(|(image, reason)| AlertView {
+        kind: "image-single-copy".into(),
+        subject: image,
+        what: format!("only one node has this image, and copying it failed: {reason}"),
+        remedy: "free disk space on another node, or load the image for its architecture".into(),
+    });
     logs.chain(images).collect()
 }

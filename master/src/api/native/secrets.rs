@@ -1,6 +1,6 @@
 //! Stores, lists and removes secrets. Responses never contain a value.
 
-use crate::api::accept::says_json;
+use crate::api::accept::has_json_content_type;
 use crate::api::body;
 use crate::api::call::Call;
 use crate::api::change;
@@ -10,11 +10,11 @@ use crate::api::rights;
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{SecretRecord, State, secret_name};
-use bramble_net::{WebAuthority, certificate_of};
+use bramble_net::{HttpsCa, certificate_of};
 use bramble_protocol::native::{HttpsAuthority, SecretView, Secrets};
 use bramble_protocol::secret::{SECRET_BYTES_MAX, Secret};
 use bramble_protocol::timestamp;
-use bramble_protocol::{HTTPS_AUTHORITY, is_cluster_secret};
+use bramble_protocol::{HTTPS_CA_SECRET, is_cluster_secret};
 use http::StatusCode;
 use serde_json::Value;
 
@@ -31,15 +31,16 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
     let name = checked(name)?;
     rights::permit_secret(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
-    let value = Secret::new(if says_json(&call.headers) { of_json(&bytes)? } else { bytes });
+    let value =
+        Secret::new(if has_json_content_type(&call.headers) { of_json(&bytes)? } else { bytes });
     if value.expose().is_empty() {
         return Err(ApiError::Argument("the value is empty. Send it as the request body".into()));
     }
     if value.expose().len() > SECRET_BYTES_MAX {
         return Err(ApiError::SecretTooLarge { limit: SECRET_BYTES_MAX });
     }
-    let value = if name == HTTPS_AUTHORITY { followed(call, value)? } else { value };
-    change::within(call.api().vault.put(name, &value)).await??;
+    let value = if name == HTTPS_CA_SECRET { cross_signed(call, value)? } else { value };
+    change::with_propose_timeout(call.api().vault.put(name, &value)).await??;
     tracing::info!(name, "secret stored");
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     // Another request may have removed it already.
@@ -50,12 +51,12 @@ pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<R
 
 /// Validates a new HTTPS CA and has the current CA cross-sign it, so that users need not log in
 /// again.
-fn followed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
-    WebAuthority::open(&next).map_err(|error| ApiError::Argument(error.to_string()))?;
+fn cross_signed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
+    HttpsCa::open(&next).map_err(|error| ApiError::Argument(error.to_string()))?;
     let api = call.api();
-    let present = api.store.read(|state| api.vault.open(state, HTTPS_AUTHORITY))?;
-    let present = present.and_then(|present| WebAuthority::open(&present).ok());
-    let vouched = present.map(|present| present.vouch(&next));
+    let present = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
+    let present = present.and_then(|present| HttpsCa::open(&present).ok());
+    let vouched = present.map(|present| present.cross_sign(&next));
     Ok(match vouched {
         Some(Ok(vouched)) if vouched.expose().len() <= SECRET_BYTES_MAX => vouched,
         Some(Err(error)) => {
@@ -73,7 +74,7 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
     rights::permit_secret(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
-    if name == HTTPS_AUTHORITY && !call.query.flag("force", false) {
+    if name == HTTPS_CA_SECRET && !call.query.flag("force", false) {
         return Err(ApiError::Forbidden(
             "this is the cluster's CA for HTTPS. Without it, every login and every client that trusts \
              it stops working. To remove it anyway, use --force (force=true)",
@@ -88,10 +89,10 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
 pub(in crate::api) fn https_authority(call: &Call) -> Result<Reply, ApiError> {
     // The certificate belongs to no group, so read it from the unfiltered state.
     let api = &call.shared.api;
-    let opened = api.store.read(|state| api.vault.open(state, HTTPS_AUTHORITY))?;
+    let opened = api.store.read(|state| api.vault.open(state, HTTPS_CA_SECRET))?;
     let certificate =
         opened.and_then(|pem| certificate_of(std::str::from_utf8(pem.expose()).ok()?));
-    let certificate = certificate.ok_or_else(|| ApiError::SecretUnknown(HTTPS_AUTHORITY.into()))?;
+    let certificate = certificate.ok_or_else(|| ApiError::SecretUnknown(HTTPS_CA_SECRET.into()))?;
     Ok(reply::json(StatusCode::OK, &HttpsAuthority { certificate }))
 }
 

@@ -4,17 +4,17 @@ use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use crate::api::tasks::active;
-use bramble_core::attention::attention;
+use bramble_core::attention::active_alerts;
 use bramble_core::model::{NodeId, State};
-use bramble_protocol::native::{AttentionView, OwnNode, Status, Token};
+use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
 use http::StatusCode;
 
 pub(in crate::api) async fn status(call: &Call) -> Result<Reply, ApiError> {
     let outage = super::outage::outage(call).await;
     let shared = &call.shared;
-    let elected = shared.leads();
+    let elected = shared.is_leader();
     let verdict = call.api().dismissal();
-    let live = super::agents::Live::of(call);
+    let live = super::agents::LiveAgents::of(call);
     let vitals = live.offers.iter().map(|o| (o.agent_id.clone(), o.vitals.clone())).collect();
     let now = call.shared.api.store.now();
     let mut answer = call.api().store.read(|state| Status {
@@ -29,9 +29,9 @@ pub(in crate::api) async fn status(call: &Call) -> Result<Reply, ApiError> {
         pods: state.pods().count() as u64,
         tasks: active(state).count() as u64,
         deployments: state.deployments.len() as u64,
-        verdict: verdict.map(|dismissal| dismissal.told()),
+        verdict: verdict.map(|dismissal| dismissal.message()),
         clones: call.api().callers.cloned(|id| name_of(state, id)),
-        attention: attention(state, &vitals, now).iter().map(AttentionView::from).collect(),
+        attention: active_alerts(state, &vitals, now).iter().map(AlertView::from).collect(),
     });
     answer.attention.extend(super::outage::data_at_risk(call));
     if let Some(outage) = outage {
@@ -46,7 +46,7 @@ pub(in crate::api) fn own_node(call: &Call) -> Result<Reply, ApiError> {
     let (id, name) = (call.api().node_id.to_string(), call.shared.hostname.clone());
     let version = Some(env!("CARGO_PKG_VERSION").to_string());
     let uptime_seconds = Some(call.shared.started.elapsed().as_secs());
-    Ok(reply::json(StatusCode::OK, &OwnNode { id, name, version, uptime_seconds }))
+    Ok(reply::json(StatusCode::OK, &LocalNode { id, name, version, uptime_seconds }))
 }
 
 fn name_of(state: &State, id: &NodeId) -> String {

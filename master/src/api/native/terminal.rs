@@ -4,7 +4,7 @@
 use super::exec::begin;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::limits::LINGER_MAX;
+use crate::api::limits::LINGER_TIMEOUT;
 use crate::api::reply::{self, Reply};
 use crate::streams::AgentStream;
 use bramble_net::{read_frame, write_frame};
@@ -52,7 +52,7 @@ pub(in crate::api) async fn terminal(
         let browser = Browser::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
         tokio::select! {
             () = access.ended.cancelled() => {}
-            () = carry(browser, stream) => {}
+            () = relay_session(browser, stream) => {}
         }
     });
     let mut answer = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
@@ -65,17 +65,17 @@ pub(in crate::api) async fn terminal(
     Ok(answer)
 }
 
-async fn carry(browser: Browser, agent: AgentStream) {
+async fn relay_session(browser: Browser, agent: AgentStream) {
     let (to_browser, mut from_browser) = browser.split();
     let AgentStream { mut send, mut receive } = agent;
     {
-        let typed = type_in(&mut from_browser, &mut send);
+        let typed = forward_input(&mut from_browser, &mut send);
         tokio::pin!(typed);
         tokio::select! {
             () = &mut typed => {}
-            () = show(&mut receive, to_browser) => {
+            () = forward_output(&mut receive, to_browser) => {
                 // The browser closes the connection after it reads the exit message.
-                let _ = timeout(LINGER_MAX, typed).await;
+                let _ = timeout(LINGER_TIMEOUT, typed).await;
             }
         }
     }
@@ -85,7 +85,7 @@ async fn carry(browser: Browser, agent: AgentStream) {
 }
 
 /// Forwards the browser's input to the command until the browser disconnects.
-async fn type_in(browser: &mut SplitStream<Browser>, command: &mut quinn::SendStream) {
+async fn forward_input(browser: &mut SplitStream<Browser>, command: &mut quinn::SendStream) {
     while let Some(Ok(message)) = browser.next().await {
         let input = match message {
             Message::Binary(bytes) => ExecInput::Stdin(bytes.to_vec()),
@@ -102,7 +102,7 @@ async fn type_in(browser: &mut SplitStream<Browser>, command: &mut quinn::SendSt
 }
 
 /// Forwards the command's output to the browser until the command exits.
-async fn show(command: &mut quinn::RecvStream, mut browser: SplitSink<Browser, Message>) {
+async fn forward_output(command: &mut quinn::RecvStream, mut browser: SplitSink<Browser, Message>) {
     loop {
         let (message, last) = match read_frame::<ExecOutput>(command).await {
             Ok(Some(ExecOutput::Stdout(bytes) | ExecOutput::Stderr(bytes))) => {

@@ -1,13 +1,13 @@
 //! Resource usage of nodes and apps, as measured by their agents.
 
-use super::ask;
+use super::query_agent;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::reply::{self, Reply};
 use bramble_core::model::{AgentId, AppId};
 use bramble_protocol::message::StreamRequest;
-use bramble_protocol::native::MachineUsage;
-use bramble_protocol::usage::{Measured, Span, UsageStep};
+use bramble_protocol::native::NodeUsageView;
+use bramble_protocol::usage::{Span, UsageReport, UsageStep};
 use futures_util::future::join_all;
 use http::StatusCode;
 
@@ -15,16 +15,16 @@ use http::StatusCode;
 pub(in crate::api) async fn usage(call: &Call) -> Result<Reply, ApiError> {
     let api = &call.shared.api;
     let agents = api.streams.connected();
-    let measured = |agent| ask::<Measured>(api, agent, StreamRequest::Measure);
+    let measured = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
     let measured = join_all(agents.iter().map(measured)).await;
     // Users see their own apps.
-    let answer: Vec<MachineUsage> = call.api().store.read(|state| {
-        let of = |(id, measured): (&AgentId, Result<Measured, ApiError>)| {
+    let answer: Vec<NodeUsageView> = call.api().store.read(|state| {
+        let of = |(id, measured): (&AgentId, Result<UsageReport, ApiError>)| {
             let mut measured = measured.ok()?;
             measured.tasks.retain(|task| state.apps.contains_key(&task.app));
             measured.traffic.retain(|app, _| state.apps.contains_key(app));
             let name = state.agents.get(id).map(|agent| agent.name.clone()).unwrap_or_default();
-            Some(MachineUsage { id: id.to_string(), name, measured })
+            Some(NodeUsageView { id: id.to_string(), name, measured })
         };
         agents.iter().zip(measured).filter_map(of).collect()
     });
@@ -36,7 +36,7 @@ pub(in crate::api) async fn steps_of_app(call: &Call, app: &AppId, span: Span) -
     let api = &call.shared.api;
     let agents = api.streams.connected();
     let request = || StreamRequest::Usage { app: Some(app.clone()), span };
-    let all = agents.iter().map(|agent| ask::<Vec<UsageStep>>(api, agent, request()));
+    let all = agents.iter().map(|agent| query_agent::<Vec<UsageStep>>(api, agent, request()));
     let mut sum: Vec<UsageStep> = Vec::new();
     for steps in join_all(all).await.into_iter().flatten() {
         if steps.len() > sum.len() {
@@ -51,10 +51,10 @@ pub(in crate::api) async fn steps_of_app(call: &Call, app: &AppId, span: Span) -
 ///
 /// # Errors
 /// The node's agent does not respond.
-pub(in crate::api) async fn steps_of_machine(
+pub(in crate::api) async fn steps_of_node(
     call: &Call,
     agent: &AgentId,
     span: Span,
 ) -> Result<Vec<UsageStep>, ApiError> {
-    ask(&call.shared.api, agent, StreamRequest::Usage { app: None, span }).await
+    query_agent(&call.shared.api, agent, StreamRequest::Usage { app: None, span }).await
 }

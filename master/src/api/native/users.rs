@@ -4,14 +4,14 @@ use crate::api::body;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::login::{self, Authentication, Who};
+use crate::api::login::{self, Authentication, Principal};
 use crate::api::reply::{self, Reply};
 use crate::own_https::authority;
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::level;
 use bramble_core::model::{
-    Grade, GroupId, Rights, State, Time, User, UserToken, is_login, is_user_name,
+    GroupId, Permissions, Role, State, Time, User, UserToken, is_login, is_user_name,
 };
 use bramble_protocol::native::{FirstUser, NewToken, TokenView, UserView, Users, WhoAmI};
 use bramble_protocol::secret::Secret;
@@ -42,10 +42,10 @@ struct Change {
     #[serde(default)]
     create: bool,
     /// Roles by group.
-    rights: Option<BTreeMap<String, Grade>>,
+    rights: Option<BTreeMap<String, Role>>,
     /// Roles to add to those that the user has in other groups.
     #[serde(default)]
-    grant: BTreeMap<String, Grade>,
+    grant: BTreeMap<String, Role>,
 }
 
 /// `PUT whoami`.
@@ -69,8 +69,10 @@ struct TokenChange {
 /// `GET whoami`.
 pub(in crate::api) fn whoami(call: &Call) -> Result<Reply, ApiError> {
     let answer = match &call.who {
-        Who::User(login) => WhoAmI { user: Some(login.name.clone()), rights: login.rights.clone() },
-        Who::Machine | Who::Unchecked => WhoAmI::default(),
+        Principal::User(login) => {
+            WhoAmI { user: Some(login.name.clone()), rights: login.rights.clone() }
+        }
+        Principal::Trusted | Principal::Unverified => WhoAmI::default(),
     };
     Ok(reply::json(StatusCode::OK, &answer))
 }
@@ -116,9 +118,9 @@ pub(in crate::api) async fn put_user(
         rights.get_or_insert(present.unwrap_or_default()).extend(groups(grant)?);
     }
     commit(call, name, UserChange::Put { password, rights }).await?;
-    begin_https(call).await;
+    enable_https(call).await;
     let status = if known { StatusCode::OK } else { StatusCode::CREATED };
-    one(call, name, status)
+    user_response(call, name, status)
 }
 
 /// Creates the first user, an administrator of the whole cluster.
@@ -128,10 +130,10 @@ pub(in crate::api) async fn put_administrator(
     password: &str,
 ) -> Result<(), ApiError> {
     let name = checked(name.trim())?;
-    let (password, rights) = (hashed(password.to_string()).await?, (GroupId::root(), Grade::Admin));
+    let (password, rights) = (hashed(password.to_string()).await?, (GroupId::root(), Role::Admin));
     let rights = Some([rights].into());
     commit(call, name, UserChange::Put { password: Some(password), rights }).await?;
-    begin_https(call).await;
+    enable_https(call).await;
     Ok(())
 }
 
@@ -142,7 +144,7 @@ pub(in crate::api) async fn first_user_code(call: &Call) -> Result<Reply, ApiErr
 }
 
 /// Creates the HTTPS CA if needed. The API serves HTTPS once the first user exists.
-async fn begin_https(call: &Call) {
+async fn enable_https(call: &Call) {
     if let Err(error) = authority(&call.api().store, &call.api().vault).await {
         tracing::warn!(%error, "failed to create the HTTPS CA");
     }
@@ -204,13 +206,13 @@ pub(in crate::api) async fn put_own_password(call: &Call, body: Body) -> Result<
     let OwnPassword { password, current_password } = read(&bytes, form)?;
     require_password(call, current_password).await?;
     let change = UserChange::Put { password: Some(hashed(password).await?), rights: None };
-    commit(call, own(call)?, change).await?;
+    commit(call, current_user(call)?, change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `GET whoami/tokens`: the requesting user, with their tokens.
 pub(in crate::api) fn own_tokens(call: &Call) -> Result<Reply, ApiError> {
-    one(call, own(call)?, StatusCode::OK)
+    user_response(call, current_user(call)?, StatusCode::OK)
 }
 
 /// `PUT whoami/tokens/{token}`: creates a token for the requesting user.
@@ -219,12 +221,12 @@ pub(in crate::api) async fn put_own_token(
     name: &str,
     body: Body,
 ) -> Result<Reply, ApiError> {
-    put_token(call, (own(call)?, name), body).await
+    put_token(call, (current_user(call)?, name), body).await
 }
 
 /// `DELETE whoami/tokens/{token}`.
 pub(in crate::api) async fn remove_own_token(call: &Call, name: &str) -> Result<Reply, ApiError> {
-    remove_token(call, (own(call)?, name)).await
+    remove_token(call, (current_user(call)?, name)).await
 }
 
 /// How the client has proven its identity, counting a password in the request's body.
@@ -233,9 +235,9 @@ async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication
         (None, _) => Ok(Authentication::Password),
         (Some(user), None) => login::authentication(call, user),
         (Some(user), Some(password)) => {
-            match login::typed(&call.shared, call.peer, &user.name, &password).await {
+            match login::verify_submitted(&call.shared, call.peer, &user.name, &password).await {
                 Ok((_, authentication)) => Ok(authentication),
-                Err(ApiError::WrongLogin) => {
+                Err(ApiError::InvalidCredentials) => {
                     Err(ApiError::Forbidden("the current password is wrong"))
                 }
                 Err(error) => Err(error),
@@ -257,7 +259,7 @@ async fn require_password(call: &Call, password: Option<String>) -> Result<(), A
 /// Whether a change would leave no administrator who can log in.
 fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time) -> bool {
     let is_admin = |user: &User| {
-        user.rights.get(&GroupId::root()) == Some(&Grade::Admin)
+        user.rights.get(&GroupId::root()) == Some(&Role::Admin)
             && (user.password.is_some()
                 || user.tokens.iter().any(|(name, t)| t.is_valid_at(now) && !is_login(name, t)))
     };
@@ -276,14 +278,14 @@ fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time)
     !is_admin(&user) && !state.users.iter().any(|(other, user)| other != name && is_admin(user))
 }
 
-fn own(call: &Call) -> Result<&str, ApiError> {
+fn current_user(call: &Call) -> Result<&str, ApiError> {
     let none = "you are not logged in as a user. Send a user name and password";
     call.who.user().map(|login| login.name.as_str()).ok_or_else(|| ApiError::Argument(none.into()))
 }
 
 async fn commit(call: &Call, name: &str, change: UserChange) -> Result<(), ApiError> {
     if call.api().store.read(|state| state.level) < level::USERS {
-        return Err(ApiError::NoUsersYet);
+        return Err(ApiError::UsersUnsupported);
     }
     // Two administrators must not remove each other at the same time.
     let _editing = call.shared.logins.editing.lock().await;
@@ -330,8 +332,8 @@ async fn hashed(password: String) -> Result<String, ApiError> {
     hash.ok_or(ApiError::TooManyRequests)
 }
 
-fn groups(rights: BTreeMap<String, Grade>) -> Result<Rights, ApiError> {
-    let group = |(path, grade): (String, Grade)| {
+fn groups(rights: BTreeMap<String, Role>) -> Result<Permissions, ApiError> {
+    let group = |(path, grade): (String, Role)| {
         let inner = path.trim_matches('/');
         let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '/');
         if !inner.chars().all(good) || inner.contains("//") {
@@ -346,7 +348,7 @@ fn groups(rights: BTreeMap<String, Grade>) -> Result<Rights, ApiError> {
     rights.into_iter().map(group).collect()
 }
 
-fn one(call: &Call, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
+fn user_response(call: &Call, name: &str, status: StatusCode) -> Result<Reply, ApiError> {
     let view = call.api().store.read(|state| state.users.get_key_value(name).map(view));
     // Another request may have removed it already.
     view.map_or_else(

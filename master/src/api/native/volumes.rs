@@ -1,6 +1,6 @@
 //! Lists persistent volumes with their app and size, and releases them by id.
 
-use super::ask;
+use super::query_agent;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
@@ -24,7 +24,8 @@ pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
 /// Every volume.
 pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
     let agents = call.api().streams.connected();
-    let found = |agent| ask::<Vec<VolumeSummary>>(call.api(), agent, StreamRequest::ListVolumes);
+    let found =
+        |agent| query_agent::<Vec<VolumeSummary>>(call.api(), agent, StreamRequest::ListVolumes);
     let found = join_all(agents.iter().map(found)).await;
     let (mut sizes, mut answered) = (BTreeMap::new(), BTreeSet::new());
     for (agent, found) in agents.into_iter().zip(found) {
@@ -41,7 +42,7 @@ pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
     }
     // Read the state after the agents respond, so that a volume created in the meantime is not
     // mistaken for an orphan.
-    let mut views = call.api().store.read(known);
+    let mut views = call.api().store.read(volumes_in_state);
     for (key, view) in &mut views {
         let nothing = answered.contains(&key.0).then_some(0);
         view.used_bytes = sizes.remove(key).or(nothing);
@@ -60,7 +61,7 @@ pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
 }
 
 /// Every volume of the replicated state.
-fn known(state: &State) -> BTreeMap<Key, VolumeView> {
+fn volumes_in_state(state: &State) -> BTreeMap<Key, VolumeView> {
     let mut views = BTreeMap::new();
     for instance in state.instances.values() {
         let Some(reservation) = &instance.reservation else { continue };
@@ -81,7 +82,7 @@ fn known(state: &State) -> BTreeMap<Key, VolumeView> {
             let view = VolumeView {
                 app: Some(data.app_id.0.clone()),
                 reserved_bytes: volume.size_bytes,
-                kept_until: Some(timestamp::format(data.until())),
+                kept_until: Some(timestamp::format(data.expires_at())),
                 ..view(agent_id, host.clone(), &volume.id, VolumeState::Kept)
             };
             views.insert((agent_id.clone(), volume.id.clone()), view);

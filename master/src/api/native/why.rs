@@ -7,14 +7,14 @@ use crate::api::reply::{self, Reply};
 use bramble_core::labels::policy;
 use bramble_core::model::HostAlertKind;
 use bramble_core::model::{
-    AgentId, App, AppId, AppNote, AppRecord, Deed, Offer, Patience, State, TakenBack, Task,
-    TaskEnd, TaskState, Time, Unresizable,
+    AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, Offer, RollbackRecord, State, Task,
+    TaskExit, TaskState, Time, Toleration, Unresizable,
 };
-use bramble_core::place::present;
-use bramble_core::scaling::is_held;
-use bramble_core::services::{self, OpenTo};
+use bramble_core::place::forecast_pending;
+use bramble_core::scaling::has_manual_override;
+use bramble_core::services::{self, PortExposure};
 use bramble_protocol::native::{
-    AvoidedView, EndView, LostPortView, TakenBackView, WayBackView, Why,
+    AvoidedView, PortConflictView, RollbackTargetView, RolledBackView, TaskExitView, Why,
 };
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -35,14 +35,14 @@ pub(in crate::api) async fn why(call: &Call, id: &AppId) -> Result<Reply, ApiErr
     };
     let mut answer = answer.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
     answer.outage = super::outage::outage(call).await;
-    answer.unread_metric = call.api().queue.unread_metric(id);
+    answer.unread_metric = call.api().queue.metric_error(id);
     Ok(reply::json(StatusCode::OK, &answer))
 }
 
 /// `GET /v1/bramble/ended`: the recent task exits of all apps, oldest first.
 pub(in crate::api) fn ended(call: &Call) -> Reply {
     let store = &call.api().store;
-    let mut all: Vec<EndView> = store.read(|state| {
+    let mut all: Vec<TaskExitView> = store.read(|state| {
         let of = |record: &AppRecord| {
             record.ends.iter().map(|end| end_view(record, end, store.now())).collect::<Vec<_>>()
         };
@@ -55,7 +55,7 @@ pub(in crate::api) fn ended(call: &Call) -> Reply {
 fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<Why> {
     let record = state.apps.get(id)?;
     let lost_ports = lost_ports(state, &offers, id);
-    let unreached = unreached(state, &offers, id);
+    let unreached = unreachable_peers(state, &offers, id);
     let mut why = Why {
         app: id.0.clone(),
         instances: record.app.instances,
@@ -68,10 +68,10 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             .taken_back
             .as_ref()
             .filter(|b| b.by == record.app.version)
-            .map(back_view),
-        scaled: scaled(record, now),
-        way_back: way_back(record).map(way_back_view),
-        outlook: view(state, &record.app, present(state, offers, &record.app)),
+            .map(rollback_view),
+        scaled: describe_scaling(record, now),
+        way_back: rollback_target(record).map(rollback_target_view),
+        outlook: view(state, &record.app, forecast_pending(state, offers, &record.app)),
         lost_ports,
         unreached,
         ..Why::default()
@@ -84,8 +84,8 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             continue;
         };
         let own = state.app_of(instance).unwrap_or(&record.app);
-        if let Some(patience) = state.patience(instance) {
-            why.progress.push((task.id.0.clone(), absence_words(patience, now)));
+        if let Some(patience) = state.toleration(instance) {
+            why.progress.push((task.id.0.clone(), describe_unreachable(patience, now)));
             continue;
         }
         match task.state {
@@ -106,9 +106,9 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
             .misplaced
             .as_ref()
             .map(moving)
-            .or_else(|| size_words(task, verdict))
-            .or_else(|| (!own.is_ready(task)).then(|| words(own, task)))
-            .or_else(|| restarts_words(task));
+            .or_else(|| describe_resize(task, verdict))
+            .or_else(|| (!own.is_ready(task)).then(|| describe_progress(own, task)))
+            .or_else(|| describe_restarts(task));
         if let Some(words) = words.filter(|_| why.progress.len() < PROGRESS_MAX) {
             why.progress.push((task.id.0.clone(), words));
         }
@@ -116,24 +116,24 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
     Some(why)
 }
 
-fn scaled(record: &AppRecord, now: Time) -> Option<String> {
-    let how = scaled_itself(record);
+fn describe_scaling(record: &AppRecord, now: Time) -> Option<String> {
+    let how = describe_autoscaling(record);
     match (record.app.instances, record.sleeps, how) {
         (0, true, how) => {
             let how = how.map(|how| format!("{how}; ")).unwrap_or_default();
             Some(format!("{how}the next request starts it"))
         }
         (0, false, _) => Some(format!("stopped. Start it with: bramble scale {}=1", record.app.id)),
-        _ if is_held(record, now) && policy(&record.app).0.is_some() => {
+        _ if has_manual_override(record, now) && policy(&record.app).0.is_some() => {
             Some("scaled manually; autoscaling is paused for 5 minutes".into())
         }
         (_, _, how) => how,
     }
 }
 
-fn scaled_itself(record: &AppRecord) -> Option<String> {
-    let own = |note: &AppNote| match &note.deed {
-        Deed::Scaled { before, instances, reason } if note.at == record.app.version => {
+fn describe_autoscaling(record: &AppRecord) -> Option<String> {
+    let own = |note: &AuditRecord| match &note.deed {
+        AuditEntry::Scaled { before, instances, reason } if note.at == record.app.version => {
             Some(format!("autoscaled from {before} to {instances}: {reason}"))
         }
         _ => None,
@@ -142,7 +142,7 @@ fn scaled_itself(record: &AppRecord) -> Option<String> {
 }
 
 /// A sentence for each node that cannot reach the app's tasks on another node.
-fn unreached(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
+fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
     let tasks = state.instances_of(id).filter_map(|instance| instance.task.as_ref());
     let hosts: BTreeMap<_, _> =
         tasks.filter_map(|task| state.agents.get_key_value(&task.agent_id)).collect();
@@ -163,12 +163,12 @@ fn unreached(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
 }
 
 /// Returns the app's service ports that nodes cannot serve because they are in use.
-fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<LostPortView> {
+fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<PortConflictView> {
     let mut lost = Vec::new();
     for port in services::ports_of(state, id) {
-        for number in port.numbers().filter(|_| port.options.open_to != OpenTo::Nobody) {
+        for number in port.numbers().filter(|_| port.options.open_to != PortExposure::Nobody) {
             let occupied = offers.iter().filter(|offer| offer.occupied_ports.contains(&number));
-            let found = LostPortView {
+            let found = PortConflictView {
                 port: number,
                 app: port.taken.get(&number).map(|app| app.0.clone()),
                 hosts: occupied.map(|offer| offer.hostname.clone()).collect(),
@@ -181,8 +181,8 @@ fn lost_ports(state: &State, offers: &[Offer], id: &AppId) -> Vec<LostPortView> 
     lost
 }
 
-fn end_view(record: &AppRecord, end: &TaskEnd, now: Time) -> EndView {
-    EndView {
+fn end_view(record: &AppRecord, end: &TaskExit, now: Time) -> TaskExitView {
+    TaskExitView {
         app: record.app.id.0.clone(),
         task_id: end.task_id.0.clone(),
         host: end.host.clone(),
@@ -205,8 +205,8 @@ fn avoided(state: &State, record: &AppRecord, now: Time) -> Vec<AvoidedView> {
         .collect()
 }
 
-fn back_view(back: &TakenBack) -> TakenBackView {
-    TakenBackView {
+fn rollback_view(back: &RollbackRecord) -> RolledBackView {
+    RolledBackView {
         version: timestamp::format(back.version),
         at: timestamp::format(back.at),
         reason: back.reason.to_string(),
@@ -215,23 +215,23 @@ fn back_view(back: &TakenBack) -> TakenBackView {
 
 /// The last other configuration that worked; if there is none, the same configuration with another
 /// count.
-fn way_back(record: &AppRecord) -> Option<&App> {
+fn rollback_target(record: &AppRecord) -> Option<&App> {
     let config = record.app.last_config_change;
     let scaled =
         || record.versions.last().map(Arc::as_ref).filter(|app| app.last_config_change == config);
-    record.way_back().or_else(scaled)
+    record.rollback_target().or_else(scaled)
 }
 
-fn way_back_view(app: &App) -> WayBackView {
+fn rollback_target_view(app: &App) -> RollbackTargetView {
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
-    WayBackView {
+    RollbackTargetView {
         version: timestamp::format(app.version),
         image: docker.map(|docker| docker.image.clone()),
     }
 }
 
 /// Describes what will happen to a task whose agent is unreachable.
-fn absence_words(patience: Patience, now: Time) -> String {
+fn describe_unreachable(patience: Toleration, now: Time) -> String {
     let seconds = |at: Time| at.since_ms(now).div_ceil(SECOND_MS);
     let coming = |at: Option<Time>| at.filter(|at| *at > now).map(seconds);
     match (coming(patience.inactive), coming(patience.expunge), patience.expunge) {
@@ -245,14 +245,14 @@ fn absence_words(patience: Patience, now: Time) -> String {
 }
 
 /// Describes restarts that the agent performed while it was disconnected.
-fn restarts_words(task: &Task) -> Option<String> {
+fn describe_restarts(task: &Task) -> Option<String> {
     let message = if task.message.is_empty() { "" } else { ": " };
     (task.restarts > 0)
         .then(|| format!("restarted {} times by its node{message}{}", task.restarts, task.message))
 }
 
 /// Describes how a task is resized to match its app.
-fn size_words(task: &Task, verdict: Option<&Result<(), Unresizable>>) -> Option<String> {
+fn describe_resize(task: &Task, verdict: Option<&Result<(), Unresizable>>) -> Option<String> {
     if task.resizing().is_some() {
         return Some("being resized in place".into());
     }
@@ -265,7 +265,7 @@ fn size_words(task: &Task, verdict: Option<&Result<(), Unresizable>>) -> Option<
 }
 
 /// Describes the progress of a task that is not ready yet.
-fn words(app: &App, task: &Task) -> String {
+fn describe_progress(app: &App, task: &Task) -> String {
     if task.state != TaskState::Running {
         let message = task.message.as_str();
         return if message.is_empty() { task.state.as_str().to_string() } else { message.into() };

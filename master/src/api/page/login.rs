@@ -23,31 +23,35 @@ use http::{HeaderValue, Method, Request, StatusCode};
 const LOGIN_DAYS: u64 = 30;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-fn lead_to(path: &str) -> Option<Reply> {
+fn redirect(path: &str) -> Option<Reply> {
     let mut answer = reply::empty(StatusCode::SEE_OTHER);
     answer.headers_mut().insert(LOCATION, HeaderValue::from_str(path).ok()?);
     Some(answer)
 }
 
 /// Returns whether a browser is requesting an HTML page of the web UI.
-fn is_of_browser(request: &Request<Body>) -> bool {
+fn is_page_request(request: &Request<Body>) -> bool {
     let path = request.uri().path();
     let is_page = path == "/" || path == "/ui" || path.starts_with("/ui/");
-    let wants = || accept::choose(request.headers(), &[JSON, HTML]) == Some(HTML);
+    let wants = || accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML);
     is_page && request.method() == Method::GET && wants()
 }
 
 /// Redirects an unauthenticated browser to the login form.
-pub(crate) fn to_login(request: &Request<Body>) -> Option<Reply> {
+pub(crate) fn redirect_to_login(request: &Request<Body>) -> Option<Reply> {
     let path = request.uri().path();
     let next = if path.starts_with("/ui/") { path } else { "/ui/" };
-    is_of_browser(request).then(|| lead_to(&format!("/ui/login?next={next}")))?
+    is_page_request(request).then(|| redirect(&format!("/ui/login?next={next}")))?
 }
 
 /// Redirects a remote browser to HTTPS, so that it does not send passwords in clear text.
-pub(crate) fn to_https(shared: &Shared, origin: &Origin, request: &Request<Body>) -> Option<Reply> {
+pub(crate) fn redirect_to_https(
+    shared: &Shared,
+    origin: &Origin,
+    request: &Request<Body>,
+) -> Option<Reply> {
     let reads_openly = !origin.secure && origin.aim.is_none() && !origin.peer.is_local();
-    if !reads_openly || shared.open_api || !is_of_browser(request) {
+    if !reads_openly || shared.open_api || !is_page_request(request) {
         return None;
     }
     let has_users = || shared.api.store.read(|state| !state.users.is_empty());
@@ -57,24 +61,24 @@ pub(crate) fn to_https(shared: &Shared, origin: &Origin, request: &Request<Body>
     }
     (shared.api.tls)()?;
     let host = request.headers().get(HOST)?.to_str().ok()?;
-    lead_to(&format!("https://{host}{}", request.uri().path_and_query()?))
+    redirect(&format!("https://{host}{}", request.uri().path_and_query()?))
 }
 
-fn show(call: &Call, next: &str, wrong: Option<(&str, &str)>) -> Result<String, ApiError> {
-    let first = first::known(&call.shared)?.is_some();
+fn render_form(call: &Call, next: &str, wrong: Option<(&str, &str)>) -> Result<String, ApiError> {
+    let first = first::stored_code(&call.shared)?.is_some();
     let texts = texts(&call.headers);
-    Ok(bramble_ui::login(texts, LoginForm { next, wrong, first }))
+    Ok(bramble_ui::login(texts, LoginForm { next, error: wrong, first }))
 }
 
 /// `GET /ui/login`.
 pub(crate) fn login_form(call: &Call) -> Result<Reply, ApiError> {
     let next = call.query.get("next").unwrap_or("/ui/");
-    Ok(page(StatusCode::OK, show(call, next, None)?))
+    Ok(page(StatusCode::OK, render_form(call, next, None)?))
 }
 
 async fn fields(call: &Call, body: Body) -> Result<Query, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
-    Ok(Query::of_text(&String::from_utf8_lossy(&bytes)))
+    Ok(Query::from_form(&String::from_utf8_lossy(&bytes)))
 }
 
 /// `POST /ui/login`: the fields of the form.
@@ -83,13 +87,15 @@ pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let field = |name| form.get(name).unwrap_or_default();
     let next = field("next");
     let (login, authentication) =
-        match login::typed(&call.shared, call.peer, field("user"), field("password")).await {
+        match login::verify_submitted(&call.shared, call.peer, field("user"), field("password"))
+            .await
+        {
             Ok(login) => login,
-            Err(ApiError::WrongLogin) => {
+            Err(ApiError::InvalidCredentials) => {
                 let wrong = texts(&call.headers).wrong_login;
                 return Ok(page(
                     StatusCode::FORBIDDEN,
-                    show(call, next, Some((wrong, field("user"))))?,
+                    render_form(call, next, Some((wrong, field("user"))))?,
                 ));
             }
             Err(error) => return Err(error),
@@ -104,9 +110,9 @@ pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
     change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
     // Never redirect to another site.
     let next = if next.starts_with("/ui/") { next } else { "/ui/" };
-    let mut answer = lead_to(next).ok_or(ApiError::NoRoute)?;
+    let mut answer = redirect(next).ok_or(ApiError::NoRoute)?;
     let token = String::from_utf8_lossy(token.expose()).into_owned();
-    keep(call, &mut answer, &token, LOGIN_DAYS * DAY_MS / 1000);
+    set_session_cookie(call, &mut answer, &token, LOGIN_DAYS * DAY_MS / 1000);
     Ok(answer)
 }
 
@@ -121,15 +127,15 @@ pub(crate) async fn first_user(call: &Call, body: Body) -> Result<Reply, ApiErro
     };
     match made {
         Ok(()) => {
-            first::forget(call).await?;
-            lead_to("/ui/login").ok_or(ApiError::NoRoute)
+            first::delete_code(call).await?;
+            redirect("/ui/login").ok_or(ApiError::NoRoute)
         }
-        Err(error @ (ApiError::WrongLogin | ApiError::Argument(_))) => {
+        Err(error @ (ApiError::InvalidCredentials | ApiError::Argument(_))) => {
             let text = match &error {
                 ApiError::Argument(text) => text,
                 _ => texts(&call.headers).wrong_code,
             };
-            Ok(page(StatusCode::FORBIDDEN, show(call, "/ui/", Some((text, field("user"))))?))
+            Ok(page(StatusCode::FORBIDDEN, render_form(call, "/ui/", Some((text, field("user"))))?))
         }
         Err(error) => Err(error),
     }
@@ -144,13 +150,13 @@ pub(crate) async fn log_out(call: &Call) -> Result<Reply, ApiError> {
         let change = UserChange::RemoveToken { name };
         change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
     }
-    let mut answer = lead_to("/ui/login").ok_or(ApiError::NoRoute)?;
-    keep(call, &mut answer, "", 0);
+    let mut answer = redirect("/ui/login").ok_or(ApiError::NoRoute)?;
+    set_session_cookie(call, &mut answer, "", 0);
     Ok(answer)
 }
 
 /// Sets the session cookie, which scripts and other sites cannot access.
-fn keep(call: &Call, answer: &mut Reply, token: &str, seconds: u64) {
+fn set_session_cookie(call: &Call, answer: &mut Reply, token: &str, seconds: u64) {
     // The request may have been forwarded, so only the Origin header shows whether the browser used
     // HTTPS.
     let origin = call.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());

@@ -4,9 +4,11 @@ mod login;
 mod parts;
 mod views;
 
-pub(crate) use login::{first_user, log_in, log_out, login_form, to_https, to_login};
-pub(crate) use parts::{backup, images, join, masters, usage_of_app, usage_of_machine, volumes};
-pub(crate) use views::{Views, view, waits};
+pub(crate) use login::{
+    first_user, log_in, log_out, login_form, redirect_to_https, redirect_to_login,
+};
+pub(crate) use parts::{backup, images, join, masters, usage_of_app, usage_of_node, volumes};
+pub(crate) use views::{ViewCache, is_long_poll, view};
 
 use super::error::ApiError;
 use super::reply::{self, Reply};
@@ -21,13 +23,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// The API prefix for the web UI. The session cookie is limited to `/ui`, because browsers send
 /// cookies to every port of a host and apps must not receive it.
-const API: &str = "/ui/api";
+const API_PREFIX: &str = "/ui/api";
 
 /// Strips the web UI's API prefix from a URI. Returns `None` if the URI does not have it.
-pub(crate) fn meant(uri: &Uri) -> Option<Uri> {
+pub(crate) fn strip_api_prefix(uri: &Uri) -> Option<Uri> {
     uri.path_and_query()?
         .as_str()
-        .strip_prefix(API)
+        .strip_prefix(API_PREFIX)
         .filter(|rest| rest.starts_with('/'))?
         .parse()
         .ok()
@@ -45,7 +47,8 @@ fn texts(headers: &HeaderMap) -> &'static Texts {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let chosen = text(COOKIE)
         .and_then(|all| all.split(';').find_map(|one| one.trim().strip_prefix("language=")));
-    Language::of(chosen.or_else(|| text(ACCEPT_LANGUAGE)).unwrap_or_default()).texts()
+    Language::from_accept_language(chosen.or_else(|| text(ACCEPT_LANGUAGE)).unwrap_or_default())
+        .texts()
 }
 
 fn page(status: StatusCode, html: impl Into<Body>) -> Reply {

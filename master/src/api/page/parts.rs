@@ -9,7 +9,7 @@ use crate::api::native;
 use crate::api::query::Query;
 use crate::api::reply::{self, Reply};
 use axum::body::Body;
-use bramble_core::model::{AgentId, AppId, Grade, grade_at};
+use bramble_core::model::{AgentId, AppId, Role, role_at};
 use bramble_protocol::usage::{Span, UsageStep};
 use bramble_ui::parts;
 use http::header::CONTENT_DISPOSITION;
@@ -18,8 +18,8 @@ use qrcodegen::{QrCode, QrCodeEcc};
 use std::collections::BTreeMap;
 
 /// Returns whether the client may change resources that belong to no group.
-fn operates(call: &Call) -> bool {
-    let grade = |login: &Login| grade_at(&login.rights, "/") >= Some(Grade::Operate);
+fn can_operate_cluster(call: &Call) -> bool {
+    let grade = |login: &Login| role_at(&login.rights, "/") >= Some(Role::Operate);
     call.who.user().is_none_or(grade)
 }
 
@@ -28,12 +28,18 @@ pub(crate) async fn images(call: &Call) -> Result<Reply, ApiError> {
     let names: BTreeMap<String, String> = call.api().store.read(|state| {
         state.agents.values().map(|agent| (agent.id.to_string(), agent.name.clone())).collect()
     });
-    Ok(page(StatusCode::OK, parts::images(texts(&call.headers), &images, &names, operates(call))))
+    Ok(page(
+        StatusCode::OK,
+        parts::images(texts(&call.headers), &images, &names, can_operate_cluster(call)),
+    ))
 }
 
 pub(crate) async fn volumes(call: &Call) -> Result<Reply, ApiError> {
     let volumes = native::volume_views(call).await;
-    Ok(page(StatusCode::OK, parts::volumes(texts(&call.headers), &volumes, operates(call))))
+    Ok(page(
+        StatusCode::OK,
+        parts::volumes(texts(&call.headers), &volumes, can_operate_cluster(call)),
+    ))
 }
 
 pub(crate) fn masters(call: &Call) -> Result<Reply, ApiError> {
@@ -61,10 +67,10 @@ pub(crate) async fn usage_of_app(call: &Call, app: &AppId) -> Result<Reply, ApiE
     Ok(charts(call, &hour, &day))
 }
 
-pub(crate) async fn usage_of_machine(call: &Call, agent: &str) -> Result<Reply, ApiError> {
+pub(crate) async fn usage_of_node(call: &Call, agent: &str) -> Result<Reply, ApiError> {
     let agent = AgentId::new(agent);
-    let hour = native::steps_of_machine(call, &agent, Span::Hour).await?;
-    let day = native::steps_of_machine(call, &agent, Span::Day).await?;
+    let hour = native::steps_of_node(call, &agent, Span::Hour).await?;
+    let day = native::steps_of_node(call, &agent, Span::Day).await?;
     Ok(charts(call, &hour, &day))
 }
 
@@ -76,7 +82,7 @@ fn charts(call: &Call, hour: &[UsageStep], day: &[UsageStep]) -> Reply {
 /// `POST /ui/backup`: downloads a backup encrypted with the form's passphrase.
 pub(crate) async fn backup(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let bytes = body::read(&call.headers, body).await?;
-    let form = Query::of_text(&String::from_utf8_lossy(&bytes));
+    let form = Query::from_form(&String::from_utf8_lossy(&bytes));
     let sealed = native::seal_backup(call, form.get("passphrase").unwrap_or_default()).await?;
     let mut answer = reply::typed(StatusCode::OK, "application/octet-stream", sealed);
     let name = HeaderValue::from_static("attachment; filename=\"bramble.backup\"");

@@ -7,8 +7,8 @@ use crate::api::error::ApiError;
 use crate::api::query::Query;
 use crate::api::reply::Reply;
 use crate::store::Store;
-use bramble_core::model::{GroupId, Rights, State};
-use bramble_ui::{Request, Seen, View};
+use bramble_core::model::{GroupId, Permissions, State};
+use bramble_ui::{ClusterSnapshot, Request, View};
 use bytes::Bytes;
 use http::header::{ACCEPT, HOST};
 use http::{StatusCode, Uri};
@@ -19,18 +19,18 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Maximum duration of a long poll.
-const WAIT_MAX: Duration = Duration::from_secs(20);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Minimum time between two updates, because a deployment makes many changes in quick succession.
-const PAUSE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Interval at which a view is rendered again without a state change, for example because instances
 /// have been pending for too long.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of cached views.
 const VIEWS_MAX: usize = 32;
 
 /// Cache of rendered views.
 #[derive(Default)]
-pub(crate) struct Views(Mutex<Vec<Known>>);
+pub(crate) struct ViewCache(Mutex<Vec<CacheEntry>>);
 
 /// The inputs of a view other than the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,32 +40,32 @@ struct Key {
     page: usize,
     host: String,
     language: &'static str,
-    user: Option<(String, Rights)>,
+    user: Option<(String, Permissions)>,
 }
 
 /// The revision of a view's inputs: state, offers and time slot.
-type Moment = (u64, u64, u64);
+type Revision = (u64, u64, u64);
 
-struct Known {
+struct CacheEntry {
     key: Key,
-    moment: Moment,
-    shown: Arc<Shown>,
+    moment: Revision,
+    shown: Arc<RenderedView>,
 }
 
-struct Shown {
+struct RenderedView {
     view: View,
     hash: String,
 }
 
 /// Returns whether a request is a long poll.
-pub(crate) fn waits(uri: &Uri) -> bool {
+pub(crate) fn is_long_poll(uri: &Uri) -> bool {
     uri.path().starts_with("/ui/") && Query::of(uri).get("after").is_some()
 }
 
 /// `GET /ui/...`. With `after`, waits until the view's hash differs from that value or the long
 /// poll times out.
 pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
-    let (after, mut until) = (call.query.get("after"), Instant::now() + WAIT_MAX);
+    let (after, mut until) = (call.query.get("after"), Instant::now() + LONG_POLL_TIMEOUT);
     // Watch the shared store: a filtered state is a copy and would never change.
     let store = match call.shared.api.has_state {
         true => &call.shared.api.store,
@@ -82,7 +82,7 @@ pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
             }
             let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
             let request = request(call, &key, user);
-            let html = bramble_ui::frame(&bramble_ui::gone(request.texts), request, "gone");
+            let html = bramble_ui::frame(&bramble_ui::not_found(request.texts), request, "gone");
             return Ok(page(StatusCode::NOT_FOUND, Bytes::from(html)));
         };
         if after != Some(shown.hash.as_str()) || Instant::now() >= until {
@@ -92,11 +92,11 @@ pub(crate) async fn view(call: &Call, path: &str) -> Result<Reply, ApiError> {
         }
         tokio::select! {
             () = tokio::time::sleep_until(until) => {}
-            () = sleep(LOOK_EVERY) => {}
+            () = sleep(REFRESH_INTERVAL) => {}
             // The browser retries and reaches another node, or this one after its restart.
             () = call.shared.shutdown.cancelled() => until = Instant::now(),
             changed = changes.changed() => match changed {
-                Ok(()) => sleep(PAUSE).await,
+                Ok(()) => sleep(DEBOUNCE).await,
                 Err(_) => until = Instant::now(),
             }
         }
@@ -116,7 +116,7 @@ fn key(call: &Call, path: &str) -> Key {
     }
 }
 
-fn request<'a>(call: &Call, key: &'a Key, user: Option<(&'a str, &'a Rights)>) -> Request<'a> {
+fn request<'a>(call: &Call, key: &'a Key, user: Option<(&'a str, &'a Permissions)>) -> Request<'a> {
     Request {
         path: &key.path,
         search: &key.search,
@@ -128,12 +128,13 @@ fn request<'a>(call: &Call, key: &'a Key, user: Option<(&'a str, &'a Rights)>) -
 }
 
 /// Returns the current view, from the cache if it was rendered since the last change.
-fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<Shown>> {
+fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<RenderedView>> {
     let offers = *call.api().offers.watch().borrow();
-    let moment = (*store.watch().borrow(), offers, store.now().0 / LOOK_EVERY.as_millis() as u64);
-    let views = &call.shared.shown.0;
+    let moment =
+        (*store.watch().borrow(), offers, store.now().0 / REFRESH_INTERVAL.as_millis() as u64);
+    let views = &call.shared.view_cache.0;
     let known = {
-        let same = |known: &&Known| known.moment == moment && known.key == *key;
+        let same = |known: &&CacheEntry| known.moment == moment && known.key == *key;
         let views = views.lock().unwrap_or_else(PoisonError::into_inner);
         views.iter().find(same).map(|known| known.shown.clone())
     };
@@ -142,27 +143,27 @@ fn current(call: &Call, store: &Store, key: &Key) -> Option<Arc<Shown>> {
     }
     let view = store.read(|state| render(call, key, state))?;
     let hash = hash(&view);
-    let shown = Arc::new(Shown { view, hash });
+    let shown = Arc::new(RenderedView { view, hash });
     let mut views = views.lock().unwrap_or_else(PoisonError::into_inner);
     views.retain(|known| known.key != *key);
     if views.len() >= VIEWS_MAX {
         views.remove(0);
     }
-    views.push(Known { key: key.clone(), moment, shown: shown.clone() });
+    views.push(CacheEntry { key: key.clone(), moment, shown: shown.clone() });
     Some(shown)
 }
 
 fn render(call: &Call, key: &Key, state: &State) -> Option<View> {
     let user = key.user.as_ref().map(|(name, rights)| (name.as_str(), rights));
     let part = user.filter(|(_, rights)| !rights.contains_key(&GroupId::root()));
-    let part = part.map(|(name, rights)| state.seen_by(name, rights));
+    let part = part.map(|(name, rights)| state.filtered_for_user(name, rights));
     let offers = call.api().offers.current();
     let vitals: BTreeMap<_, _> =
         offers.iter().map(|offer| (offer.agent_id.clone(), offer.vitals.clone())).collect();
-    let seen = Seen {
+    let seen = ClusterSnapshot {
         state: part.as_ref().unwrap_or(state),
-        whole: state,
-        leader: call.shared.leads().then_some(&call.shared.api.node_id),
+        unfiltered: state,
+        leader: call.shared.is_leader().then_some(&call.shared.api.node_id),
         offers: &offers,
         vitals: &vitals,
         now: call.shared.api.store.now(),

@@ -36,7 +36,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
         return Ok(native::dry_run(call, &app));
     }
     let started = start(call, AppChange::Create(app.clone())).await?;
-    let mut answer = stored(call, app, StatusCode::CREATED, &started);
+    let mut answer = stored_pod_response(call, app, StatusCode::CREATED, &started);
     let host = call.headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = host.map_or_else(|| call.shared.address(), str::to_string);
     if let Ok(location) = HeaderValue::try_from(format!("http://{host}/v2/pods{id}")) {
@@ -54,7 +54,7 @@ pub(crate) async fn put(call: &Call, path: AppId, body: Body) -> Result<Reply, A
     {
         return Err(ApiError::PodIdMismatch { path: id, own });
     }
-    let _turn = call.shared.editing.one(&id).await;
+    let _turn = call.shared.edit_locks.lock_app(&id).await;
     let current = call.api().store.read(|state| state.pod(&id).map(|record| record.app.clone()));
     let app = definition(&update, id, current.as_deref(), call.api().store.now())?;
     if call.query.flag("dryRun", false) {
@@ -65,12 +65,12 @@ pub(crate) async fn put(call: &Call, path: AppId, body: Body) -> Result<Reply, A
         None => AppChange::Create(app.clone()),
     };
     let started = start(call, change).await?;
-    Ok(stored(call, app, StatusCode::OK, &started))
+    Ok(stored_pod_response(call, app, StatusCode::OK, &started))
 }
 
 /// `DELETE /v2/pods/{id}`: responds immediately. The pod is gone when its deployment finishes.
 pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
-    let _turn = call.shared.editing.one(&id).await;
+    let _turn = call.shared.edit_locks.lock_app(&id).await;
     if call.api().store.read(|state| state.pod(&id).is_none()) {
         return Err(unknown(&id));
     }
@@ -89,7 +89,7 @@ async fn start(call: &Call, change: AppChange) -> Result<Started, ApiError> {
 
 /// Responds with the stored pod, or with the requested one if another change has already removed
 /// it.
-fn stored(call: &Call, app: App, status: StatusCode, started: &Started) -> Reply {
+fn stored_pod_response(call: &Call, app: App, status: StatusCode, started: &Started) -> Reply {
     let known = call.api().store.read(|state| state.pod(&app.id).map(|record| record.app.clone()));
     let app = known.unwrap_or_else(|| App { version: started.version, ..app }.into());
     change::with_header(reply::json(status, &pod(&app)), started)

@@ -14,7 +14,7 @@ use http::StatusCode;
 
 /// `DELETE /v2/pods/{id}::instances/{instance}`. With `wipe`, also releases the instance's volumes.
 pub(crate) async fn kill_one(call: &Call, id: &AppId, name: &str) -> Result<Reply, ApiError> {
-    let mut shown = end(call, id, &[name.to_string()]).await?;
+    let mut shown = kill_instances(call, id, &[name.to_string()]).await?;
     match shown.pop() {
         Some(shown) => Ok(reply::json(StatusCode::OK, &shown)),
         None => Err(ApiError::InstanceUnknown(name.to_string())),
@@ -25,11 +25,15 @@ pub(crate) async fn kill_one(call: &Call, id: &AppId, name: &str) -> Result<Repl
 pub(crate) async fn kill_many(call: &Call, id: &AppId, body: Body) -> Result<Reply, ApiError> {
     let value = body::json(&call.headers, body).await?;
     let names = parse::instance_ids(&value).map_err(|details| ApiError::WrongType { details })?;
-    Ok(reply::json(StatusCode::OK, &end(call, id, &names).await?))
+    Ok(reply::json(StatusCode::OK, &kill_instances(call, id, &names).await?))
 }
 
 /// Kills the named instances of a pod and returns their previous state.
-async fn end(call: &Call, id: &AppId, names: &[String]) -> Result<Vec<InstanceJson>, ApiError> {
+async fn kill_instances(
+    call: &Call,
+    id: &AppId,
+    names: &[String],
+) -> Result<Vec<InstanceJson>, ApiError> {
     let shown: Vec<InstanceJson> = call.api().store.read(|state| {
         let record = state.pod(id).ok_or_else(|| unknown(id))?;
         let own = state.instances_of(id).filter(|i| names.contains(&i.id.0));

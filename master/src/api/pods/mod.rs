@@ -6,4 +6,4 @@ mod read;
 
 pub(crate) use change::{create, delete, put};
 pub(crate) use instances::{kill_many, kill_one};
-pub(crate) use read::{get, list, standing, status, statuses, version, versions};
+pub(crate) use read::{current_status, get, list, status, statuses, version, versions};

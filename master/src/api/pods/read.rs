@@ -31,7 +31,7 @@ pub(crate) fn statuses(call: &Call) -> Result<Reply, ApiError> {
     let all: Vec<_> = call.api().store.read(|state| {
         let leaving = state.leaving.values().filter(|record| record.app.is_pod());
         let all = state.pods().chain(leaving);
-        all.filter_map(|record| standing(state, record)).collect()
+        all.filter_map(|record| current_status(state, record)).collect()
     });
     Ok(reply::json(StatusCode::OK, &all))
 }
@@ -40,12 +40,12 @@ pub(crate) fn statuses(call: &Call) -> Result<Reply, ApiError> {
 pub(crate) fn status(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
     let found = call.api().store.read(|state| {
         let record = state.record(id)?;
-        standing(state, record)
+        current_status(state, record)
     });
     Ok(reply::json(StatusCode::OK, &found.ok_or_else(|| unknown(id))?))
 }
 
-pub(crate) fn standing(state: &State, record: &AppRecord) -> Option<PodStatusJson> {
+pub(crate) fn current_status(state: &State, record: &AppRecord) -> Option<PodStatusJson> {
     let removed = !state.apps.contains_key(&record.app.id);
     let failure = record.last_failure.as_ref();
     // A failure of an earlier definition says nothing about the present one.

@@ -2,7 +2,7 @@
 
 use crate::api::body;
 use crate::api::call::Content;
-use crate::api::endpoint::{Matched, Special};
+use crate::api::endpoint::{PathBehavior, RouteMatch};
 use crate::api::error::ApiError;
 use crate::api::limits::RESENT_BYTES_MAX;
 use axum::body::{Body, HttpBody};
@@ -11,58 +11,60 @@ use http::HeaderMap;
 use hyper::upgrade::OnUpgrade;
 
 /// The content of a request that may have to be sent to several masters in turn.
-pub(super) struct Kept {
-    body: Held,
+pub(super) struct ReplayableContent {
+    body: BodyState,
     /// Taken once a node has agreed to switch protocols.
     pub(super) upgrade: Option<OnUpgrade>,
 }
 
-enum Held {
+enum BodyState {
     /// In memory: it can be sent as often as needed.
-    Whole(Bytes),
+    Buffered(Bytes),
     /// Too large or of unknown length, so it is streamed and sent only once.
-    Passing(Body),
-    Gone,
+    Streaming(Body),
+    Consumed,
 }
 
-impl Kept {
+impl ReplayableContent {
     /// Read a short body into memory, so that a change of leaders does not lose it.
     ///
     /// # Errors
     /// As [`body::read`].
     pub(super) async fn of(
-        target: &Matched,
+        target: &RouteMatch,
         headers: &HeaderMap,
         content: Content,
-    ) -> Result<Kept, ApiError> {
+    ) -> Result<ReplayableContent, ApiError> {
         let Content { body, upgrade } = content;
         let body = match body.size_hint().exact() {
-            Some(0) => Held::Whole(Bytes::new()),
+            Some(0) => BodyState::Buffered(Bytes::new()),
             // Agents read an archive while it arrives, even if it is short.
             Some(length)
-                if length <= RESENT_BYTES_MAX && target.resource.special != Special::Streamed =>
+                if length <= RESENT_BYTES_MAX
+                    && target.resource.special != PathBehavior::Streamed =>
             {
-                Held::Whole(Bytes::from(body::read(headers, body).await?))
+                BodyState::Buffered(Bytes::from(body::read(headers, body).await?))
             }
-            _ => Held::Passing(body),
+            _ => BodyState::Streaming(body),
         };
-        Ok(Kept { body, upgrade })
+        Ok(ReplayableContent { body, upgrade })
     }
 
     /// Whether the content can still be sent to a node.
-    pub(super) fn is_there(&self) -> bool {
-        !matches!(self.body, Held::Gone)
+    pub(super) fn can_send(&self) -> bool {
+        !matches!(self.body, BodyState::Consumed)
     }
 
     /// The body, for one attempt.
     pub(super) fn body(&mut self) -> Body {
         match &self.body {
-            Held::Whole(bytes) => Body::from(bytes.clone()),
-            Held::Passing(_) => match std::mem::replace(&mut self.body, Held::Gone) {
-                Held::Passing(body) => body,
+            BodyState::Buffered(bytes) => Body::from(bytes.clone()),
+            BodyState::Streaming(_) => match std::mem::replace(&mut self.body, BodyState::Consumed)
+            {
+                BodyState::Streaming(body) => body,
                 _ => Body::empty(),
             },
-            Held::Gone => Body::empty(),
+            BodyState::Consumed => Body::empty(),
         }
     }
 

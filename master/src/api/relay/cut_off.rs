@@ -4,7 +4,7 @@
 use bramble_core::model::State;
 
 /// Add the reports of this node's agent to the cluster's state.
-pub(super) fn known(mut state: State, own: State) -> State {
+pub(super) fn merge_local_tasks(mut state: State, own: State) -> State {
     for (id, told) in own.instances {
         let Some(told) = told.task else { continue };
         let known = state.instances.get_mut(&id).and_then(|instance| instance.task.as_mut());
@@ -24,7 +24,7 @@ mod tests {
     use bramble_core::model::TaskState;
 
     #[test]
-    fn a_task_that_has_ended_here_is_shown_as_ended() {
+    fn a_local_task_that_exited_is_shown_as_exited() {
         let mut state = State::default();
         for app in ["/mine", "/elsewhere"] {
             add_app(&mut state, app, 1);
@@ -36,7 +36,7 @@ mod tests {
         for task in own.instances.values_mut().filter_map(|instance| instance.task.as_mut()) {
             (task.state, task.healthy) = (TaskState::Killed, None);
         }
-        let known = known(state, own);
+        let known = merge_local_tasks(state, own);
         let states = known.instances.values().map(|instance| {
             let task = instance.task.as_ref().expect("both have one");
             (instance.app_id.to_string(), task.state)

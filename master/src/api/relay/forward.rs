@@ -3,14 +3,14 @@
 //! It uses HTTP/1 over the link between the nodes: bodies stream both ways, upgrades are passed
 //! through, and each side notices when the other closes.
 
-use super::content::Kept;
-use super::head::{self, Aim, NOT_LEADER_HEADER, UNCHECKED};
+use super::content::ReplayableContent;
+use super::head::{self, ForwardTarget, NOT_LEADER_HEADER, UNCHECKED};
 use super::splice::splice;
-use super::{Attempt, Passed};
+use super::{Attempt, Forwarded};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::limits::{LOST_LEADER_GRACE, OPEN_TIME_MAX};
-use crate::api::login::Who;
+use crate::api::limits::{CONNECT_TIMEOUT, LOST_LEADER_GRACE};
+use crate::api::login::Principal;
 use crate::api::reply::Reply;
 use crate::masters::BoxPipe;
 use axum::body::{Body, HttpBody};
@@ -28,26 +28,31 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Forwards a request to `node`.
-pub(super) async fn forward(call: &Call, kept: &mut Kept, node: &NodeId, aim: Aim) -> Attempt {
+pub(super) async fn forward(
+    call: &Call,
+    kept: &mut ReplayableContent,
+    node: &NodeId,
+    aim: ForwardTarget,
+) -> Attempt {
     let masters = &call.api().masters;
-    let pipe = match tokio::time::timeout(OPEN_TIME_MAX, masters.open(node)).await {
+    let pipe = match tokio::time::timeout(CONNECT_TIMEOUT, masters.open(node)).await {
         Ok(Ok(pipe)) => pipe,
         Ok(Err(error)) => {
             let error: &dyn std::error::Error = &error;
             tracing::debug!(%node, error, "failed to connect to master");
-            return Attempt::NotDone;
+            return Attempt::NotExecuted;
         }
-        Err(_) => return Attempt::NotDone,
+        Err(_) => return Attempt::NotExecuted,
     };
     let permit = match kept.upgrade.is_some() {
         // A connection that switches protocols continues after its request.
         true => match call.shared.streams.clone().try_acquire_owned() {
             Ok(permit) => Some(permit),
-            Err(_) => return Attempt::Answered(Err(ApiError::TooManyStreams)),
+            Err(_) => return Attempt::Completed(Err(ApiError::TooManyStreams)),
         },
         false => None,
     };
-    let Ok((mut sender, connection)) = connect(pipe).await else { return Attempt::NotDone };
+    let Ok((mut sender, connection)) = connect(pipe).await else { return Attempt::NotExecuted };
     let answer = sender.send_request(request(call, kept, aim));
     // While the sender exists, hyper 1.12 may lose a request whose connection closes at that
     // moment, and the response never arrives.
@@ -55,15 +60,17 @@ pub(super) async fn forward(call: &Call, kept: &mut Kept, node: &NodeId, aim: Ai
     let answer = tokio::select! {
         answer = answer => answer,
         // It takes seconds to notice a dead leader's link; the next leader is known earlier.
-        () = lost(call, node) => return Attempt::Unsure,
+        () = leader_lost(call, node) => return Attempt::Indeterminate,
     };
     match answer {
-        Ok(answer) if is_refusal(&answer) => Attempt::NotDone,
-        Ok(answer) => Attempt::Answered(Ok(pass(call, kept, answer, connection, permit))),
+        Ok(answer) if is_not_leader(&answer) => Attempt::NotExecuted,
+        Ok(answer) => {
+            Attempt::Completed(Ok(relay_response(call, kept, answer, connection, permit)))
+        }
         Err(error) => {
             tracing::debug!(%node, %error, "forwarded request failed");
             // A cancelled request never left this node.
-            if error.is_canceled() { Attempt::NotDone } else { Attempt::Unsure }
+            if error.is_canceled() { Attempt::NotExecuted } else { Attempt::Indeterminate }
         }
     }
 }
@@ -80,13 +87,13 @@ async fn connect(pipe: BoxPipe) -> hyper::Result<(SendRequest<Body>, Connection)
     Ok((sender, AbortOnDropHandle::new(running)))
 }
 
-fn request(call: &Call, kept: &mut Kept, aim: Aim) -> Request<Body> {
+fn request(call: &Call, kept: &mut ReplayableContent, aim: ForwardTarget) -> Request<Body> {
     let upgrades = kept.upgrade.is_some();
     let own = call.shared.address();
     let user = match &call.who {
-        Who::Machine => None,
-        Who::User(login) => Some(login.name.as_str()),
-        Who::Unchecked => Some(UNCHECKED),
+        Principal::Trusted => None,
+        Principal::User(login) => Some(login.name.as_str()),
+        Principal::Unverified => Some(UNCHECKED),
     };
     let mut request = Request::new(kept.body());
     *request.method_mut() = call.method.clone();
@@ -97,11 +104,11 @@ fn request(call: &Call, kept: &mut Kept, aim: Aim) -> Request<Body> {
 
 /// Completes once another master is the leader and `node` has had time to respond to in-flight
 /// requests.
-async fn lost(call: &Call, node: &NodeId) {
+async fn leader_lost(call: &Call, node: &NodeId) {
     let masters = &call.api().masters;
-    let (mut lead, sent, packets) = (masters.lead(), Instant::now(), masters.packets(node));
+    let (mut lead, sent, packets) = (masters.leader_route(), Instant::now(), masters.packets(node));
     loop {
-        if lead.wait_for(|lead| !lead.is_through(node)).await.is_err() {
+        if lead.wait_for(|lead| !lead.routes_to(node)).await.is_err() {
             // This node is shutting down, which ends the connection too.
             std::future::pending::<()>().await;
         }
@@ -111,21 +118,21 @@ async fn lost(call: &Call, node: &NodeId) {
         if packets.is_none() || masters.packets(node) != packets {
             sleep_until(noticed + LOST_LEADER_GRACE).await;
         }
-        if !lead.borrow().is_through(node) {
+        if !lead.borrow().routes_to(node) {
             return;
         }
     }
 }
 
-fn is_refusal(answer: &Response<Incoming>) -> bool {
+fn is_not_leader(answer: &Response<Incoming>) -> bool {
     answer.status() == StatusCode::SERVICE_UNAVAILABLE
         && answer.headers().contains_key(NOT_LEADER_HEADER)
 }
 
 /// Converts another node's response into the response to the client.
-fn pass(
+fn relay_response(
     call: &Call,
-    kept: &mut Kept,
+    kept: &mut ReplayableContent,
     answer: Response<Incoming>,
     connection: Connection,
     permit: Option<OwnedSemaphorePermit>,
@@ -133,7 +140,7 @@ fn pass(
     let own = call.shared.address();
     let status = answer.status();
     let switches = status == StatusCode::SWITCHING_PROTOCOLS;
-    let headers = head::answer(status, answer.headers(), &own);
+    let headers = head::response(status, answer.headers(), &own);
     let body = match kept.upgrade.take().filter(|_| switches) {
         Some(client) => {
             let access = call.access.clone();
@@ -154,23 +161,23 @@ fn pass(
         None => {
             let (body, stop) = (answer.into_body(), call.shared.shutdown.clone());
             let stopped = Box::pin(async move { stop.cancelled().await });
-            Body::new(Passing { body, stopped, _connection: connection })
+            Body::new(ForwardedBody { body, stopped, _connection: connection })
         }
     };
     let mut reply = Response::new(body);
     (*reply.status_mut(), *reply.headers_mut()) = (status, headers);
-    reply.extensions_mut().insert(Passed);
+    reply.extensions_mut().insert(Forwarded);
     reply
 }
 
 /// The body of a forwarded response. Dropping it early aborts the connection to the other node.
-struct Passing {
+struct ForwardedBody {
     body: Incoming,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
     _connection: Connection,
 }
 
-impl HttpBody for Passing {
+impl HttpBody for ForwardedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

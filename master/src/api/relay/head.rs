@@ -31,7 +31,7 @@ const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection")
 /// The node that must serve a forwarded request. A request that a master forwarded is never
 /// forwarded again, which prevents loops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Aim {
+pub(crate) enum ForwardTarget {
     /// Only the leader; another node refuses.
     Leader,
     /// Any master, which may forward the request to the leader.
@@ -45,13 +45,13 @@ pub(crate) struct Origin {
     /// The user, as reported by the forwarding node.
     pub(crate) user: Option<String>,
     /// `None`: this node got the request first.
-    pub(crate) aim: Option<Aim>,
+    pub(crate) aim: Option<ForwardTarget>,
     /// Whether the client connected to this node over HTTPS.
     pub(crate) secure: bool,
 }
 
 /// Remove the headers that only nodes may send from a client's request.
-pub(crate) fn forget(headers: &mut HeaderMap) {
+pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
     for name in [PEER_HEADER, AIM_HEADER, USER_HEADER, NOT_LEADER_HEADER] {
         headers.remove(name);
     }
@@ -62,15 +62,15 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
     let peer = headers.remove(PEER_HEADER)?;
     let aim = headers.remove(AIM_HEADER)?;
     let user = headers.remove(USER_HEADER).map(|user| user.to_str().map(str::to_string));
-    forget(headers);
+    strip_internal_headers(headers);
     let peer = match peer.to_str().ok()? {
         "unix" => Peer::Unix,
         address => Peer::Tcp(address.parse().ok()?),
     };
     let user = user.transpose().ok()?;
     let aim = match (aim.to_str().ok()?, &user) {
-        ("leader", None) | (LEADER_FOR_USER, Some(_)) => Aim::Leader,
-        ("master", None) | (MASTER_FOR_USER, Some(_)) => Aim::Master,
+        ("leader", None) | (LEADER_FOR_USER, Some(_)) => ForwardTarget::Leader,
+        ("master", None) | (MASTER_FOR_USER, Some(_)) => ForwardTarget::Master,
         _ => return None,
     };
     Some(Origin { peer, user, aim: Some(aim), secure: false })
@@ -80,7 +80,7 @@ pub(crate) fn origin(headers: &mut HeaderMap) -> Option<Origin> {
 pub(crate) fn request(
     of: &HeaderMap,
     (peer, user): (Peer, Option<&str>),
-    aim: Aim,
+    aim: ForwardTarget,
     own: &str,
     upgrades: bool,
 ) -> HeaderMap {
@@ -89,17 +89,17 @@ pub(crate) fn request(
     headers.remove(EXPECT);
     let peer = match peer {
         Peer::Unix => "unix".to_string(),
-        Peer::Tcp(address) | Peer::Far(address) => address.to_string(),
+        Peer::Tcp(address) | Peer::External(address) => address.to_string(),
         // Send an unspecified address, because a loopback address would be trusted.
-        Peer::Stranger(address, _) => {
+        Peer::UntrustedLocal(address, _) => {
             SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), address.port()).to_string()
         }
     };
     let aim = match (aim, user) {
-        (Aim::Leader, None) => "leader",
-        (Aim::Master, None) => "master",
-        (Aim::Leader, Some(_)) => LEADER_FOR_USER,
-        (Aim::Master, Some(_)) => MASTER_FOR_USER,
+        (ForwardTarget::Leader, None) => "leader",
+        (ForwardTarget::Master, None) => "master",
+        (ForwardTarget::Leader, Some(_)) => LEADER_FOR_USER,
+        (ForwardTarget::Master, Some(_)) => MASTER_FOR_USER,
     };
     insert(&mut headers, PEER_HEADER, &peer);
     insert(&mut headers, AIM_HEADER, aim);
@@ -114,7 +114,7 @@ pub(crate) fn request(
 }
 
 /// Builds the headers with which the node at `own` forwards a response.
-pub(crate) fn answer(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderMap {
+pub(crate) fn response(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderMap {
     let mut headers = end_to_end(of, status == StatusCode::SWITCHING_PROTOCOLS);
     if status == StatusCode::UPGRADE_REQUIRED
         && let Some(protocol) = of.get(UPGRADE)
@@ -191,9 +191,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_between_nodes_is_read_back() {
+    fn internal_headers_round_trip() {
         let tcp = Peer::Tcp("[::1]:4000".parse().unwrap());
-        for (peer, aim) in [(Peer::Unix, Aim::Leader), (tcp, Aim::Master)] {
+        for (peer, aim) in [(Peer::Unix, ForwardTarget::Leader), (tcp, ForwardTarget::Master)] {
             let client = headers(&[("x-bramble-peer", "10.0.0.1:1"), ("x-bramble-aim", "leader")]);
             let mut sent = request(&client, (peer, Some("joe")), aim, "n1:8080", false);
             let user = Some("joe".to_string());
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_for_one_connection_stays_there() {
+    fn hop_by_hop_headers_are_removed() {
         let rows = [
             ("connection", "close, X-Own"),
             ("x-own", "1"),
@@ -225,13 +225,14 @@ mod tests {
             ("content-length", "5"),
             ("host", "pi"),
         ];
-        let sent = request(&headers(&rows), (Peer::Unix, None), Aim::Leader, "n1:1", false);
+        let sent =
+            request(&headers(&rows), (Peer::Unix, None), ForwardTarget::Leader, "n1:1", false);
         let mut sent = sent;
         origin(&mut sent).unwrap();
         let left = [("content-length", "5"), ("host", "pi"), ("x-marathon-via", "1.1 n1:1")];
         assert_eq!(sent, headers(&left));
         let asked = headers(&[("connection", "upgrade"), ("upgrade", "x/1")]);
-        let passed = answer(StatusCode::SWITCHING_PROTOCOLS, &asked, "n1:1");
+        let passed = response(StatusCode::SWITCHING_PROTOCOLS, &asked, "n1:1");
         assert_eq!(
             (&passed[CONNECTION], &passed[UPGRADE]),
             (&"Upgrade".parse().unwrap(), &asked[UPGRADE])
@@ -239,9 +240,10 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_comes_back_is_known() {
-        let sent = request(&HeaderMap::new(), (Peer::Unix, None), Aim::Leader, "n1:8080", false);
-        let sent = request(&sent, (Peer::Unix, None), Aim::Leader, "n2:8080", false);
+    fn forwarding_loops_are_detected() {
+        let sent =
+            request(&HeaderMap::new(), (Peer::Unix, None), ForwardTarget::Leader, "n1:8080", false);
+        let sent = request(&sent, (Peer::Unix, None), ForwardTarget::Leader, "n2:8080", false);
         assert!(is_loop(&sent, "n1:8080") && is_loop(&sent, "n2:8080"));
         assert!(!is_loop(&sent, "n3:8080") && !is_loop(&HeaderMap::new(), "n1:8080"));
     }

@@ -19,21 +19,23 @@ mod head;
 mod probe;
 mod splice;
 
-pub use probe::answers;
+pub use probe::is_responsive;
 
-pub(crate) use head::{Aim, NOT_LEADER_HEADER, Origin, UNCHECKED, forget, origin};
+pub(crate) use head::{
+    ForwardTarget, NOT_LEADER_HEADER, Origin, UNCHECKED, origin, strip_internal_headers,
+};
 
 use super::accept::{self, JSON, TEXT};
 use super::call::{Call, Content};
 use super::dispatch;
-use super::endpoint::{Answers, Matched, Special};
+use super::endpoint::{PathBehavior, RouteMatch, ServedBy};
 use super::error::ApiError;
-use super::limits::{LEADER_RETRY_EVERY, LEADER_TIME_MAX};
+use super::limits::{LEADER_RETRY_DELAY, LEADER_TIMEOUT};
 use super::reply::Reply;
-use crate::masters::Lead;
+use crate::masters::LeaderRoute;
 use crate::propose::ProposeError;
 use bramble_core::model::State;
-use content::Kept;
+use content::ReplayableContent;
 use forward::forward;
 use http::header::WARNING;
 use http::{HeaderName, HeaderValue, Method};
@@ -47,13 +49,13 @@ const STALE_HEADER: HeaderName = HeaderName::from_static("x-bramble-stale");
 
 /// Marks a response that another node produced. It needs no more headers and no compression.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Passed;
+pub(crate) struct Forwarded;
 
 /// The time since which no leader has responded, so that not every read waits for the full timeout.
 #[derive(Default)]
-pub(crate) struct Quiet(Mutex<Option<Instant>>);
+pub(crate) struct LeaderlessSince(Mutex<Option<Instant>>);
 
-impl Quiet {
+impl LeaderlessSince {
     fn begin(&self) -> Instant {
         let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *since.get_or_insert_with(Instant::now)
@@ -66,57 +68,59 @@ impl Quiet {
 
 /// The result of one attempt to serve a request.
 enum Attempt {
-    Answered(Result<Reply, ApiError>),
+    Completed(Result<Reply, ApiError>),
     /// No node executed the request, so it can be retried.
-    NotDone,
+    NotExecuted,
     /// There was no response, but the leader may have executed the request.
-    Unsure,
+    Indeterminate,
 }
 
 /// Routes a request to the node that can serve it, retrying while there is no leader.
-pub(crate) async fn settle(
-    target: Matched,
+pub(crate) async fn route_request(
+    target: RouteMatch,
     call: &Call,
     content: Content,
 ) -> Result<Reply, ApiError> {
     // Which methods a path has is the same on every node.
-    if target.resource.answers == Answers::Node || call.method == Method::OPTIONS {
-        return dispatch::perform(&target, call, content).await;
+    if target.resource.served_by == ServedBy::Node || call.method == Method::OPTIONS {
+        return dispatch::serve_locally(&target, call, content).await;
     }
-    let mut kept = Kept::of(&target, &call.headers, content).await?;
-    let reads = dispatch::reads(&call.method);
-    let mut lead = call.api().masters.lead();
+    let mut kept = ReplayableContent::of(&target, &call.headers, content).await?;
+    let reads = dispatch::is_read(&call.method);
+    let mut lead = call.api().masters.leader_route();
     let arrived = Instant::now();
     loop {
         // The leader would close this node's connection without a response, which is
         // indistinguishable from a lost response.
         if call.aim.is_none() && call.api().dismissal().is_some() {
-            return nobody(&target, call, kept).await;
+            return serve_without_leader(&target, call, kept).await;
         }
         let now = lead.borrow_and_update().clone();
         match attempt(&target, call, &mut kept, now).await {
-            Attempt::Answered(answer) => {
-                call.shared.quiet.end();
+            Attempt::Completed(answer) => {
+                call.shared.leaderless_since.end();
                 return answer;
             }
-            Attempt::Unsure if !reads && target.resource.special != Special::Repeatable => {
+            Attempt::Indeterminate
+                if !reads && target.resource.special != PathBehavior::Repeatable =>
+            {
                 return Err(ApiError::LeaderLost);
             }
-            Attempt::NotDone | Attempt::Unsure => {}
+            Attempt::NotExecuted | Attempt::Indeterminate => {}
         }
         // The node that got the request first waits and decides; it may know another leader.
-        if call.aim == Some(Aim::Leader) || !kept.is_there() {
+        if call.aim == Some(ForwardTarget::Leader) || !kept.can_send() {
             return Err(ApiError::NotLeader);
         }
-        let since = call.shared.quiet.begin();
-        let deadline = if reads { since } else { arrived } + LEADER_TIME_MAX;
+        let since = call.shared.leaderless_since.begin();
+        let deadline = if reads { since } else { arrived } + LEADER_TIMEOUT;
         if Instant::now() >= deadline {
-            return nobody(&target, call, kept).await;
+            return serve_without_leader(&target, call, kept).await;
         }
-        let again = deadline.min(Instant::now() + LEADER_RETRY_EVERY);
+        let again = deadline.min(Instant::now() + LEADER_RETRY_DELAY);
         tokio::select! {
             changed = lead.changed() => if changed.is_err() {
-                return nobody(&target, call, kept).await;
+                return serve_without_leader(&target, call, kept).await;
             },
             () = tokio::time::sleep_until(again) => {}
         }
@@ -124,113 +128,129 @@ pub(crate) async fn settle(
 }
 
 /// Send a request without a body to the leader, if that is another node. It is tried once.
-pub(crate) async fn ask_leader(target: &Matched, call: &Call) -> Option<Reply> {
-    let Lead::At(leader) = call.api().masters.lead().borrow().clone() else { return None };
+pub(crate) async fn query_leader(target: &RouteMatch, call: &Call) -> Option<Reply> {
+    let LeaderRoute::Remote(leader) = call.api().masters.leader_route().borrow().clone() else {
+        return None;
+    };
     let content = Content { body: axum::body::Body::empty(), upgrade: None };
-    let mut kept = Kept::of(target, &call.headers, content).await.ok()?;
-    match forward(call, &mut kept, &leader, Aim::Leader).await {
-        Attempt::Answered(answer) => answer.ok(),
-        Attempt::NotDone | Attempt::Unsure => None,
+    let mut kept = ReplayableContent::of(target, &call.headers, content).await.ok()?;
+    match forward(call, &mut kept, &leader, ForwardTarget::Leader).await {
+        Attempt::Completed(answer) => answer.ok(),
+        Attempt::NotExecuted | Attempt::Indeterminate => None,
     }
 }
 
-async fn attempt(target: &Matched, call: &Call, kept: &mut Kept, lead: Lead) -> Attempt {
+async fn attempt(
+    target: &RouteMatch,
+    call: &Call,
+    kept: &mut ReplayableContent,
+    lead: LeaderRoute,
+) -> Attempt {
     match lead {
-        Lead::Here { term } => here(target, call, kept, term).await,
-        Lead::Nobody => Attempt::NotDone,
-        Lead::At(_) if call.aim == Some(Aim::Leader) => Attempt::NotDone,
-        Lead::Masters(_) if call.aim.is_some() => Attempt::NotDone,
+        LeaderRoute::Local { term } => serve_as_leader(target, call, kept, term).await,
+        LeaderRoute::NoLeader => Attempt::NotExecuted,
+        LeaderRoute::Remote(_) if call.aim == Some(ForwardTarget::Leader) => Attempt::NotExecuted,
+        LeaderRoute::Masters(_) if call.aim.is_some() => Attempt::NotExecuted,
         _ if head::is_loop(&call.headers, &call.shared.address()) => {
-            Attempt::Answered(Err(ApiError::ForwardingLoop))
+            Attempt::Completed(Err(ApiError::ForwardingLoop))
         }
-        Lead::At(leader) => forward(call, kept, &leader, Aim::Leader).await,
-        Lead::Masters(masters) => {
+        LeaderRoute::Remote(leader) => forward(call, kept, &leader, ForwardTarget::Leader).await,
+        LeaderRoute::Masters(masters) => {
             for master in &masters {
-                match forward(call, kept, master, Aim::Master).await {
-                    Attempt::NotDone if kept.is_there() => {}
-                    Attempt::Unsure if dispatch::reads(&call.method) => {}
+                match forward(call, kept, master, ForwardTarget::Master).await {
+                    Attempt::NotExecuted if kept.can_send() => {}
+                    Attempt::Indeterminate if dispatch::is_read(&call.method) => {}
                     settled => return settled,
                 }
             }
-            Attempt::NotDone
+            Attempt::NotExecuted
         }
     }
 }
 
 /// Serves a request as the leader, after confirming that this node still is the leader.
-async fn here(target: &Matched, call: &Call, kept: &mut Kept, term: u64) -> Attempt {
-    let (api, reads) = (call.api(), dispatch::reads(&call.method));
-    if reads && api.gate.fresh().await.is_err() {
-        return Attempt::NotDone;
+async fn serve_as_leader(
+    target: &RouteMatch,
+    call: &Call,
+    kept: &mut ReplayableContent,
+    term: u64,
+) -> Attempt {
+    let (api, reads) = (call.api(), dispatch::is_read(&call.method));
+    if reads && api.gate.read_barrier().await.is_err() {
+        return Attempt::NotExecuted;
     }
-    let answer = dispatch::perform(target, call, kept.content()).await;
+    let answer = dispatch::serve_locally(target, call, kept.content()).await;
     match answer {
-        Err(ApiError::Propose(ProposeError::NotLeader)) => Attempt::NotDone,
+        Err(ApiError::Propose(ProposeError::NotLeader)) => Attempt::NotExecuted,
         // A refusal that did not come from the log is based on this node's state, which may be old.
         Err(error) if !reads && !matches!(error, ApiError::Propose(_)) => {
             let certain = !error.status().is_client_error()
-                || api.gate.fresh().await.is_ok()
-                    && *api.masters.lead().borrow() == Lead::Here { term };
-            if certain { Attempt::Answered(Err(error)) } else { Attempt::NotDone }
+                || api.gate.read_barrier().await.is_ok()
+                    && *api.masters.leader_route().borrow() == LeaderRoute::Local { term };
+            if certain { Attempt::Completed(Err(error)) } else { Attempt::NotExecuted }
         }
-        answer => Attempt::Answered(answer),
+        answer => Attempt::Completed(answer),
     }
 }
 
 /// Serves a request as far as possible without a leader.
-async fn nobody(target: &Matched, call: &Call, mut kept: Kept) -> Result<Reply, ApiError> {
-    let answers = target.resource.answers;
+async fn serve_without_leader(
+    target: &RouteMatch,
+    call: &Call,
+    mut kept: ReplayableContent,
+) -> Result<Reply, ApiError> {
+    let answers = target.resource.served_by;
     if target.resource.path == LEADER_PATH {
         return Err(ApiError::NoLeader);
     }
     // The node that got the request first may have the task, and this one knows no more about it.
-    if answers == Answers::Task && call.aim.is_some() {
+    if answers == ServedBy::Task && call.aim.is_some() {
         return Err(ApiError::NotLeader);
     }
     let api = call.api();
     let dismissal = api.dismissal();
     let sayable = match (api.knows_cluster(), answers) {
-        (_, Answers::Task) => true,
+        (_, ServedBy::Task) => true,
         // A leader that was replaced must not admit nodes.
-        (true, answers) => answers != Answers::LeaderAlone,
+        (true, answers) => answers != ServedBy::LeaderAlone,
         // JSON only: load balancers treat the text format as the complete task list and ignore
         // warning headers.
-        (false, Answers::Tasks) => accept::choose(&call.headers, &[JSON, TEXT]) == Some(JSON),
+        (false, ServedBy::Tasks) => accept::negotiate(&call.headers, &[JSON, TEXT]) == Some(JSON),
         (false, _) => false,
     };
     // A command in a task does not change the cluster's state.
-    let reads = dispatch::reads(&call.method) || answers == Answers::Task;
+    let reads = dispatch::is_read(&call.method) || answers == ServedBy::Task;
     if !reads || !sayable {
         return Err(match dismissal {
-            Some(dismissal) if reads => ApiError::NoMaster(dismissal.told()),
+            Some(dismissal) if reads => ApiError::NoMaster(dismissal.message()),
             Some(dismissal) => {
-                ApiError::NoMaster(format!("no changes were made: {}", dismissal.told()))
+                ApiError::NoMaster(format!("no changes were made: {}", dismissal.message()))
             }
-            None => ApiError::NoMaster(api.absence().await),
+            None => ApiError::NoMaster(api.no_leader_reason().await),
         });
     }
-    let own = match &api.own {
+    let own = match &api.local_state {
         Some(own) => own().await,
         None => State::default(),
     };
     let known = match api.knows_cluster() {
-        true => cut_off::known(api.store.read(State::clone), own),
+        true => cut_off::merge_local_tasks(api.store.read(State::clone), own),
         false => own,
     };
     let mut answer =
-        match dispatch::perform(target, &call.answered_from(known), kept.content()).await {
+        match dispatch::serve_locally(target, &call.with_state(known), kept.content()).await {
             // That this node has no such task does not mean that the app does not exist.
             Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
                 if !api.knows_cluster() =>
             {
-                return Err(ApiError::NoMaster(api.absence().await));
+                return Err(ApiError::NoMaster(api.no_leader_reason().await));
             }
             answer => answer?,
         };
     let headers = answer.headers_mut();
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
     let why = match (dismissal, api.knows_cluster()) {
-        (Some(dismissal), _) => dismissal.told(),
+        (Some(dismissal), _) => dismissal.message(),
         (None, false) => "no master is reachable: showing only this node's tasks".into(),
         (None, true) => "no leader: recent changes may be missing".into(),
     };

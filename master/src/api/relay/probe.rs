@@ -1,6 +1,6 @@
 //! Probes whether another node's API is responsive.
 
-use super::head::{self, Aim};
+use super::head::{self, ForwardTarget};
 use crate::api::access::Peer;
 use crate::masters::BoxPipe;
 use axum::body::Body;
@@ -8,13 +8,13 @@ use http::{HeaderMap, Request, Uri};
 use hyper_util::rt::TokioIo;
 
 /// Sends `GET /ping` over `pipe` and returns whether it succeeded. Has no timeout.
-pub async fn answers(pipe: BoxPipe) -> bool {
+pub async fn is_responsive(pipe: BoxPipe) -> bool {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(pipe)).await;
     let Ok((mut sender, connection)) = handshake else { return false };
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = Uri::from_static("/ping");
     *request.headers_mut() =
-        head::request(&HeaderMap::new(), (Peer::Unix, None), Aim::Leader, "probe", false);
+        head::request(&HeaderMap::new(), (Peer::Unix, None), ForwardTarget::Leader, "probe", false);
     tokio::select! {
         answer = sender.send_request(request) => answer.is_ok_and(|a| a.status().is_success()),
         _ = connection => false,

@@ -1,6 +1,6 @@
 //! Joins two connections that switched protocols: data from each one is sent to the other.
 
-use crate::api::limits::{LINGER_MAX, RELAY_BYTES};
+use crate::api::limits::{LINGER_TIMEOUT, RELAY_BYTES};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -12,8 +12,8 @@ pub(super) async fn splice(
 ) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_leader, mut to_leader) = tokio::io::split(leader);
-    let up = carry(&mut from_client, &mut to_leader);
-    let down = carry(&mut from_leader, &mut to_client);
+    let up = copy_one_way(&mut from_client, &mut to_leader);
+    let down = copy_one_way(&mut from_leader, &mut to_client);
     tokio::pin!(up, down);
     tokio::select! {
         ended = &mut up => {
@@ -22,12 +22,12 @@ pub(super) async fn splice(
         }
         ended = &mut down => {
             ended?;
-            tokio::time::timeout(LINGER_MAX, up).await.unwrap_or(Ok(()))
+            tokio::time::timeout(LINGER_TIMEOUT, up).await.unwrap_or(Ok(()))
         }
     }
 }
 
-async fn carry(
+async fn copy_one_way(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
@@ -48,7 +48,7 @@ mod tests {
     use tokio::io::duplex;
 
     #[tokio::test]
-    async fn bytes_go_both_ways_and_ends_are_told() {
+    async fn bytes_and_eof_are_relayed_both_ways() {
         let (mut client, a) = duplex(16);
         let (mut leader, b) = duplex(16);
         let spliced = tokio::spawn(splice(a, b));
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_breaks_off_is_not_waited_for() {
+    async fn a_disconnected_client_ends_the_splice() {
         let (client, a) = duplex(16);
         let (mut leader, b) = duplex(16);
         let spliced = tokio::spawn(splice(a, b));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_stays_after_the_end_is_left() {
+    async fn a_lingering_client_times_out() {
         let (mut client, a) = duplex(16);
         let (leader, b) = duplex(16);
         let spliced = tokio::spawn(splice(a, b));

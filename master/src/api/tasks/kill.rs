@@ -8,7 +8,7 @@ use crate::api::{body, change};
 use axum::body::Body;
 use bramble_core::command::{AppChange, Command, Rejection};
 use bramble_core::model::{App, AppId, Goal, Instance, InstanceId, State, Task, TaskId};
-use bramble_core::scaling::gives_way;
+use bramble_core::scaling::is_preemptible;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::task::{OneTask, TaskJson, TaskList};
 use http::StatusCode;
@@ -17,26 +17,26 @@ use std::collections::BTreeMap;
 
 /// The options of a kill request.
 #[derive(Clone, Copy)]
-struct Manner {
+struct KillOptions {
     scale: bool,
     /// Also release the volumes.
     wipe: bool,
     force: bool,
 }
 
-impl Manner {
-    fn of(call: &Call) -> Result<Manner, ApiError> {
+impl KillOptions {
+    fn of(call: &Call) -> Result<KillOptions, ApiError> {
         let flag = |name| call.query.flag(name, false);
         if flag("scale") && flag("wipe") {
             return Err(ApiError::ScaleAndWipe);
         }
-        Ok(Manner { scale: flag("scale"), wipe: flag("wipe"), force: flag("force") })
+        Ok(KillOptions { scale: flag("scale"), wipe: flag("wipe"), force: flag("force") })
     }
 }
 
 /// `DELETE /v2/apps/{id}/tasks`.
 pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
-    let manner = Manner::of(call)?;
+    let manner = KillOptions::of(call)?;
     let host = call.query.get("host").filter(|host| *host != "*");
     let victims = call.api().store.read(|state| {
         if state.app(id).is_none() {
@@ -44,9 +44,9 @@ pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiErr
         }
         let is_it = |name: &str| host.is_none_or(|host| host == name);
         let own = |instance: &Instance, task: &Task| {
-            instance.app_id == *id && (is_it(&task.host) || is_it(task.reached_at()))
+            instance.app_id == *id && (is_it(&task.host) || is_it(task.advertised_host()))
         };
-        let mut victims = Victims::choose(state, own);
+        let mut victims = KillTargets::choose(state, own);
         if manner.wipe {
             // Instances without a task, which only keep their volumes.
             let idle = state.instances_of(id).filter(|i| i.task.is_none());
@@ -62,12 +62,12 @@ pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiErr
 
 /// `DELETE /v2/apps/{id}/tasks/{task}`.
 pub(crate) async fn kill_one(call: &Call, id: &AppId, task: &str) -> Result<Reply, ApiError> {
-    let manner = Manner::of(call)?;
+    let manner = KillOptions::of(call)?;
     let victims = call.api().store.read(|state| {
         if state.app(id).is_none() {
             return Err(ApiError::AppUnknown(id.clone()));
         }
-        Ok(Victims::choose(state, |i, t| i.app_id == *id && t.id.as_str() == task))
+        Ok(KillTargets::choose(state, |i, t| i.app_id == *id && t.id.as_str() == task))
     })?;
     let Some(shown) = victims.shown.first().cloned() else {
         return Err(ApiError::TaskUnknown(task.to_string()));
@@ -75,16 +75,16 @@ pub(crate) async fn kill_one(call: &Call, id: &AppId, task: &str) -> Result<Repl
     if manner.scale {
         return kill_many(call, victims, manner).await;
     }
-    victims.end(call, manner).await?;
+    victims.kill(call, manner).await?;
     Ok(reply::json(StatusCode::OK, &OneTask { task: shown }))
 }
 
 /// `POST /v2/tasks/delete`.
 pub(crate) async fn delete(call: &Call, body: Body) -> Result<Reply, ApiError> {
-    let manner = Manner::of(call)?;
+    let manner = KillOptions::of(call)?;
     let ids = task_ids(&body::json(&call.headers, body).await?)?;
     let victims =
-        call.api().store.read(|state| Victims::choose(state, |_, task| ids.contains(&task.id)));
+        call.api().store.read(|state| KillTargets::choose(state, |_, task| ids.contains(&task.id)));
     kill_many(call, victims, manner).await
 }
 
@@ -109,30 +109,34 @@ fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
     ids.iter().enumerate().map(read).collect()
 }
 
-async fn kill_many(call: &Call, victims: Victims, manner: Manner) -> Result<Reply, ApiError> {
+async fn kill_many(
+    call: &Call,
+    victims: KillTargets,
+    manner: KillOptions,
+) -> Result<Reply, ApiError> {
     if !manner.scale {
-        victims.end(call, manner).await?;
+        victims.kill(call, manner).await?;
         return Ok(reply::json(StatusCode::OK, &TaskList { tasks: victims.shown }));
     }
-    let _turn = call.shared.editing.all().await;
-    let smaller = call.api().store.read(|state| victims.smaller(state, manner.force))?;
+    let _turn = call.shared.edit_locks.lock_all().await;
+    let smaller = call.api().store.read(|state| victims.scale_down(state, manner.force))?;
     // Stop the tasks first: if the apps were scaled down before, the deployer would choose other
     // tasks.
-    victims.end(call, manner).await?;
+    victims.kill(call, manner).await?;
     let started = change::apps(call, smaller, manner.force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
 /// Tasks to be killed, as they are now.
-struct Victims {
+struct KillTargets {
     ids: Vec<InstanceId>,
     by_app: BTreeMap<AppId, u32>,
     shown: Vec<TaskJson>,
 }
 
-impl Victims {
-    fn choose(state: &State, wanted: impl Fn(&Instance, &Task) -> bool) -> Victims {
-        let mut victims = Victims { ids: vec![], by_app: BTreeMap::new(), shown: vec![] };
+impl KillTargets {
+    fn choose(state: &State, wanted: impl Fn(&Instance, &Task) -> bool) -> KillTargets {
+        let mut victims = KillTargets { ids: vec![], by_app: BTreeMap::new(), shown: vec![] };
         for (instance, task) in active(state).filter(|(i, t)| wanted(i, t)) {
             victims.ids.push(instance.id.clone());
             // A stopping instance was already subtracted from its app's count.
@@ -144,7 +148,7 @@ impl Victims {
         victims
     }
 
-    async fn end(&self, call: &Call, manner: Manner) -> Result<(), ApiError> {
+    async fn kill(&self, call: &Call, manner: KillOptions) -> Result<(), ApiError> {
         let ids = self.ids.clone();
         if ids.is_empty() {
             return Ok(());
@@ -160,9 +164,9 @@ impl Victims {
 
     /// Returns the changes that scale the apps down by the killed tasks. Fails here if an app is
     /// locked, so that a rejected request kills nothing.
-    fn smaller(&self, state: &State, force: bool) -> Result<Vec<AppChange>, ApiError> {
+    fn scale_down(&self, state: &State, force: bool) -> Result<Vec<AppChange>, ApiError> {
         let locks = state.locked_by(self.by_app.keys());
-        if !force && !locks.iter().all(|id| gives_way(state, id)) {
+        if !force && !locks.iter().all(|id| is_preemptible(state, id)) {
             let locked = crate::propose::ProposeError::Rejected(Rejection::Locked(locks));
             return Err(ApiError::Propose(locked));
         }

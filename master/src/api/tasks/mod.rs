@@ -30,12 +30,13 @@ pub(crate) fn below(call: &Call, prefix: String) -> Result<Reply, ApiError> {
 
 /// Responds with a task list in the format that the client prefers.
 fn list(call: &Call, scope: &Scope) -> Result<Reply, ApiError> {
-    let form = accept::choose(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
+    let form = accept::negotiate(&call.headers, &[JSON, TEXT]).ok_or(ApiError::NotAcceptable)?;
     let store = &call.api().store;
     if form == TEXT {
         let text = store.read(|state| {
             scope.check(state)?;
-            let apps = state.only_apps().map(|r| r.app.as_ref()).filter(|app| scope.holds(&app.id));
+            let apps =
+                state.only_apps().map(|r| r.app.as_ref()).filter(|app| scope.contains(&app.id));
             let networks: Vec<&str> = call.query.all("containerNetworks").collect();
             Ok::<_, ApiError>(text::list(state, apps, &networks))
         })?;
@@ -47,8 +48,8 @@ fn list(call: &Call, scope: &Scope) -> Result<Reply, ApiError> {
         let shown = active(state).filter(|(instance, task)| {
             let of_app = task.containers.is_empty();
             of_app
-                && scope.holds(&instance.app_id)
-                && wanted.as_ref().is_none_or(|w| !state.is_away(task) && w(task.state))
+                && scope.contains(&instance.app_id)
+                && wanted.as_ref().is_none_or(|w| !state.is_unreachable(task) && w(task.state))
         });
         let ports = matches!(scope, Scope::All);
         Ok::<_, ApiError>(shown.map(|(i, task)| json(state, i, task, ports)).collect())
@@ -73,7 +74,7 @@ impl Scope {
         }
     }
 
-    fn holds(&self, id: &AppId) -> bool {
+    fn contains(&self, id: &AppId) -> bool {
         match self {
             Scope::All => true,
             Scope::App(own) => own == id,

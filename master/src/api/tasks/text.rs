@@ -16,7 +16,7 @@ pub(super) fn list<'a>(
         let running: Vec<&Task> = state
             .instances_of(&app.id)
             .filter_map(|i| i.task.as_ref())
-            .filter(|t| t.state == TaskState::Running && !state.is_away(t))
+            .filter(|t| t.state == TaskState::Running && !state.is_unreachable(t))
             .collect();
         let ports = app.service_ports();
         if ports.is_empty() {
@@ -24,7 +24,7 @@ pub(super) fn list<'a>(
                 &mut out,
                 &name,
                 " ",
-                running.iter().map(|t| t.reached_at().to_string()).collect(),
+                running.iter().map(|t| t.advertised_host().to_string()).collect(),
             );
         }
         for (index, port) in ports.iter().enumerate() {
@@ -75,5 +75,5 @@ fn is_shown(app: &App, mapping: &PortMapping, networks: &[&str]) -> bool {
 }
 
 fn host_port(task: &Task, index: usize) -> Option<String> {
-    Some(format!("{}:{}", task.reached_at(), task.ports.get(index)?))
+    Some(format!("{}:{}", task.advertised_host(), task.ports.get(index)?))
 }

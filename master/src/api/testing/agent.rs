@@ -5,7 +5,7 @@ use crate::streams::{AgentStream, OpenStream, StreamError, StreamFuture};
 use bramble_core::model::{AgentId, AppId, NodeRole, TaskId, VolumeId};
 use bramble_net::{Alpn, ClusterCa, Endpoint, Identity, Link, NodeKey, read_frame, write_frame};
 use bramble_protocol::message::*;
-use bramble_protocol::usage::{Measured, TaskUse, UsageStep};
+use bramble_protocol::usage::{TaskUsage, UsageReport, UsageStep};
 use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
 
@@ -16,7 +16,7 @@ pub(crate) enum Upload {
     Begun,
     /// It ended normally after this many bytes.
     Whole(usize),
-    Cut,
+    Aborted,
 }
 
 /// Agents that the API can open streams to: none, or the one of [`Agents::one`].
@@ -26,7 +26,7 @@ pub(crate) struct Agents {
     _ends: Vec<Endpoint>,
     loads: Option<tokio::sync::Mutex<mpsc::UnboundedReceiver<Upload>>>,
     /// Requests that the agent got.
-    pub(crate) seen: Arc<Mutex<Vec<StreamRequest>>>,
+    pub(crate) requests: Arc<Mutex<Vec<StreamRequest>>>,
     /// Notified when a followed log has lost its reader.
     pub(crate) unfollowed: Arc<tokio::sync::Notify>,
 }
@@ -34,8 +34,9 @@ pub(crate) struct Agents {
 impl Agents {
     /// One connected agent, [`AGENT`].
     pub(crate) async fn one() -> Agents {
-        let ca = ClusterCa::mint("c1").unwrap();
-        let (master, agent) = (end(&ca, NodeRole::Master), end(&ca, NodeRole::Agent));
+        let ca = ClusterCa::generate("c1").unwrap();
+        let (master, agent) =
+            (bind_endpoint(&ca, NodeRole::Master), bind_endpoint(&ca, NodeRole::Agent));
         let at = master.local_addr().unwrap();
         let (dialled, link) = tokio::join!(agent.connect(at, Alpn::Agent, None), master.accept());
         let (loaded, loads) = mpsc::unbounded_channel();
@@ -46,11 +47,11 @@ impl Agents {
             ..Agents::default()
         };
         let (dialled, seen, unfollowed) =
-            (dialled.unwrap(), agents.seen.clone(), agents.unfollowed.clone());
+            (dialled.unwrap(), agents.requests.clone(), agents.unfollowed.clone());
         tokio::spawn(async move {
             while let Ok((send, receive)) = dialled.connection.accept_bi().await {
                 let (loaded, seen) = (loaded.clone(), seen.clone());
-                tokio::spawn(answer(send, receive, loaded, seen, unfollowed.clone()));
+                tokio::spawn(handle_stream(send, receive, loaded, seen, unfollowed.clone()));
             }
         });
         agents
@@ -62,7 +63,7 @@ impl Agents {
     }
 }
 
-fn end(ca: &ClusterCa, role: NodeRole) -> Endpoint {
+fn bind_endpoint(ca: &ClusterCa, role: NodeRole) -> Endpoint {
     let key = NodeKey::generate().unwrap();
     let certificate = ca.issue(key.public_key(), &key.node_id(), role).unwrap();
     let identity = Identity::new(key, certificate, ca.certificate().to_vec()).unwrap();
@@ -74,7 +75,7 @@ impl OpenStream for Agents {
         let agent = agent.clone();
         Box::pin(async move {
             let link = self.link.as_ref().filter(|_| agent.as_str() == AGENT);
-            let Some(link) = link else { return Err(StreamError::AgentAway(agent)) };
+            let Some(link) = link else { return Err(StreamError::AgentNotConnected(agent)) };
             let (mut send, mut receive) = link.connection.open_bi().await.unwrap();
             write_frame(&mut send, &request).await.unwrap();
             match read_frame(&mut receive).await.unwrap().unwrap() {
@@ -104,7 +105,7 @@ pub(crate) fn image() -> ImageSummary {
     }
 }
 
-async fn answer(
+async fn handle_stream(
     mut send: quinn::SendStream,
     mut receive: quinn::RecvStream,
     loaded: mpsc::UnboundedSender<Upload>,
@@ -156,13 +157,13 @@ async fn answer(
             write_frame(&mut send, &reply).await.unwrap();
         }
         StreamRequest::Measure => {
-            let task = TaskUse {
+            let task = TaskUsage {
                 id: TaskId::new("web"),
                 app: AppId::new("/web"),
                 busy_ms: 500,
                 memory_bytes: 1 << 20,
             };
-            let measured = Measured { tasks: vec![task], ..Measured::default() };
+            let measured = UsageReport { tasks: vec![task], ..UsageReport::default() };
             write_frame(&mut send, &StreamReply::Ready).await.unwrap();
             write_frame(&mut send, &measured).await.unwrap();
         }
@@ -214,7 +215,7 @@ async fn load(
         let chunk = match receive.read_chunk(1 << 16, true).await {
             Ok(Some(chunk)) => chunk,
             Ok(None) => break,
-            Err(_) => return loaded.send(Upload::Cut).unwrap(),
+            Err(_) => return loaded.send(Upload::Aborted).unwrap(),
         };
         if total == 0 && chunk.bytes.starts_with(b"bad") {
             let failed = LoadProgress::Failed("not an archive".into());

@@ -1,67 +1,67 @@
 //! Membership fakes for a single master.
 
-use super::Memory;
+use super::MemoryLog;
 use crate::membership::administration::Administration;
 use crate::membership::authority::Authority;
 use crate::membership::roster::Roster;
 use crate::peers::Peers;
-use crate::raft_members::{ChangeFuture, HandOver, Member, Membership};
+use crate::raft_members::{ChangeFuture, Member, Membership, TransferFuture};
 use crate::store::Store;
 use crate::vault::Vault;
-use bramble_core::autopilot::{Change, Standing};
+use bramble_core::autopilot::{MembershipChange, RaftRole};
 use bramble_core::model::NodeId;
 use bramble_net::{Directory, Endpoint, Links, NodeKey};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub(super) struct Rooms {
+pub(super) struct MembershipFixture {
     pub(super) administration: Arc<Administration>,
     pub(super) roster: Arc<Roster>,
 }
 
-struct Alone(NodeId);
+struct SingleMember(NodeId);
 
-impl Membership for Alone {
+impl Membership for SingleMember {
     fn members(&self) -> Vec<Member> {
-        vec![Member { id: self.0.clone(), standing: Standing::Voter, lag: Some(0) }]
+        vec![Member { id: self.0.clone(), raft_role: RaftRole::Voter, lag: Some(0) }]
     }
 
     fn known(&self) -> Vec<Member> {
         self.members()
     }
 
-    fn hand_over(&self, _most: Duration) -> HandOver<'_> {
+    fn transfer_leadership(&self, _most: Duration) -> TransferFuture<'_> {
         Box::pin(async { false })
     }
 
-    fn stand_again(&self) {}
+    fn resume_campaigning(&self) {}
 
-    fn change(&self, _change: Change) -> ChangeFuture<'_> {
+    fn change(&self, _change: MembershipChange) -> ChangeFuture<'_> {
         Box::pin(async { Ok(()) })
     }
 }
 
-impl Rooms {
+impl MembershipFixture {
     pub(super) fn new(
         key: &NodeKey,
         store: &Arc<Store>,
-        memory: Arc<Memory>,
+        memory: Arc<MemoryLog>,
         vault: &Arc<Vault>,
         leads: bool,
-    ) -> Rooms {
+    ) -> MembershipFixture {
         let own = key.node_id();
         let endpoint = Endpoint::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
         let directory = Arc::new(Directory::default());
         let links = Arc::new(Links::new(Arc::new(endpoint), directory.clone()));
         let peers = Arc::new(Peers::new(own.clone(), links, Arc::default()));
         let (sender, leadership) = watch::channel(Default::default());
-        let membership = Arc::new(Alone(own.clone()));
+        let membership = Arc::new(SingleMember(own.clone()));
         let authority = Arc::new(Authority {
             store: store.clone(),
             propose: memory.clone(),
             vault: vault.clone(),
-            founding: None,
+            bootstrap_keys: None,
             peers: Some(peers.clone()),
         });
         let administration = Arc::new(Administration {
@@ -74,9 +74,9 @@ impl Rooms {
             leadership: leadership.clone(),
         });
         sender.send_modify(|seen| {
-            (seen.leader, seen.here) = (leads.then(|| own.clone()), leads);
+            (seen.leader, seen.is_leader) = (leads.then(|| own.clone()), leads);
         });
-        let roster = Arc::new(Roster { own, membership, heard: peers, directory, leadership });
-        Rooms { administration, roster }
+        let roster = Arc::new(Roster { own, membership, contacts: peers, directory, leadership });
+        MembershipFixture { administration, roster }
     }
 }

@@ -12,12 +12,12 @@ pub(crate) mod wire;
 use bramble_core::machine;
 
 use super::limits::RELAYED_WAITING_MAX;
-use super::{Api, ApiConfig, Listeners, OwnState, bind, serve};
+use super::{Api, ApiConfig, Listeners, LocalStateSource, bind, serve};
 use crate::artifacts::Artifacts;
 use crate::events::{self, Hub};
-use crate::findings::{Findings, QueueEntry};
+use crate::findings::{AppDiagnostics, QueueEntry};
 use crate::log_levels::{LogLevel, LogLevels, LogLevelsError, ROOT_LOGGER};
-use crate::masters::{Lead, Relayed};
+use crate::masters::{LeaderRoute, Relayed};
 use crate::offers::OfferBook;
 use crate::propose::{Committed, Propose, ProposeError, ProposeFuture};
 use crate::store::Store;
@@ -25,8 +25,8 @@ use crate::vault::Vault;
 use bramble_core::command::{Command, Entry, Requester};
 use bramble_core::model::{AppId, NodeId, State};
 use bramble_net::{Dismissal, NodeKey};
-use client::{Answer, Client};
-use members::Rooms;
+use client::{Client, TestResponse};
+use members::MembershipFixture;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -36,10 +36,10 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
-use wire::Wire;
+use wire::FakeMasters;
 
 /// Applies every command at once.
-pub(crate) struct Memory {
+pub(crate) struct MemoryLog {
     store: Arc<Store>,
     /// The next proposal returns this error instead of being applied.
     pub(crate) fail_next: Mutex<Option<ProposeError>>,
@@ -50,7 +50,7 @@ pub(crate) struct Memory {
     pub(crate) arrived: Semaphore,
 }
 
-impl Propose for Memory {
+impl Propose for MemoryLog {
     fn propose_for(&self, command: Command, requester: Option<Requester>) -> ProposeFuture<'_> {
         Box::pin(async move {
             self.arrived.add_permits(1);
@@ -84,25 +84,25 @@ impl Propose for Memory {
 #[derive(Default)]
 pub(crate) struct Refusals(pub(crate) Mutex<BTreeMap<AppId, QueueEntry>>);
 
-impl Findings for Refusals {
+impl AppDiagnostics for Refusals {
     fn refusals(&self, app: &AppId) -> Option<QueueEntry> {
         self.0.lock().unwrap().get(app).cloned()
     }
 
-    fn unread_metric(&self, _app: &AppId) -> Option<String> {
+    fn metric_error(&self, _app: &AppId) -> Option<String> {
         None
     }
 }
 
 /// Log levels that are only recorded.
-pub(crate) struct Written(pub(crate) Mutex<Vec<(String, LogLevel, Option<Duration>)>>);
+pub(crate) struct RecordedLevels(pub(crate) Mutex<Vec<(String, LogLevel, Option<Duration>)>>);
 
-impl LogLevels for Written {
+impl LogLevels for RecordedLevels {
     fn all(&self) -> BTreeMap<String, LogLevel> {
         [(ROOT_LOGGER.to_string(), LogLevel::Info), ("quinn".to_string(), LogLevel::Off)].into()
     }
 
-    fn most(&self) -> LogLevel {
+    fn max_level(&self) -> LogLevel {
         LogLevel::Info
     }
 
@@ -130,7 +130,7 @@ pub(crate) struct Setup {
     /// A name other than the default one.
     pub(crate) name: Option<&'static str>,
     /// The tasks as the node's agent reports them.
-    pub(crate) own: Option<OwnState>,
+    pub(crate) own: Option<LocalStateSource>,
     /// This node is not a master.
     pub(crate) relays: bool,
 }
@@ -141,14 +141,14 @@ pub(crate) struct Node {
     pub(crate) http: SocketAddr,
     pub(crate) socket: PathBuf,
     pub(crate) store: Arc<Store>,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) memory: Arc<MemoryLog>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) offers: Arc<OfferBook>,
     pub(crate) hub: Arc<Hub>,
-    pub(crate) levels: Arc<Written>,
-    pub(crate) abdicated: Arc<AtomicU64>,
+    pub(crate) levels: Arc<RecordedLevels>,
+    pub(crate) step_downs: Arc<AtomicU64>,
     pub(crate) agents: Arc<agent::Agents>,
-    pub(crate) wire: Arc<Wire>,
+    pub(crate) wire: Arc<FakeMasters>,
     /// The reason why the cluster refuses this node.
     pub(crate) verdict: watch::Sender<Option<Dismissal>>,
     /// The channel for connections from other nodes.
@@ -174,8 +174,8 @@ impl Node {
             http: "127.0.0.1:0".parse().unwrap(),
             socket: directory.path().join("bramble.sock"),
             open_api: false,
-            open_to_far: false,
-            locals: super::Locals { owner: None, tasks: "/none".into() },
+            open_to_external: false,
+            locals: super::LocalAccess { owner: None, tasks: "/none".into() },
             hostname: setup.name.unwrap_or("node1").into(),
             default_network_name: None,
             allow_origins: setup.allow_origins,
@@ -188,7 +188,7 @@ impl Node {
         let listeners: Listeners = bind(&config).await.unwrap();
         let http = listeners.http();
         let store = Arc::new(Store::new(State::default()));
-        let memory = Arc::new(Memory {
+        let memory = Arc::new(MemoryLog {
             store: store.clone(),
             fail_next: Mutex::default(),
             commands: Mutex::default(),
@@ -200,15 +200,16 @@ impl Node {
         let offers = Arc::new(OfferBook::default());
         let hub = Arc::new(Hub::new(store.clock().clone()));
         let agents = Arc::new(setup.agents);
-        let levels = Arc::new(Written(Mutex::default()));
+        let levels = Arc::new(RecordedLevels(Mutex::default()));
         let abdicated = Arc::new(AtomicU64::new(0));
         let count = abdicated.clone();
-        let lead = if setup.follows { Lead::Nobody } else { Lead::Here { term: 1 } };
-        let wire = Arc::new(Wire::new(lead));
+        let lead =
+            if setup.follows { LeaderRoute::NoLeader } else { LeaderRoute::Local { term: 1 } };
+        let wire = Arc::new(FakeMasters::new(lead));
         let (relay, relayed) = mpsc::channel(RELAYED_WAITING_MAX);
         let key = NodeKey::generate().unwrap();
         let vault = Arc::new(Vault::new(&key, store.clone(), memory.clone()));
-        let members = Rooms::new(&key, &store, memory.clone(), &vault, !setup.follows);
+        let members = MembershipFixture::new(&key, &store, memory.clone(), &vault, !setup.follows);
         let verdict = watch::Sender::new(None);
         let api = Api {
             node_id: NodeId::new("0a".repeat(32)),
@@ -225,9 +226,9 @@ impl Node {
             masters: wire.clone(),
             gate: wire.clone(),
             has_state: !setup.relays,
-            own: setup.own,
+            local_state: setup.own,
             backup: Arc::new(|| Ok(b"everything".to_vec())),
-            abdicate: Arc::new(move || {
+            step_down: Arc::new(move || {
                 count.fetch_add(1, Ordering::Relaxed);
             }),
             levels: levels.clone(),
@@ -254,7 +255,7 @@ impl Node {
             offers,
             hub,
             levels,
-            abdicated,
+            step_downs: abdicated,
             agents,
             wire,
             verdict,
@@ -281,13 +282,13 @@ impl Node {
     }
 
     /// One request over TCP; a body is sent as JSON.
-    pub(crate) async fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) async fn request(&self, method: &str, path: &str, body: &str) -> TestResponse {
         let headers: &[(&str, &str)] =
             if body.is_empty() { &[] } else { &[("Content-Type", "application/json")] };
-        self.tcp().await.ask(method, path, headers, body.to_string()).await
+        self.tcp().await.request(method, path, headers, body.to_string()).await
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, "").await
+    pub(crate) async fn get(&self, path: &str) -> TestResponse {
+        self.request("GET", path, "").await
     }
 }

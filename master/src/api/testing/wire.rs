@@ -1,6 +1,8 @@
 //! The masters of a test: nodes in this process, connected by pipes in memory.
 
-use crate::masters::{AbsenceFuture, Lead, Masters, OpenError, OpenFuture, Relayed};
+use crate::masters::{
+    LeaderRoute, Masters, OpenError, OpenFuture, Relayed, UnavailableReasonFuture,
+};
 use crate::proof::{ReadError, ReadFuture, ReadGate};
 use bramble_core::model::NodeId;
 use std::collections::BTreeMap;
@@ -14,8 +16,8 @@ use tokio::sync::watch;
 const PIPE_BYTES: usize = 4096;
 
 /// A node's fake connections to the other masters.
-pub(crate) struct Wire {
-    lead: watch::Sender<Lead>,
+pub(crate) struct FakeMasters {
+    lead: watch::Sender<LeaderRoute>,
     nodes: Mutex<BTreeMap<NodeId, Sender<Relayed>>>,
     /// The result of the gate; `None` = reads are allowed.
     pub(crate) closed: Mutex<Option<ReadError>>,
@@ -23,9 +25,9 @@ pub(crate) struct Wire {
     pub(crate) opened: AtomicUsize,
 }
 
-impl Wire {
-    pub(crate) fn new(lead: Lead) -> Wire {
-        Wire {
+impl FakeMasters {
+    pub(crate) fn new(lead: LeaderRoute) -> FakeMasters {
+        FakeMasters {
             lead: watch::Sender::new(lead),
             nodes: Mutex::default(),
             closed: Mutex::default(),
@@ -35,7 +37,7 @@ impl Wire {
     }
 
     /// Sets the leader as this node sees it.
-    pub(crate) fn set(&self, lead: Lead) {
+    pub(crate) fn set(&self, lead: LeaderRoute) {
         self.lead.send_replace(lead);
     }
 
@@ -45,8 +47,8 @@ impl Wire {
     }
 }
 
-impl Masters for Wire {
-    fn lead(&self) -> watch::Receiver<Lead> {
+impl Masters for FakeMasters {
+    fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
         self.lead.subscribe()
     }
 
@@ -63,13 +65,13 @@ impl Masters for Wire {
         })
     }
 
-    fn absence(&self) -> AbsenceFuture<'_> {
+    fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
         Box::pin(async { "no leader: 1 of 3 masters answers".to_string() })
     }
 }
 
-impl ReadGate for Wire {
-    fn fresh(&self) -> ReadFuture<'_> {
+impl ReadGate for FakeMasters {
+    fn read_barrier(&self) -> ReadFuture<'_> {
         self.reads.fetch_add(1, Ordering::SeqCst);
         let found = self.closed.lock().unwrap().clone();
         Box::pin(async move { found.map_or(Ok(()), Err) })

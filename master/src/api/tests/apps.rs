@@ -4,7 +4,7 @@ use crate::api::testing::Node;
 use crate::api::testing::state;
 use crate::propose::ProposeError;
 use bramble_core::command::Command;
-use bramble_core::model::{AgentId, AppId, TaskFailure, TaskId, TaskState, Time, UndoReason};
+use bramble_core::model::{AgentId, AppId, RollbackReason, TaskFailure, TaskId, TaskState, Time};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -60,10 +60,10 @@ async fn the_golden_requests_get_the_golden_replies() {
 }
 
 #[tokio::test]
-async fn a_newer_key_gets_the_newer_form() {
+async fn a_modern_field_selects_the_modern_response_format() {
     let node = Node::start().await;
     let body = r#"{"id":"a","cmd":"sleep 1","ports":[0],"labels":{"x":"y"}}"#;
-    let answer = node.ask("POST", "/v2/apps", body).await;
+    let answer = node.request("POST", "/v2/apps", body).await;
     let app = answer.json();
     assert_eq!(answer.status, 201, "{app}");
     assert_eq!(app["labels"], json!({ "x": "y" }));
@@ -75,26 +75,26 @@ async fn a_newer_key_gets_the_newer_form() {
 }
 
 #[tokio::test]
-async fn an_app_lives() {
+async fn app_lifecycle() {
     let node = Node::start().await;
-    let made = node.ask("PUT", "/v2/apps//g/a", r#"{"cmd":"sleep 9","cpus":0.5}"#).await;
+    let made = node.request("PUT", "/v2/apps//g/a", r#"{"cmd":"sleep 9","cpus":0.5}"#).await;
     assert_eq!(made.status, 201, "{}", made.text);
     assert_eq!(made.json()["deploymentId"], made.header("marathon-deployment-id"));
     let first = made.json()["version"].as_str().unwrap().to_string();
 
-    let locked = node.ask("PUT", "/v2/apps/g/a", r#"{"instances":3}"#).await;
+    let locked = node.request("PUT", "/v2/apps/g/a", r#"{"instances":3}"#).await;
     assert_eq!(locked.status, 409);
     let holder = json!([{ "id": made.json()["deploymentId"] }]);
     assert_eq!(locked.json()["deployments"], holder);
     assert!(locked.json()["message"].as_str().unwrap().contains("/v2/deployments/<DEPLOYMENT_ID>"));
 
-    let scaled = node.ask("PUT", "/v2/apps/g/a?force=True", r#"{"instances":3}"#).await;
+    let scaled = node.request("PUT", "/v2/apps/g/a?force=True", r#"{"instances":3}"#).await;
     assert_eq!(scaled.status, 200, "{}", scaled.text);
     let app = node.get("/v2/apps/g/a/").await.json()["app"].clone();
     assert_eq!((&app["instances"], &app["cmd"]), (&json!(3), &json!("sleep 9")));
     assert_eq!(app["version"], scaled.json()["version"]);
 
-    let patched = node.ask("PATCH", "/v2/apps/g/a?force=true", r#"{"cpus":2}"#).await;
+    let patched = node.request("PATCH", "/v2/apps/g/a?force=true", r#"{"cpus":2}"#).await;
     assert_eq!(patched.status, 200, "{}", patched.text);
     let versions = node.get("/v2/apps/g/a/versions").await.json()["versions"].clone();
     assert_eq!(versions.as_array().unwrap().len(), 3);
@@ -104,21 +104,21 @@ async fn an_app_lives() {
     assert_eq!((&old["instances"], &old["id"]), (&json!(1), &json!("/g/a")));
 
     let back = format!(r#"{{"version":"{first}"}}"#);
-    let back = node.ask("PUT", "/v2/apps/g/a?force=true", &back).await;
+    let back = node.request("PUT", "/v2/apps/g/a?force=true", &back).await;
     assert_eq!(back.status, 200, "{}", back.text);
     let app = node.get("/v2/apps/g/a").await.json()["app"].clone();
     assert_eq!((&app["instances"], app["cpus"].as_f64()), (&json!(1), Some(0.5)));
     assert_eq!(app["version"], back.json()["version"], "a new version, with the old content");
 
-    let restarted = node.ask("POST", "/v2/apps/g/a/restart?force=true", "").await;
+    let restarted = node.request("POST", "/v2/apps/g/a/restart?force=true", "").await;
     assert_eq!(restarted.status, 200, "{}", restarted.text);
     let whole = node
-        .ask("PUT", "/v2/apps/g/a?force=true&partialUpdate=false", r#"{"cmd":"sleep 5"}"#)
+        .request("PUT", "/v2/apps/g/a?force=true&partialUpdate=false", r#"{"cmd":"sleep 5"}"#)
         .await;
     assert_eq!(whole.status, 200, "{}", whole.text);
     assert_eq!(node.get("/v2/apps/g/a").await.json()["app"]["cpus"].as_f64(), Some(1.0));
 
-    let gone = node.ask("DELETE", "/v2/apps/g/a", "").await;
+    let gone = node.request("DELETE", "/v2/apps/g/a", "").await;
     assert_eq!(gone.status, 200, "force is the default: {}", gone.text);
     assert_eq!(node.get("/v2/apps/g/a").await.status, 404);
     assert_eq!(node.get("/v2/apps").await.text, r#"{"apps":[]}"#);
@@ -128,7 +128,7 @@ async fn an_app_lives() {
 async fn many_apps_change_in_one_deployment_or_not_at_all() {
     let node = Node::start().await;
     let body = r#"[{"id":"/a","cmd":"sleep 1"},{"id":"g/b","cmd":"sleep 2"}]"#;
-    let made = node.ask("PUT", "/v2/apps", body).await;
+    let made = node.request("PUT", "/v2/apps", body).await;
     assert_eq!(made.status, 200, "{}", made.text);
     let changes = node.memory.commands.lock().unwrap().len();
     assert_eq!(changes, 1);
@@ -141,17 +141,17 @@ async fn many_apps_change_in_one_deployment_or_not_at_all() {
     assert_eq!(ids, ["/a", "/g/b"]);
 
     let body = r#"[{"id":"/a","instances":5},{"id":"/nope","instances":1}]"#;
-    let refused = node.ask("PATCH", "/v2/apps?force=true", body).await;
+    let refused = node.request("PATCH", "/v2/apps?force=true", body).await;
     assert_eq!(
         (refused.status, refused.text.as_str()),
         (404, r#"{"message":"App '/nope' does not exist"}"#)
     );
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["instances"], 1);
     let body = r#"[{"id":"/a","instances":5}]"#;
-    assert_eq!(node.ask("PATCH", "/v2/apps?force=true", body).await.status, 200);
+    assert_eq!(node.request("PATCH", "/v2/apps?force=true", body).await.status, 200);
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["instances"], 5);
 
-    let nameless = node.ask("PUT", "/v2/apps", r#"[{"cmd":"sleep 1"}]"#).await;
+    let nameless = node.request("PUT", "/v2/apps", r#"[{"cmd":"sleep 1"}]"#).await;
     let message = r#"{"message":"App Update must have app id set"}"#;
     assert_eq!((nameless.status, nameless.text.as_str()), (422, message));
 }
@@ -209,7 +209,7 @@ async fn lists_are_filtered_and_embed() {
 }
 
 #[tokio::test]
-async fn refusals_change_nothing() {
+async fn rejected_requests_change_nothing() {
     let node = Node::start().await;
     node.edit(|state| state::add_app(state, "/a", 1));
     let before = node.store.read(Clone::clone);
@@ -307,7 +307,7 @@ async fn refusals_change_nothing() {
         ),
     ];
     for (method, path, body, status, start) in rows {
-        let answer = node.ask(method, path, body).await;
+        let answer = node.request(method, path, body).await;
         let shown = &body[..body.len().min(60)];
         assert_eq!(answer.status, status, "{method} {path} {shown}: {}", answer.text);
         assert!(answer.text.starts_with(start), "{method} {path} {shown}: {}", answer.text);
@@ -319,45 +319,45 @@ async fn refusals_change_nothing() {
 }
 
 #[tokio::test]
-async fn a_log_that_takes_nothing_is_a_503_with_the_reason() {
+async fn an_unavailable_log_returns_503_with_the_reason() {
     let node = Node::start().await;
     let reason = "no space left on device";
     *node.memory.fail_next.lock().unwrap() = Some(ProposeError::Unavailable(reason.into()));
-    let answer = node.ask("POST", "/v2/apps", HELLO).await;
+    let answer = node.request("POST", "/v2/apps", HELLO).await;
     assert_eq!(answer.status, 503);
     assert!(answer.json()["message"].as_str().unwrap().contains(reason), "{}", answer.text);
     assert_eq!(node.get("/v2/apps").await.text, r#"{"apps":[]}"#);
 }
 
 #[tokio::test]
-async fn deployments_are_listed_undone_and_stopped() {
+async fn deployments_are_listed_rolled_back_and_stopped() {
     let node = Node::start().await;
     node.edit(|state| state::add_app(state, "/a", 1));
-    let scaled = node.ask("PUT", "/v2/apps/a", r#"{"instances":4}"#).await.json();
+    let scaled = node.request("PUT", "/v2/apps/a", r#"{"instances":4}"#).await.json();
     let list = node.get("/v2/deployments").await.json();
     assert_eq!(list[0]["id"], scaled["deploymentId"]);
     assert_eq!(list[0]["affectedApps"], json!(["/a"]));
     assert_eq!(list[0]["currentActions"][0]["action"], "ScaleApplication");
 
     let id = scaled["deploymentId"].as_str().unwrap();
-    let undone = node.ask("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    let undone = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     assert_eq!(undone.status, 200, "{}", undone.text);
     assert_ne!(undone.json()["deploymentId"], id);
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["instances"], 1);
 
-    let made = node.ask("POST", "/v2/apps", r#"{"id":"/b","cmd":"sleep 1"}"#).await;
+    let made = node.request("POST", "/v2/apps", r#"{"id":"/b","cmd":"sleep 1"}"#).await;
     let id = made.header("marathon-deployment-id").to_string();
-    let stopped = node.ask("DELETE", &format!("/v2/deployments/{id}?force=true"), "").await;
+    let stopped = node.request("DELETE", &format!("/v2/deployments/{id}?force=true"), "").await;
     assert_eq!((stopped.status, stopped.text.as_str()), (202, ""));
     assert_eq!(node.get("/v2/apps/b").await.status, 200, "what was started stays");
-    let again = node.ask("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    let again = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     let text = format!(r#"{{"message":"DeploymentPlan {id} does not exist"}}"#);
     assert_eq!((again.status, again.text), (404, text));
 
-    let made = node.ask("POST", "/v2/apps", r#"{"id":"/c","cmd":"sleep 1"}"#).await;
+    let made = node.request("POST", "/v2/apps", r#"{"id":"/c","cmd":"sleep 1"}"#).await;
     let id = made.header("marathon-deployment-id").to_string();
-    assert_eq!(node.ask("DELETE", &format!("/v2/deployments/{id}"), "").await.status, 200);
+    assert_eq!(node.request("DELETE", &format!("/v2/deployments/{id}"), "").await.status, 200);
     assert_eq!(node.get("/v2/apps/c").await.status, 404, "undoing a creation removes");
     let last = node.memory.commands.lock().unwrap().last().cloned();
-    assert!(matches!(last, Some(Command::RollBack { reason: UndoReason::Requested, .. })));
+    assert!(matches!(last, Some(Command::RollBack { reason: RollbackReason::Requested, .. })));
 }

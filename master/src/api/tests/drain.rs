@@ -38,12 +38,12 @@ fn messages(view: &Value) -> Vec<(bool, &str)> {
 }
 
 #[tokio::test]
-async fn an_agent_is_drained_and_opened_again() {
+async fn a_drain_is_started_and_cancelled() {
     let node = node().await;
     let before = node.get(PATH).await.json();
     assert_eq!((&before["state"], &before["since"]), (&json!("open"), &Value::Null));
     for _ in 0..2 {
-        let answer = node.ask("POST", PATH, "").await;
+        let answer = node.request("POST", PATH, "").await;
         assert_eq!(answer.status, 200, "{}", answer.text);
         let view = answer.json();
         assert_eq!((&view["agentId"], &view["host"]), (&json!(AGENT), &json!("node1")));
@@ -75,7 +75,7 @@ async fn an_agent_is_drained_and_opened_again() {
     assert_eq!(messages(&node.get(PATH).await.json()), [goes, goes]);
     // The response names the deployment that blocks the migration.
     let change = json!({ "cmd": "sleep 200" }).to_string();
-    let answer = node.ask("PUT", "/v2/apps/a", &change).await.json();
+    let answer = node.request("PUT", "/v2/apps/a", &change).await.json();
     let deployment = answer["deploymentId"].as_str().expect("an id").to_string();
     let held = format!("will migrate after deployment {deployment} finishes");
     assert_eq!(messages(&node.get(PATH).await.json()), [(false, held.as_str()), goes]);
@@ -84,7 +84,7 @@ async fn an_agent_is_drained_and_opened_again() {
     assert_eq!(node.get(PATH).await.json()["state"], "drained");
     assert_eq!(node.get("/v1/bramble/agents/node1").await.json()["drain"], "drained");
     for _ in 0..2 {
-        let answer = node.ask("DELETE", PATH, "").await;
+        let answer = node.request("DELETE", PATH, "").await;
         assert_eq!((answer.status, &answer.json()["state"]), (200, &json!("open")));
     }
     let agent = node.get("/v1/bramble/agents/node1").await.json();
@@ -92,7 +92,7 @@ async fn an_agent_is_drained_and_opened_again() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_drained_is_refused() {
+async fn invalid_drain_requests_are_rejected() {
     let node = node().await;
     for (method, path, status) in [
         ("POST", "/v1/bramble/agents/nobody/drain", 404),
@@ -100,7 +100,7 @@ async fn what_cannot_be_drained_is_refused() {
         ("GET", "/v1/bramble/agents/nobody/drain", 404),
         ("PUT", PATH, 405),
     ] {
-        let answer = node.ask(method, path, "").await;
+        let answer = node.request(method, path, "").await;
         assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
     }
     assert!(node.memory.commands.lock().unwrap().is_empty());
@@ -108,11 +108,11 @@ async fn what_cannot_be_drained_is_refused() {
     node.edit(|all| {
         all.agents.insert(AgentId::new("agent-2"), other());
     });
-    assert_eq!(node.ask("POST", "/v1/bramble/agents/agent-/drain", "").await.status, 409);
+    assert_eq!(node.request("POST", "/v1/bramble/agents/agent-/drain", "").await.status, 409);
 }
 
 #[tokio::test]
-async fn data_stays_and_says_so() {
+async fn a_task_with_a_persistent_volume_reports_that_it_cannot_migrate() {
     let node = node().await;
     node.edit(|all| {
         let record = all.apps.get_mut(&AppId::new("/p")).expect("the pod");
@@ -127,7 +127,7 @@ async fn data_stays_and_says_so() {
         pod.volumes.push(PodVolume { name: "data".into(), source });
         all.agents.insert(AgentId::new("agent-2"), other());
     });
-    let view = node.ask("POST", PATH, "").await.json();
+    let view = node.request("POST", PATH, "").await.json();
     let said = messages(&view)[1];
     assert_eq!(said, (false, "cannot migrate: its app has a persistent volume on this node"));
     let why = node.get("/v1/bramble/why/p").await.json();

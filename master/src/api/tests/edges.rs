@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
 #[tokio::test]
-async fn paths_methods_and_forms_that_are_none() {
+async fn invalid_paths_methods_and_media_types_are_rejected() {
     let node = Node::start().await;
     let json = ("Content-Type", "application/json");
     type Row<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)], u16, &'a str);
@@ -41,7 +41,7 @@ async fn paths_methods_and_forms_that_are_none() {
         ),
     ];
     for (method, path, headers, status, message) in rows {
-        let answer = node.tcp().await.ask(method, path, headers, "").await;
+        let answer = node.tcp().await.request(method, path, headers, "").await;
         assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
         assert_eq!(answer.text, format!(r#"{{"message":"{message}"}}"#), "{method} {path}");
         assert_eq!(answer.header("content-type"), "application/json");
@@ -49,7 +49,7 @@ async fn paths_methods_and_forms_that_are_none() {
 }
 
 #[tokio::test]
-async fn what_is_allowed_is_told_and_true() {
+async fn the_allow_header_matches_the_accepted_methods() {
     let node = Node::start().await;
     let methods = ["DELETE", "GET", "HEAD", "PATCH", "POST", "PUT"];
     let paths = [
@@ -73,11 +73,11 @@ async fn what_is_allowed_is_told_and_true() {
         "/v1/bramble/tasks/a/exec",
     ];
     for path in paths {
-        let asked = node.tcp().await.ask("OPTIONS", path, &[], "").await;
+        let asked = node.tcp().await.request("OPTIONS", path, &[], "").await;
         assert_eq!((asked.status, asked.text.as_str()), (200, ""), "{path}");
         let allowed: Vec<&str> = asked.header("allow").split(", ").collect();
         for method in methods {
-            let answer = node.tcp().await.ask(method, path, &[], "").await;
+            let answer = node.tcp().await.request(method, path, &[], "").await;
             assert_eq!(answer.status != 405, allowed.contains(&method), "{method} {path}");
             if answer.status == 405 {
                 assert_eq!(answer.header("allow"), asked.header("allow"), "{method} {path}");
@@ -87,20 +87,20 @@ async fn what_is_allowed_is_told_and_true() {
 }
 
 #[tokio::test]
-async fn the_whole_api_answers_on_the_local_socket() {
+async fn the_whole_api_is_served_on_the_local_socket() {
     let node = Node::start().await;
     let mut client = node.unix().await;
     // Origin checks do not apply to the local socket, because its file mode controls access.
     let headers = [("Content-Type", "application/json"), ("Origin", "http://evil.example")];
     let body = r#"{"id":"a","cmd":"sleep 1"}"#;
-    let made = client.ask("POST", "/v2/apps", &headers, body).await;
+    let made = client.request("POST", "/v2/apps", &headers, body).await;
     assert_eq!(made.status, 201, "{}", made.text);
-    let list = client.ask("GET", "/v2/apps", &[], "").await;
+    let list = client.request("GET", "/v2/apps", &[], "").await;
     assert_eq!(list.json()["apps"][0]["id"], "/a");
 }
 
 #[tokio::test]
-async fn a_body_of_100_mb_is_refused_and_the_client_hears_it() {
+async fn a_body_of_100_mb_gets_a_413_response() {
     let node = Node::start().await;
     let message =
         format!(r#"{{"message":"the request body exceeds the limit of {BODY_BYTES_MAX} bytes"}}"#);
@@ -112,7 +112,7 @@ async fn a_body_of_100_mb_is_refused_and_the_client_hears_it() {
         let body =
             futures_util::stream::iter((0..100).map(move |_| Ok::<_, String>(chunk.clone())));
         let answer =
-            node.tcp().await.ask("POST", "/v2/apps", headers, Body::from_stream(body)).await;
+            node.tcp().await.request("POST", "/v2/apps", headers, Body::from_stream(body)).await;
         assert_eq!((answer.status, answer.text.as_str()), (413, message.as_str()));
     }
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
@@ -128,13 +128,13 @@ async fn a_body_of_100_mb_is_refused_and_the_client_hears_it() {
 }
 
 #[tokio::test]
-async fn too_many_requests_at_once_are_sent_away() {
+async fn too_many_concurrent_requests_are_rejected() {
     let node = std::sync::Arc::new(Node::start().await);
     node.memory.gate.forget_permits(Semaphore::MAX_PERMITS);
     let waiting: Vec<_> = (0..REQUESTS_MAX)
         .map(|_| {
             let node = node.clone();
-            tokio::spawn(async move { node.ask("DELETE", "/v2/apps/x", "").await.status })
+            tokio::spawn(async move { node.request("DELETE", "/v2/apps/x", "").await.status })
         })
         .collect();
     let all_in = node.memory.arrived.acquire_many(REQUESTS_MAX as u32).await.unwrap();
@@ -150,7 +150,7 @@ async fn too_many_requests_at_once_are_sent_away() {
 }
 
 #[tokio::test]
-async fn a_body_cut_off_changes_nothing() {
+async fn a_truncated_body_changes_nothing() {
     let node = Node::start().await;
     let mut stream = tokio::net::TcpStream::connect(node.http).await.unwrap();
     let head = "POST /v2/apps HTTP/1.1\r\nHost: x\r\nContent-Length: 50\r\n\r\n{\"id\":\"a\",";
@@ -166,7 +166,7 @@ async fn shutdown_frees_the_port_and_the_socket() {
     let node = Node::start().await;
     // An idle connection must not delay the shutdown.
     let mut idle = node.tcp().await;
-    assert_eq!(idle.ask("GET", "/ping", &[], "").await.status, 200);
+    assert_eq!(idle.request("GET", "/ping", &[], "").await.status, 200);
     node.stop.cancel();
     tokio::time::timeout(Duration::from_secs(30), node.served).await.unwrap().unwrap();
     assert!(!node.socket.exists());

@@ -2,7 +2,7 @@
 
 use crate::api::testing::Node;
 use crate::api::testing::client::Client;
-use crate::events::{STREAMS_MAX, Wanted};
+use crate::events::{EventFilter, STREAMS_MAX};
 use bramble_protocol::rest::event::EventBody;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -67,7 +67,7 @@ impl Reader {
 }
 
 #[tokio::test]
-async fn only_clients_that_ask_for_a_stream_get_one() {
+async fn the_stream_requires_the_event_stream_accept_header() {
     let node = Node::start().await;
     let rows: [(&str, &[(&str, &str)]); 5] = [
         ("GET", &[]),
@@ -77,7 +77,7 @@ async fn only_clients_that_ask_for_a_stream_get_one() {
         ("POST", STREAM),
     ];
     for (method, headers) in rows {
-        let answer = node.tcp().await.ask(method, "/v2/events", headers, "").await;
+        let answer = node.tcp().await.request(method, "/v2/events", headers, "").await;
         assert_eq!(answer.status, 405, "{method} {headers:?}");
     }
     for accept in ["text/event-stream", "application/json, text/event-stream;q=0.9"] {
@@ -88,7 +88,7 @@ async fn only_clients_that_ask_for_a_stream_get_one() {
 }
 
 #[tokio::test]
-async fn a_creation_is_told_in_order() {
+async fn app_creation_emits_events_in_order() {
     let node = Node::start().await;
     let mut reader = Reader::open(&node, "").await;
     let (kind, data) = reader.frame().await;
@@ -96,7 +96,7 @@ async fn a_creation_is_told_in_order() {
         (kind.as_str(), &data["remoteAddress"]),
         ("event_stream_attached", &"127.0.0.1".into())
     );
-    let created = node.ask("POST", "/v2/apps?force=true", WEB).await;
+    let created = node.request("POST", "/v2/apps?force=true", WEB).await;
     assert_eq!(created.status, 201);
     let (kind, post) = reader.frame().await;
     assert_eq!(kind, "api_post_event");
@@ -115,11 +115,11 @@ async fn a_creation_is_told_in_order() {
     assert_eq!(info["currentStep"]["actions"][0]["action"], "StartApplication");
     // A rejected change also emits an event. Requests for many apps or none emit no
     // `api_post_event`.
-    assert_eq!(node.ask("POST", "/v2/apps", WEB).await.status, 409);
+    assert_eq!(node.request("POST", "/v2/apps", WEB).await.status, 409);
     let (kind, failed) = reader.frame().await;
     assert_eq!((kind.as_str(), &failed["groupId"]), ("group_change_failed", &"/g".into()));
     assert!(failed["reason"].as_str().unwrap().contains("already exists"), "{failed}");
-    assert_eq!(node.ask("DELETE", "/v2/apps/g/web", "").await.status, 200);
+    assert_eq!(node.request("DELETE", "/v2/apps/g/web", "").await.status, 200);
     let want = [
         "deployment_step_failure",
         "deployment_failed",
@@ -128,18 +128,18 @@ async fn a_creation_is_told_in_order() {
         "deployment_info",
     ];
     assert_eq!(reader.kinds(5).await, want);
-    assert_eq!(node.ask("PUT", "/v2/apps/x", r#"{"cmd":"sleep 1"}"#).await.status, 201);
+    assert_eq!(node.request("PUT", "/v2/apps/x", r#"{"cmd":"sleep 1"}"#).await.status, 201);
     let (kind, post) = reader.frame().await;
     assert_eq!((kind.as_str(), &post["uri"]), ("api_post_event", &"/v2/apps/x".into()));
 }
 
 #[tokio::test]
-async fn types_are_chosen_and_plans_made_heavy() {
+async fn event_types_and_plan_format_are_selectable() {
     let node = Node::start().await;
     let query = "?event_type=deployment_info&event_type=group_change_success&plan-format=heavy";
     let mut heavy = Reader::open(&node, query).await;
     let mut light = Reader::open(&node, "?event_type=deployment_info&plan-format=light").await;
-    assert_eq!(node.ask("POST", "/v2/apps", WEB).await.status, 201);
+    assert_eq!(node.request("POST", "/v2/apps", WEB).await.status, 201);
     assert_eq!(heavy.frame().await.0, "group_change_success");
     let (_, info) = heavy.frame().await;
     assert!(info["plan"]["original"]["apps"].as_array().unwrap().is_empty());
@@ -150,7 +150,7 @@ async fn types_are_chosen_and_plans_made_heavy() {
 }
 
 #[tokio::test]
-async fn silence_is_broken_by_empty_lines() {
+async fn an_idle_stream_sends_keepalives() {
     let node = Node::start().await;
     let mut reader = Reader::open(&node, "").await;
     assert_eq!(reader.frame().await.0, "event_stream_attached");
@@ -167,7 +167,7 @@ async fn silence_is_broken_by_empty_lines() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_cut_off() {
+async fn a_slow_client_is_disconnected() {
     let node = Node::start().await;
     let mut reader = Reader::open(&node, "?event_type=event_stream_detached").await;
     let mut slow = TcpStream::connect(node.http).await.unwrap();
@@ -193,13 +193,13 @@ async fn a_client_that_does_not_read_is_cut_off() {
 }
 
 #[tokio::test]
-async fn there_are_only_so_many_streams() {
+async fn the_number_of_streams_is_limited() {
     let node = Node::start().await;
     let cut = CancellationToken::new;
     let mut streams: Vec<_> = (0..STREAMS_MAX)
-        .map(|_| node.hub.attach("a".into(), Wanted::default(), cut()).unwrap())
+        .map(|_| node.hub.attach("a".into(), EventFilter::default(), cut()).unwrap())
         .collect();
-    let answer = node.tcp().await.ask("GET", "/v2/events", STREAM, "").await;
+    let answer = node.tcp().await.request("GET", "/v2/events", STREAM, "").await;
     assert_eq!((answer.status, answer.header("retry-after")), (503, "1"));
     streams.pop();
     let mut reader = Reader::open(&node, "").await;
@@ -207,7 +207,7 @@ async fn there_are_only_so_many_streams() {
 }
 
 #[tokio::test]
-async fn streams_end_with_the_node() {
+async fn streams_close_on_shutdown() {
     let node = Node::start().await;
     let mut reader = Reader::open(&node, "").await;
     assert_eq!(reader.frame().await.0, "event_stream_attached");
@@ -223,17 +223,17 @@ async fn callbacks_are_subscribed_and_listed() {
     let listed = async || node.get(path).await.text;
     assert_eq!(listed().await, r#"{"callbackUrls":[]}"#);
     let one = format!("{path}?callbackUrl=http://127.0.0.1:9/hook%3Fa");
-    let answer = node.ask("POST", &one, "").await;
+    let answer = node.request("POST", &one, "").await;
     assert_eq!(answer.status, 200);
     let event = answer.json();
     assert_eq!(event["eventType"], "subscribe_event");
     assert_eq!(event["callbackUrl"], "http://127.0.0.1:9/hook?a");
     assert_eq!(event["clientIp"], "127.0.0.1");
     assert_eq!(reader.frame().await.1["callbackUrl"], event["callbackUrl"]);
-    assert_eq!(node.ask("POST", &one, "").await.status, 200);
+    assert_eq!(node.request("POST", &one, "").await.status, 200);
     assert_eq!(listed().await, r#"{"callbackUrls":["http://127.0.0.1:9/hook?a"]}"#);
     for _ in 0..2 {
-        let answer = node.ask("DELETE", &one, "").await;
+        let answer = node.request("DELETE", &one, "").await;
         assert_eq!(
             (answer.status, answer.json()["eventType"].clone()),
             (200, "unsubscribe_event".into())
@@ -241,13 +241,14 @@ async fn callbacks_are_subscribed_and_listed() {
         assert_eq!(listed().await, r#"{"callbackUrls":[]}"#);
     }
     for bad in ["", "?callbackUrl=", "?callbackUrl=https://x/", "?callbackUrl=nonsense"] {
-        let answer = node.ask("POST", &format!("{path}{bad}"), "").await;
+        let answer = node.request("POST", &format!("{path}{bad}"), "").await;
         assert_eq!(answer.status, 422, "{bad}");
         assert!(answer.json()["message"].as_str().unwrap().contains("callbackUrl"), "{bad}");
     }
     for number in 0..bramble_core::machine::CALLBACKS_MAX {
-        let answer = node.ask("POST", &format!("{path}?callbackUrl=http://x/{number}"), "").await;
+        let answer =
+            node.request("POST", &format!("{path}?callbackUrl=http://x/{number}"), "").await;
         assert_eq!(answer.status, 200);
     }
-    assert_eq!(node.ask("POST", &one, "").await.status, 403);
+    assert_eq!(node.request("POST", &one, "").await.status, 403);
 }

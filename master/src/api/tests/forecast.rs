@@ -44,7 +44,7 @@ fn reason() -> Value {
 }
 
 #[tokio::test]
-async fn why_says_what_is_missing() {
+async fn why_reports_missing_resources() {
     let node = node().await;
     let why = node.get("/v1/bramble/why/big").await.json();
     assert_eq!(
@@ -60,16 +60,16 @@ async fn why_says_what_is_missing() {
 async fn a_dry_run_proposes_nothing() {
     let node = node().await;
     let fits = json!({ "id": "new", "cmd": "true", "cpus": 0.25, "mem": 1, "instances": 2, "portDefinitions": [] });
-    let answer = node.ask("POST", "/v2/apps?dryRun=true", &fits.to_string()).await;
+    let answer = node.request("POST", "/v2/apps?dryRun=true", &fits.to_string()).await;
     assert_eq!(answer.status, 200, "{}", answer.text);
     let placed = json!([{ "agentId": AGENT, "host": "node1", "instances": 2 }]);
     assert_eq!((&answer.json()["placements"], &answer.json()["unplaced"]), (&placed, &0.into()));
-    let more = node.ask("PUT", "/v2/apps/big?dryRun=true", r#"{"instances":3}"#).await.json();
+    let more = node.request("PUT", "/v2/apps/big?dryRun=true", r#"{"instances":3}"#).await.json();
     assert_eq!((&more["wanted"], &more["unplaced"]), (&2.into(), &2.into()));
     assert_eq!(more["agents"][0]["reasons"], json!([reason()]));
     let taken = json!({ "id": "big", "cmd": "true" }).to_string();
-    assert_eq!(node.ask("POST", "/v2/apps?dryRun=true", &taken).await.status, 409);
-    assert_eq!(node.ask("POST", "/v2/apps?dryRun=true", "{}").await.status, 422);
+    assert_eq!(node.request("POST", "/v2/apps?dryRun=true", &taken).await.status, 409);
+    assert_eq!(node.request("POST", "/v2/apps?dryRun=true", "{}").await.status, 422);
     assert!(node.memory.commands.lock().unwrap().is_empty());
     assert_eq!(node.get("/v2/apps/new").await.status, 404);
 }

@@ -1,16 +1,16 @@
 //! Tests of `/v2/groups`.
 
 use crate::api::testing::Node;
-use crate::api::testing::client::Answer;
+use crate::api::testing::client::TestResponse;
 use bramble_core::command::Command;
 use serde_json::{Value, json};
 
-async fn put(node: &Node, path: &str, body: Value) -> Answer {
-    node.ask("PUT", path, &body.to_string()).await
+async fn put(node: &Node, path: &str, body: Value) -> TestResponse {
+    node.request("PUT", path, &body.to_string()).await
 }
 
-async fn post(node: &Node, path: &str, body: Value) -> Answer {
-    node.ask("POST", path, &body.to_string()).await
+async fn post(node: &Node, path: &str, body: Value) -> TestResponse {
+    node.request("POST", path, &body.to_string()).await
 }
 
 fn app(id: &str) -> Value {
@@ -23,7 +23,7 @@ async fn app_ids(node: &Node) -> Vec<String> {
 }
 
 /// Removes all deployments. No deployer runs in these tests, so they would lock the apps forever.
-fn settle(node: &Node) {
+fn clear_deployments(node: &Node) {
     node.edit(|state| state.deployments.clear());
 }
 
@@ -31,12 +31,12 @@ async fn node_with(body: Value) -> Node {
     let node = Node::start().await;
     let made = put(&node, "/v2/groups", body).await;
     assert_eq!(made.status, 200, "{}", made.text);
-    settle(&node);
+    clear_deployments(&node);
     node
 }
 
 #[tokio::test]
-async fn a_group_lives() {
+async fn group_lifecycle() {
     let node = Node::start().await;
     let root = node.get("/v2/groups/").await.json();
     assert_eq!(
@@ -81,31 +81,31 @@ async fn a_group_lives() {
     assert_eq!(forced.status, 200, "{}", forced.text);
     let scaled = node.get("/v2/apps/g/a").await.json()["app"]["instances"].clone();
     assert_eq!(scaled, 3, "2 x 1.3 is rounded up");
-    settle(&node);
+    clear_deployments(&node);
 
     let versions = node.get("/v2/groups/g/versions").await.json();
     assert_eq!(versions, json!([forced.json()["version"], first]));
     let old = node.get(&format!("/v2/groups/g/versions/{first}")).await.json();
     assert_eq!(old["apps"][0]["instances"], 2);
-    let gone = node.ask("DELETE", "/v2/apps/g/i/c", "").await;
+    let gone = node.request("DELETE", "/v2/apps/g/i/c", "").await;
     assert_eq!(gone.status, 200);
     assert_eq!(node.get("/v2/groups/g/i").await.status, 200, "empty groups stay");
-    settle(&node);
+    clear_deployments(&node);
     let back = put(&node, "/v2/groups/g", json!({ "version": first })).await;
     assert_eq!(back.status, 200, "{}", back.text);
     assert_eq!(app_ids(&node).await, ["/g/a", "/g/h/b", "/g/i/c"]);
     assert_eq!(node.get("/v2/apps/g/a").await.json()["app"]["instances"], 2);
 
-    let deleted = node.ask("DELETE", "/v2/groups/g", "").await;
+    let deleted = node.request("DELETE", "/v2/groups/g", "").await;
     assert_eq!(deleted.status, 409, "unlike apps, groups are not deleted by force");
-    let deleted = node.ask("DELETE", "/v2/groups/g/?force=true", "").await;
+    let deleted = node.request("DELETE", "/v2/groups/g/?force=true", "").await;
     assert_eq!(deleted.json()["deploymentId"], deleted.header("marathon-deployment-id"));
     assert_eq!(node.get("/v2/groups/g").await.status, 404);
     assert!(app_ids(&node).await.is_empty());
 }
 
 #[tokio::test]
-async fn given_lists_replace_and_absent_ones_keep() {
+async fn given_lists_are_replaced_and_absent_lists_are_retained() {
     let node = node_with(json!({ "id": "/g", "dependencies": ["/x"], "apps": [app("a"), app("b")],
         "groups": [{ "id": "h", "apps": [app("c")] }, { "id": "i", "apps": [app("d")] }] }))
     .await;
@@ -126,15 +126,15 @@ async fn given_lists_replace_and_absent_ones_keep() {
         assert_eq!(answer.status, 200, "{body}: {}", answer.text);
         assert_eq!(app_ids(&node).await, apps, "{body}");
         assert_eq!(node.get("/v2/groups/g").await.json()["dependencies"], dependencies, "{body}");
-        settle(&node);
+        clear_deployments(&node);
     }
-    let all = node.ask("DELETE", "/v2/groups", "").await;
+    let all = node.request("DELETE", "/v2/groups", "").await;
     assert_eq!(all.status, 200, "{}", all.text);
     assert_eq!(node.get("/v2/groups").await.json()["groups"], json!([]));
 }
 
 #[tokio::test]
-async fn every_mistake_is_named_at_its_place() {
+async fn validation_errors_report_their_path() {
     let node = node_with(json!({ "id": "/g", "apps": [app("a")] })).await;
     let child = "Identifier is not child of '/g'";
     let cyclic = "Dependency graph has cyclic dependencies.";
@@ -224,11 +224,11 @@ async fn unknown_and_odd_requests() {
         ("DELETE", "/v2/groups/g/apps", "", 404, "Group '/g/apps' does not exist"),
     ];
     for (method, path, body, status, text) in rows {
-        let answer = node.ask(method, path, body).await;
+        let answer = node.request(method, path, body).await;
         assert_eq!(answer.status, status, "{method} {path} {body}: {}", answer.text);
         assert!(answer.text.contains(text), "{method} {path} {body}: {}", answer.text);
     }
-    let switched = node.ask("PATCH", "/v2/groups/g", r#"{"enforceRole":true}"#).await;
+    let switched = node.request("PATCH", "/v2/groups/g", r#"{"enforceRole":true}"#).await;
     assert_eq!((switched.status, switched.text.as_str()), (200, ""));
     assert_eq!(switched.header("marathon-deployment-id"), "");
     assert_eq!(node.get("/v2/groups/g").await.json()["enforceRole"], true);
@@ -253,7 +253,7 @@ async fn embeds_choose_what_a_group_shows() {
 }
 
 #[tokio::test]
-async fn a_trial_changes_nothing() {
+async fn a_dry_run_changes_nothing() {
     let node = Node::start().await;
     let body = json!({ "id": "/g", "groups": [
         { "id": "db", "apps": [app("one")] },
@@ -282,14 +282,14 @@ async fn a_trial_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_deployment_taken_back_takes_its_groups_along() {
+async fn a_rollback_also_restores_groups() {
     let node = node_with(json!({ "id": "/g", "dependencies": ["/x"], "apps": [app("a")] })).await;
     let body = json!({ "id": "/g", "dependencies": ["/y"], "apps": [],
         "groups": [{ "id": "h", "apps": [app("b")], "groups": [{ "id": "i" }] }] });
     let made = put(&node, "/v2/groups/g", body).await;
     assert_eq!(made.status, 200, "{}", made.text);
     let id = made.json()["deploymentId"].as_str().unwrap().to_string();
-    let back = node.ask("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    let back = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     assert_eq!(back.status, 200, "{}", back.text);
     assert_eq!(app_ids(&node).await, ["/g/a"]);
     let group = node.get("/v2/groups/g").await.json();
@@ -297,18 +297,18 @@ async fn a_deployment_taken_back_takes_its_groups_along() {
     let running = node.get("/v2/deployments").await.json();
     assert!(running.as_array().unwrap().iter().all(|d| d["id"] != id.as_str()), "{running}");
     // Apps that were added to the group later stay, and so does the group.
-    settle(&node);
+    clear_deployments(&node);
     let first = put(&node, "/v2/groups/n", json!({ "apps": [app("one")] })).await;
-    let second = node.ask("PUT", "/v2/apps/n/two", r#"{"cmd":"sleep 1"}"#).await;
+    let second = node.request("PUT", "/v2/apps/n/two", r#"{"cmd":"sleep 1"}"#).await;
     assert_eq!(second.status, 201, "{}", second.text);
     let id = first.json()["deploymentId"].as_str().unwrap().to_string();
-    let back = node.ask("DELETE", &format!("/v2/deployments/{id}"), "").await;
+    let back = node.request("DELETE", &format!("/v2/deployments/{id}"), "").await;
     assert_eq!(back.status, 200, "{}", back.text);
     assert_eq!(app_ids(&node).await, ["/g/a", "/n/two"]);
 }
 
 #[tokio::test]
-async fn definitions_of_others_deploy() {
+async fn third_party_definitions_deploy() {
     let group_08 = include_str!("../../normalize/fixtures/samples/old-group-0.8.json");
     let sleep_group = include_str!("../../normalize/fixtures/samples/sys-sleep-group.json");
     let apps = include_str!("../../normalize/fixtures/samples/raml-apps-create.json");
@@ -342,12 +342,12 @@ async fn definitions_of_others_deploy() {
     ];
     for (method, path, body, status, ids) in rows {
         let node = Node::start().await;
-        let answer = node.ask(method, path, body).await;
+        let answer = node.request(method, path, body).await;
         assert_eq!(answer.status, status, "{}", answer.text);
         assert_eq!(app_ids(&node).await, ids);
         // Repeating the request changes nothing, so the running deployment does not block it.
         let repeat = if method == "POST" { "PUT" } else { method };
-        let again = node.ask(repeat, path, body).await;
+        let again = node.request(repeat, path, body).await;
         assert_eq!(again.status, 200, "{}", again.text);
         assert_eq!(node.get("/v2/deployments").await.json().as_array().map(Vec::len), Some(1));
     }
@@ -373,13 +373,13 @@ async fn a_thousand_apps_are_one_command() {
 
 /// If the group in the body replaced the one in the path, all apps there would be stopped.
 #[tokio::test]
-async fn a_group_in_the_body_is_one_below_the_path() {
+async fn a_relative_id_in_the_body_names_a_subgroup() {
     let node = node_with(json!({"id": "/prod", "apps": [app("db"), app("front")]})).await;
     let made = put(&node, "/v2/groups/prod", json!({"id": "web", "apps": []})).await;
     assert_eq!(made.status, 200, "{}", made.text);
     assert_eq!(app_ids(&node).await, ["/prod/db", "/prod/front"]);
     assert_eq!(node.get("/v2/groups/prod/web").await.status, 200);
-    settle(&node);
+    clear_deployments(&node);
     let emptied = put(&node, "/v2/groups/prod", json!({"id": "/prod", "apps": []})).await;
     assert_eq!(emptied.status, 200, "{}", emptied.text);
     assert_eq!(app_ids(&node).await, [""; 0]);
@@ -387,11 +387,11 @@ async fn a_group_in_the_body_is_one_below_the_path() {
 
 /// curl sends data with a form content type by default, and Marathon's group endpoints accept it.
 #[tokio::test]
-async fn groups_are_taken_whatever_they_are_called() {
+async fn groups_accept_any_content_type() {
     let node = node_with(json!({"id": "/g", "apps": [app("a")]})).await;
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
     let mut curl = node.tcp().await;
-    let scaled = curl.ask("PUT", "/v2/groups/g", &form, r#"{"scaleBy":2}"#).await;
+    let scaled = curl.request("PUT", "/v2/groups/g", &form, r#"{"scaleBy":2}"#).await;
     assert_eq!(scaled.status, 200, "{}", scaled.text);
     assert_eq!(node.get("/v2/apps/g/a").await.json()["app"]["instances"], 4);
 }

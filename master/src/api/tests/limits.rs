@@ -38,7 +38,7 @@ async fn definitions_that_could_never_work_are_rejected() {
     ] {
         let mut app = json!({"id": "/a", "cmd": "true"});
         app[field] = value;
-        let answer = node.ask("POST", "/v2/apps", &app.to_string()).await;
+        let answer = node.request("POST", "/v2/apps", &app.to_string()).await;
         assert!(
             answer.status == 422 && named.iter().all(|word| answer.text.contains(word)),
             "{answer:?}"
@@ -53,7 +53,7 @@ async fn a_pattern_that_older_masters_cannot_compile_waits_for_their_upgrade() {
         json!({"id": "/a", "cmd": "true", "constraints": [["hostname", "LIKE", r"\w{8}-\w{4}"]]});
     for (level, status) in [(4, 422), (LEVEL, 201)] {
         node.edit(|state| state.level = level);
-        assert_eq!(node.ask("POST", "/v2/apps", &app.to_string()).await.status, status);
+        assert_eq!(node.request("POST", "/v2/apps", &app.to_string()).await.status, status);
     }
 }
 
@@ -63,7 +63,7 @@ async fn retained_versions_are_limited_in_bytes() {
     for update in 0..12 {
         let app =
             json!({"cmd": format!("sleep {update}"), "labels": {"BIG": "x".repeat(3_000_000)}});
-        assert!(node.ask("PUT", "/v2/apps/a?force=true", &app.to_string()).await.status < 300);
+        assert!(node.request("PUT", "/v2/apps/a?force=true", &app.to_string()).await.status < 300);
     }
     let count = |list: &Value| list.as_array().expect("a list").len();
     assert_eq!(count(&node.get("/v2/apps/a/versions").await.json()["versions"]), 3);
@@ -75,9 +75,9 @@ async fn all_definitions_together_are_limited() {
     let node = node().await;
     let app = json!({"cmd": "true", "labels": {"BIG": "x".repeat(3_500_000)}}).to_string();
     for number in 0..19 {
-        assert_eq!(node.ask("PUT", &format!("/v2/apps/a{number}"), &app).await.status, 201);
+        assert_eq!(node.request("PUT", &format!("/v2/apps/a{number}"), &app).await.status, 201);
     }
-    let answer = node.ask("PUT", "/v2/apps/one-more", &app).await;
+    let answer = node.request("PUT", "/v2/apps/one-more", &app).await;
     assert!(answer.status == 422 && answer.text.contains("64 MiB"), "{answer:?}");
-    assert_eq!(node.ask("PUT", "/v2/apps/small", r#"{"cmd": "true"}"#).await.status, 201);
+    assert_eq!(node.request("PUT", "/v2/apps/small", r#"{"cmd": "true"}"#).await.status, 201);
 }

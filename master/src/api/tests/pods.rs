@@ -1,10 +1,10 @@
 //! Tests of `/v2/pods`, and of the separation between pods and apps.
 
 use crate::api::testing::Node;
-use crate::api::testing::client::Answer;
+use crate::api::testing::client::TestResponse;
 use crate::api::testing::state::{self, AGENT};
 use crate::propose::Propose;
-use bramble_core::command::{Command, Placed};
+use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::model::*;
 use serde_json::{Value, json};
@@ -26,12 +26,12 @@ fn pod(id: &str) -> Value {
     })
 }
 
-async fn post(node: &Node, body: &Value) -> Answer {
-    node.ask("POST", "/v2/pods", &body.to_string()).await
+async fn post(node: &Node, body: &Value) -> TestResponse {
+    node.request("POST", "/v2/pods", &body.to_string()).await
 }
 
 /// Removes all deployments. No deployer runs in these tests, so they would lock the pods forever.
-fn settle(node: &Node) {
+fn clear_deployments(node: &Node) {
     node.edit(|state| state.deployments.clear());
 }
 
@@ -50,15 +50,15 @@ impl IdSource for Counter {
 
 /// Places every desired pod instance on the agent, with port 31000.
 async fn place(node: &Node) -> Vec<InstanceId> {
-    settle(node);
+    clear_deployments(node);
     node.edit(state::add_agent);
-    for command in node.store.read(|state| deploy::keep(state, &mut Counter(0))) {
+    for command in node.store.read(|state| deploy::reconcile(state, &mut Counter(0))) {
         apply(node, command).await;
     }
     let ids: Vec<InstanceId> = node.store.read(|state| {
         state.instances.values().filter(|i| i.is_waiting()).map(|i| i.id.clone()).collect()
     });
-    let placed = |id: &InstanceId| Placed {
+    let placed = |id: &InstanceId| InstancePlacement {
         instance_id: id.clone(),
         agent_id: AgentId::new(AGENT),
         ports: vec![31_000],
@@ -96,10 +96,10 @@ async fn report(node: &Node, id: &InstanceId, healthy: Option<bool>, states: [Ta
 }
 
 #[tokio::test]
-async fn a_pod_lives() {
+async fn pod_lifecycle() {
     let node = Node::start().await;
     assert_eq!(node.get("/v2/pods").await.json(), json!([]));
-    assert_eq!(node.ask("HEAD", "/v2/pods", "").await.status, 200);
+    assert_eq!(node.request("HEAD", "/v2/pods", "").await.status, 200);
     let made = post(&node, &pod("g/pair")).await;
     assert_eq!(made.status, 201, "{}", made.text);
     assert_eq!(made.header("location"), "http://localhost:8080/v2/pods/g/pair");
@@ -126,17 +126,17 @@ async fn a_pod_lives() {
     let current = json!([{"action": "StartPod", "pod": "/g/pair", "readinessCheckResults": []}]);
     assert_eq!(running[0]["currentActions"], current);
 
-    let locked = node.ask("PUT", "/v2/pods/g/pair", &stored.to_string()).await;
+    let locked = node.request("PUT", "/v2/pods/g/pair", &stored.to_string()).await;
     assert_eq!(locked.status, 200, "what changes nothing is not locked: {}", locked.text);
     let mut bigger = stored.clone();
     bigger["scaling"]["instances"] = json!(2);
-    let locked = node.ask("PUT", "/v2/pods/g/pair", &bigger.to_string()).await;
+    let locked = node.request("PUT", "/v2/pods/g/pair", &bigger.to_string()).await;
     assert_eq!(locked.status, 409, "{}", locked.text);
-    let forced = node.ask("PUT", "/v2/pods/g/pair?force=true", &bigger.to_string()).await;
+    let forced = node.request("PUT", "/v2/pods/g/pair?force=true", &bigger.to_string()).await;
     assert_eq!(forced.status, 200, "{}", forced.text);
     assert!(!forced.header("marathon-deployment-id").is_empty());
     assert_eq!(forced.json()["scaling"]["instances"], 2);
-    settle(&node);
+    clear_deployments(&node);
 
     let versions = node.get("/v2/pods/g/pair::versions").await.json();
     assert_eq!(versions, json!([forced.json()["version"], stored["version"]]));
@@ -144,14 +144,14 @@ async fn a_pod_lives() {
     let old = node.get(&format!("/v2/pods/g/pair::versions/{first}")).await;
     assert_eq!(old.json(), stored);
 
-    let gone = node.ask("DELETE", "/v2/pods/g/pair", "").await;
+    let gone = node.request("DELETE", "/v2/pods/g/pair", "").await;
     assert_eq!((gone.status, gone.text.as_str()), (202, ""));
     assert_eq!(gone.header("location"), gone.header("marathon-deployment-id"));
     assert_eq!(node.get("/v2/pods/g/pair").await.status, 404);
 }
 
 #[tokio::test]
-async fn statuses_tell_where_containers_stand() {
+async fn pod_status_reflects_container_states() {
     let node = Node::start().await;
     let made = post(&node, &pod("pair")).await.json();
     let waiting = node.get("/v2/pods/pair::status").await.json();
@@ -204,14 +204,14 @@ async fn statuses_tell_where_containers_stand() {
     assert_eq!(failed["message"], "side failed");
     assert_eq!(failed["instances"][0]["status"], "PENDING", "it waits for its next place");
 
-    settle(&node);
-    let gone = node.ask("DELETE", "/v2/pods/pair", "").await;
+    clear_deployments(&node);
+    let gone = node.request("DELETE", "/v2/pods/pair", "").await;
     assert_eq!(gone.status, 202);
     assert_eq!(status().await["status"], "TERMINAL");
 }
 
 #[tokio::test]
-async fn single_instances_end() {
+async fn individual_instances_are_killed() {
     let node = Node::start().await;
     let mut two = pod("pair");
     two["scaling"]["instances"] = json!(2);
@@ -223,7 +223,7 @@ async fn single_instances_end() {
         state::pod_running(state, "/pair", "b");
     });
     let path = "/v2/pods/pair::instances";
-    let one = node.ask("DELETE", &format!("{path}/pair.instance-a?wipe=true"), "").await;
+    let one = node.request("DELETE", &format!("{path}/pair.instance-a?wipe=true"), "").await;
     assert_eq!(one.status, 200, "{}", one.text);
     let shown = one.json();
     assert_eq!(shown["instanceId"], "pair.instance-a");
@@ -232,7 +232,7 @@ async fn single_instances_end() {
         (&shown["state"]["goal"], &shown["agentInfo"]["host"]),
         (&json!("Running"), &json!("node1"))
     );
-    let many = node.ask("DELETE", path, r#"["pair.instance-b","pair.instance-x"]"#).await;
+    let many = node.request("DELETE", path, r#"["pair.instance-b","pair.instance-x"]"#).await;
     assert_eq!(many.json().as_array().unwrap().len(), 1);
     let goals: Vec<Goal> =
         node.store.read(|state| state.instances.values().map(|i| i.goal).collect());
@@ -244,12 +244,12 @@ async fn single_instances_end() {
         ("DELETE", path, "{", 400),
         ("GET", path, "", 405),
     ] {
-        assert_eq!(node.ask(method, path, body).await.status, status, "{method} {path} {body}");
+        assert_eq!(node.request(method, path, body).await.status, status, "{method} {path} {body}");
     }
 }
 
 #[tokio::test]
-async fn apps_and_pods_are_kept_apart() {
+async fn apps_and_pods_are_separate() {
     let node = Node::start().await;
     node.edit(|state| {
         state::add_app(state, "/app", 1);
@@ -279,7 +279,8 @@ async fn apps_and_pods_are_kept_apart() {
     assert_eq!(node.get("/v1/bramble/why/pod").await.json()["waiting"], 1);
     let shown = node.get("/v1/bramble/status").await.json();
     assert_eq!((&shown["apps"], &shown["pods"]), (&json!(1), &json!(1)));
-    let text = node.tcp().await.ask("GET", "/v2/tasks", &[("Accept", "text/plain")], "").await.text;
+    let text =
+        node.tcp().await.request("GET", "/v2/tasks", &[("Accept", "text/plain")], "").await.text;
     assert!(text.starts_with("app\t") && text.lines().count() == 1, "{text}");
 
     let an_app = |id: &str| json!({"id": id, "cmd": "sleep 1"}).to_string();
@@ -304,14 +305,14 @@ async fn apps_and_pods_are_kept_apart() {
         ("PUT", "/v2/pods/pod", a_pod("x"), 400, "'/pod' does not match definition's id ('/x')"),
     ];
     for (method, path, body, status, message) in rows {
-        let answer = node.ask(method, path, &body).await;
+        let answer = node.request(method, path, &body).await;
         assert_eq!(answer.status, status, "{method} {path}: {}", answer.text);
         assert_eq!(answer.json()["message"], message, "{method} {path}");
     }
 }
 
 #[tokio::test]
-async fn a_dry_run_says_where_a_pod_would_land_and_changes_nothing() {
+async fn a_dry_run_reports_placement_and_changes_nothing() {
     let node = Node::start().await;
     node.edit(|state| state::add_pod(state, "/there", 1, &["a"]));
     let before = node.get("/v2/pods").await.json();
@@ -321,7 +322,7 @@ async fn a_dry_run_says_where_a_pod_would_land_and_changes_nothing() {
         ("PUT", "/v2/pods/there?dryRun=True", "there", 200),
         ("PUT", "/v2/pods/new?dryRun=true", "new", 200),
     ] {
-        let answer = node.ask(method, path, &pod(id).to_string()).await;
+        let answer = node.request(method, path, &pod(id).to_string()).await;
         assert_eq!(answer.status, status, "{method} {path} {id}: {}", answer.text);
         if status == 200 {
             assert_eq!(answer.json()["wanted"], 1, "{}", answer.text);
@@ -332,7 +333,7 @@ async fn a_dry_run_says_where_a_pod_would_land_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn everything_wrong_is_named_at_once() {
+async fn all_validation_errors_are_reported_together() {
     let node = Node::start().await;
     let mut wrong = pod("Pair");
     wrong["containers"][0]["endpoints"][0]["containerPort"] = Value::Null;
@@ -373,21 +374,21 @@ async fn everything_wrong_is_named_at_once() {
         assert_eq!(answer.status, 422, "{paths:?}");
         assert_eq!(answer.json()["details"][0]["path"], at, "{paths:?}");
     }
-    assert_eq!(node.ask("POST", "/v2/pods", "{").await.status, 400);
+    assert_eq!(node.request("POST", "/v2/pods", "{").await.status, 400);
     assert_eq!(
-        node.ask("PATCH", "/v2/pods/x", "{}").await.header("allow"),
+        node.request("PATCH", "/v2/pods/x", "{}").await.header("allow"),
         "DELETE, GET, HEAD, OPTIONS, PUT"
     );
 }
 
 #[tokio::test]
-async fn groups_show_their_pods_and_leave_them_alone() {
+async fn group_updates_do_not_change_pods() {
     let node = Node::start().await;
     let ask = |method: &'static str, path: &'static str, body: Value| {
         let node = &node;
         async move {
-            let answer = node.ask(method, path, &body.to_string()).await;
-            settle(node);
+            let answer = node.request(method, path, &body.to_string()).await;
+            clear_deployments(node);
             answer
         }
     };
@@ -420,6 +421,6 @@ async fn groups_show_their_pods_and_leave_them_alone() {
     let refused = ask("PUT", "/v2/groups", onto_pod).await;
     assert_eq!(refused.json()["message"], "A pod with id [/g/p] already exists.");
     assert_eq!(ids(&node.get("/v2/pods").await.json()), ["/g/h/r", "/g/p"]);
-    assert_eq!(node.ask("DELETE", "/v2/groups/g", "").await.status, 200);
+    assert_eq!(node.request("DELETE", "/v2/groups/g", "").await.status, 200);
     assert_eq!(node.get("/v2/pods").await.json(), json!([]));
 }

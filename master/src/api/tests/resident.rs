@@ -17,7 +17,7 @@ async fn node() -> Node {
 
 async fn node_with(agents: Agents) -> Node {
     let node = Node::start_with(agents).await;
-    let created = node.ask("POST", "/v2/apps", DB).await;
+    let created = node.request("POST", "/v2/apps", DB).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let app = created.json();
     assert_eq!(app["upgradeStrategy"]["minimumHealthCapacity"], 0.5);
@@ -44,7 +44,7 @@ fn goals(node: &Node) -> Vec<Goal> {
     node.store.read(|state| state.instances.values().map(|i| i.goal).collect())
 }
 
-fn given_up(node: &Node) -> usize {
+fn released_volume_count(node: &Node) -> usize {
     node.store.read(|state| state.given_up.values().map(|volumes| volumes.len()).sum())
 }
 
@@ -62,17 +62,17 @@ async fn tasks_name_their_volumes() {
 #[tokio::test]
 async fn a_kill_keeps_the_volumes_and_a_wipe_does_not() {
     let node = node().await;
-    let killed = node.ask("DELETE", "/v2/apps/db/tasks", "").await;
+    let killed = node.request("DELETE", "/v2/apps/db/tasks", "").await;
     assert_eq!(killed.status, 200);
     assert_eq!(goals(&node), [Goal::Stopped, Goal::Stopped]);
-    let elsewhere = node.ask("DELETE", "/v2/apps/db/tasks?wipe=true&host=other", "").await;
+    let elsewhere = node.request("DELETE", "/v2/apps/db/tasks?wipe=true&host=other", "").await;
     assert_eq!((elsewhere.status, goals(&node).len()), (200, 2));
-    assert_eq!(given_up(&node), 0);
-    let wiped = node.ask("DELETE", "/v2/apps/db/tasks?wipe=true", "").await;
+    assert_eq!(released_volume_count(&node), 0);
+    let wiped = node.request("DELETE", "/v2/apps/db/tasks?wipe=true", "").await;
     assert_eq!(wiped.json()["tasks"].as_array().map(Vec::len), Some(1));
     // The running instance is removed once its task has exited.
-    assert_eq!((goals(&node), given_up(&node)), (vec![Goal::Decommissioned], 1));
-    let both = node.ask("DELETE", "/v2/apps/db/tasks?wipe=true&scale=true", "").await;
+    assert_eq!((goals(&node), released_volume_count(&node)), (vec![Goal::Decommissioned], 1));
+    let both = node.request("DELETE", "/v2/apps/db/tasks?wipe=true&scale=true", "").await;
     assert_eq!(both.status, 400);
 }
 
@@ -82,10 +82,10 @@ async fn one_task_is_wiped_by_its_id() {
         let node = node().await;
         let id = "db.instance-1._app.1";
         let wiped = match by_path {
-            true => node.ask("DELETE", &format!("/v2/apps/db/tasks/{id}?wipe=true"), "").await,
+            true => node.request("DELETE", &format!("/v2/apps/db/tasks/{id}?wipe=true"), "").await,
             false => {
                 let body = format!(r#"{{"ids":["{id}"]}}"#);
-                node.ask("POST", "/v2/tasks/delete?wipe=true", &body).await
+                node.request("POST", "/v2/tasks/delete?wipe=true", &body).await
             }
         };
         assert_eq!(wiped.status, 200, "{}", wiped.text);
@@ -94,7 +94,7 @@ async fn one_task_is_wiped_by_its_id() {
 }
 
 #[tokio::test]
-async fn what_is_reserved_may_not_change() {
+async fn reserved_resources_cannot_change() {
     let node = node().await;
     let volumes = |size: u32| {
         json!({"container": {"type": "MESOS", "volumes":
@@ -119,7 +119,7 @@ async fn what_is_reserved_may_not_change() {
             ("PUT", "/v2/groups?force=true", group, below("/apps(0)", path)),
         ];
         for (method, target, body, path) in requests {
-            let answer = node.ask(method, target, &body).await;
+            let answer = node.request(method, target, &body).await;
             assert_eq!(answer.status, 422, "{method} {target} {body}: {}", answer.text);
             let details = answer.json()["details"].clone();
             let named = details.as_array().into_iter().flatten().find(|d| d["path"] == *path);
@@ -128,7 +128,7 @@ async fn what_is_reserved_may_not_change() {
         }
     }
     // All other changes are allowed.
-    let fine = node.ask("PUT", "/v2/apps/db?force=true", r#"{"cmd":"sleep 2"}"#).await;
+    let fine = node.request("PUT", "/v2/apps/db?force=true", r#"{"cmd":"sleep 2"}"#).await;
     assert_eq!(fine.status, 200, "{}", fine.text);
 }
 
@@ -146,19 +146,20 @@ fn below(prefix: &str, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn going_back_to_before_the_volumes_is_refused() {
+async fn rolling_back_to_a_version_without_the_volumes_is_rejected() {
     let node = Node::start().await;
-    let plain = node.ask("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
-    let with = node.ask("PUT", "/v2/apps/db?force=true", &DB.replace("\"cpus\":0.1,", "")).await;
+    let plain = node.request("POST", "/v2/apps", r#"{"id":"/db","cmd":"sleep 1"}"#).await.json();
+    let with =
+        node.request("PUT", "/v2/apps/db?force=true", &DB.replace("\"cpus\":0.1,", "")).await;
     assert_eq!(with.status, 200, "{}", with.text);
     let back = json!({"version": plain["version"]}).to_string();
-    let refused = node.ask("PUT", "/v2/apps/db?force=true", &back).await;
+    let refused = node.request("PUT", "/v2/apps/db?force=true", &back).await;
     assert_eq!(refused.status, 422, "{}", refused.text);
     assert_eq!(refused.json()["details"][0]["path"], "/container/volumes");
 }
 
 #[tokio::test]
-async fn other_volumes_are_refused_by_name() {
+async fn unsupported_volume_types_are_rejected() {
     let node = Node::start().await;
     let rows = [
         (json!({"external": {"name": "v", "provider": "dvdi", "options": {}}}), "/external"),
@@ -172,7 +173,7 @@ async fn other_volumes_are_refused_by_name() {
         volume["containerPath"] = "data".into();
         volume["mode"] = "RW".into();
         app["container"]["volumes"] = json!([volume]);
-        let answer = node.ask("POST", "/v2/apps", &app.to_string()).await;
+        let answer = node.request("POST", "/v2/apps", &app.to_string()).await;
         assert_eq!(answer.status, 422, "{}", answer.text);
         let path = format!("/container/volumes(0){path}");
         assert_eq!(answer.json()["details"][0]["path"], path.as_str(), "{}", answer.text);
@@ -180,7 +181,7 @@ async fn other_volumes_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn volumes_are_listed_and_given_up_by_name() {
+async fn volumes_are_listed_and_released_by_id() {
     let node = node_with(Agents::one().await).await;
     let rows = async |node: &Node| -> Vec<String> {
         let list = node.get("/v1/bramble/volumes").await.json();
@@ -195,14 +196,14 @@ async fn volumes_are_listed_and_given_up_by_name() {
     let (one, two) = ("db#data#1 /db node1 used 10485760 5", "db#data#2 /db node1 kept 10485760 0");
     assert_eq!(rows(&node).await, [one, two, "old#data#9 - node1 leftOver 0 7"]);
     for (id, status) in [("db%23data%231", 409), ("db%23data%232", 200), ("old%23data%239", 200)] {
-        let answer = node.ask("DELETE", &format!("/v1/bramble/volumes/{id}"), "").await;
+        let answer = node.request("DELETE", &format!("/v1/bramble/volumes/{id}"), "").await;
         assert_eq!(answer.status, status, "{id}: {}", answer.text);
     }
-    let unknown = node.ask("DELETE", "/v1/bramble/volumes/x", "").await;
+    let unknown = node.request("DELETE", "/v1/bramble/volumes/x", "").await;
     assert_eq!((unknown.status, unknown.text.contains("volume 'x' does not exist")), (404, true));
     let gone = ["db#data#2 - node1 givenUp 10485760 0", "old#data#9 - node1 givenUp 0 7"];
     assert_eq!(rows(&node).await, [one, gone[0], gone[1]]);
-    assert_eq!((goals(&node), given_up(&node)), (vec![Goal::Running], 2));
+    assert_eq!((goals(&node), released_volume_count(&node)), (vec![Goal::Running], 2));
 
     // Without its agent the volume is listed, but its used size is unknown.
     let alone = self::node().await;

@@ -154,7 +154,7 @@ async fn a_token_cannot_be_exchanged_for_a_longer_one_or_a_password() {
         }
     }
     let form = format!("user=joe&password={token}");
-    assert_eq!(node.ask("POST", "/ui/login", &form).await.status, 303);
+    assert_eq!(node.request("POST", "/ui/login", &form).await.status, 303);
     let all = with(&node, &bearer, "GET", "/v1/bramble/whoami/tokens", "").await.json();
     let tokens = all["tokens"].as_array().expect("a list");
     assert!(tokens.len() == 4 && tokens.iter().all(|token| token["expiresAt"] == *end), "{all}");

@@ -4,7 +4,7 @@ use crate::api::testing::{Node, state};
 use crate::findings::QueueEntry;
 use crate::propose::ProposeError;
 use bramble_core::model::*;
-use bramble_core::place::{Reason, Refused};
+use bramble_core::place::{Reason, Unplaced};
 use bramble_protocol::codec;
 use bramble_protocol::secret::SECRET_BYTES_MAX;
 use serde_json::json;
@@ -14,7 +14,7 @@ const VALUE: &str = "hush-93f1";
 async fn put(node: &Node, name: &str, kind: &str, body: impl Into<Vec<u8>>) -> (u16, String) {
     let headers: &[(&str, &str)] = if kind.is_empty() { &[] } else { &[("Content-Type", kind)] };
     let path = format!("/v1/bramble/secrets/{name}");
-    let answer = node.tcp().await.ask("PUT", &path, headers, body.into()).await;
+    let answer = node.tcp().await.request("PUT", &path, headers, body.into()).await;
     assert!(!answer.text.contains(VALUE), "{}", answer.text);
     (answer.status, answer.text)
 }
@@ -30,7 +30,7 @@ fn stored(node: &Node) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_secret_is_put_listed_and_removed_and_never_given_back() {
+async fn a_secret_is_stored_listed_and_removed_but_never_returned() {
     let node = Node::start().await;
     node.edit(|all| {
         state::add_app(all, "/web", 1);
@@ -53,13 +53,13 @@ async fn a_secret_is_put_listed_and_removed_and_never_given_back() {
     let bytes = stored(&node);
     assert!(!bytes.windows(VALUE.len()).any(|part| part == VALUE.as_bytes()));
     assert_eq!(node.get("/v1/bramble/secrets/prod/db").await.status, 405);
-    let removed = node.ask("DELETE", "/v1/bramble/secrets/prod/db", "").await;
+    let removed = node.request("DELETE", "/v1/bramble/secrets/prod/db", "").await;
     assert_eq!((removed.status, removed.json()["apps"].clone()), (200, json!(["/web"])));
-    assert_eq!(node.ask("DELETE", "/v1/bramble/secrets/prod/db", "").await.status, 404);
+    assert_eq!(node.request("DELETE", "/v1/bramble/secrets/prod/db", "").await.status, 404);
 }
 
 #[tokio::test]
-async fn what_is_no_secret_is_refused_without_repeating_it() {
+async fn invalid_secrets_are_rejected_without_echoing_the_value() {
     let node = Node::start().await;
     let rows: [(&str, &str, Vec<u8>, u16, &str); 8] = [
         ("a", "", vec![], 422, "empty"),
@@ -96,7 +96,7 @@ async fn what_is_no_secret_is_refused_without_repeating_it() {
 }
 
 #[tokio::test]
-async fn requests_at_once_make_one_data_key() {
+async fn concurrent_requests_create_one_data_key() {
     let node = Node::start().await;
     let puts = ["a", "b", "c", "d"].map(|name| put(&node, name, "", VALUE));
     for (status, text) in futures_util::future::join_all(puts).await {
@@ -142,7 +142,7 @@ async fn why_and_the_queue_name_a_missing_secret() {
     assert_eq!(reason["missing"], "secret 'prod/db' does not exist");
     assert_eq!(reason["change"], "bramble secret put prod/db");
     let mut entry = QueueEntry::default();
-    let refused = Refused {
+    let refused = Unplaced {
         instance_id: InstanceId::new("i"),
         app_id: AppId::new("/web"),
         per_agent: vec![(agent_id, vec![Reason::SecretMissing { name: "prod/db".into() }])],

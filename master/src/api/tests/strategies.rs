@@ -2,7 +2,7 @@
 //! validation.
 
 use crate::api::testing::Node;
-use crate::api::testing::client::Answer;
+use crate::api::testing::client::TestResponse;
 use crate::api::testing::state;
 use crate::propose::Propose;
 use bramble_core::command::Command;
@@ -43,7 +43,7 @@ async fn settle(node: &Node) {
 }
 
 /// Starts a node with two instances of `/a`, and deploys a new version with `labels`.
-async fn on_trial(labels: Value) -> (Node, String) {
+async fn start_rollout(labels: Value) -> (Node, String) {
     let node = Node::start().await;
     node.edit(|all| {
         state::add_agent(all);
@@ -52,7 +52,7 @@ async fn on_trial(labels: Value) -> (Node, String) {
         state::running(all, "/a", "2");
     });
     let body = json!({ "cmd": "sleep 2", "labels": labels }).to_string();
-    let put = node.ask("PUT", "/v2/apps/a", &body).await;
+    let put = node.request("PUT", "/v2/apps/a", &body).await;
     assert_eq!(put.status, 200, "{}", put.text);
     let id = put.json()["deploymentId"].as_str().unwrap().to_string();
     (node, id)
@@ -62,15 +62,15 @@ async fn shown(node: &Node) -> Value {
     node.get("/v1/bramble/deployments").await.json()
 }
 
-async fn word(node: &Node, id: &str, word: &str) -> Answer {
-    node.ask("POST", &format!("/v1/bramble/deployments/{id}/{word}"), "").await
+async fn post_action(node: &Node, id: &str, word: &str) -> TestResponse {
+    node.request("POST", &format!("/v1/bramble/deployments/{id}/{word}"), "").await
 }
 
 #[tokio::test]
 async fn a_canary_is_shown_and_promoted() {
     let labels = json!({ "BRAMBLE_CANARY": "1", "BRAMBLE_ROLLBACK_AFTER": "5m" });
-    let (node, id) = on_trial(labels).await;
-    let early = word(&node, &id, "promote").await;
+    let (node, id) = start_rollout(labels).await;
+    let early = post_action(&node, &id, "promote").await;
     assert_eq!(early.status, 409, "{}", early.text);
     assert!(early.text.contains("not all new instances of [/a] are ready yet"), "{}", early.text);
     let starting = shown(&node).await;
@@ -103,18 +103,18 @@ async fn a_canary_is_shown_and_promoted() {
         "version",
     ];
     assert_eq!(keys, known);
-    let promoted = word(&node, &id, "promote").await;
+    let promoted = post_action(&node, &id, "promote").await;
     assert_eq!(promoted.status, 200, "{}", promoted.text);
     assert_eq!(promoted.json(), json!({ "version": all[0]["version"], "deploymentId": id }));
     assert_eq!(shown(&node).await[0]["apps"][0]["phase"], "promoted");
     settle(&node).await;
     assert_eq!(shown(&node).await, json!([]));
-    assert_eq!(word(&node, &id, "promote").await.status, 404);
+    assert_eq!(post_action(&node, &id, "promote").await.status, 404);
 }
 
 #[tokio::test]
-async fn a_second_set_is_seen_once_it_is_promoted() {
-    let (node, id) = on_trial(json!({ "BRAMBLE_BLUEGREEN": "true" })).await;
+async fn blue_green_instances_go_live_on_promotion() {
+    let (node, id) = start_rollout(json!({ "BRAMBLE_BLUEGREEN": "true" })).await;
     settle(&node).await;
     let live = |all: &Value| {
         let app = &all[0]["apps"][0];
@@ -122,16 +122,16 @@ async fn a_second_set_is_seen_once_it_is_promoted() {
     };
     let waiting = shown(&node).await;
     assert_eq!(live(&waiting), (json!("green-waiting"), json!(true), json!(false)));
-    assert_eq!(word(&node, &id, "promote").await.status, 200);
+    assert_eq!(post_action(&node, &id, "promote").await.status, 200);
     let promoted = shown(&node).await;
     assert_eq!(live(&promoted), (json!("promoted"), json!(false), json!(true)));
 }
 
 #[tokio::test]
-async fn what_is_withdrawn_is_told_with_its_reason() {
-    let (node, id) = on_trial(json!({ "BRAMBLE_CANARY": "50%" })).await;
+async fn a_withdrawal_is_reported_with_its_reason() {
+    let (node, id) = start_rollout(json!({ "BRAMBLE_CANARY": "50%" })).await;
     settle(&node).await;
-    let withdrawn = word(&node, &id, "withdraw").await;
+    let withdrawn = post_action(&node, &id, "withdraw").await;
     assert_eq!(withdrawn.status, 200, "{}", withdrawn.text);
     let back = withdrawn.json()["deploymentId"].as_str().unwrap().to_string();
     assert_ne!(back, id);
@@ -140,7 +140,7 @@ async fn what_is_withdrawn_is_told_with_its_reason() {
     let reason = "The deployment was withdrawn";
     assert_eq!(all[0]["undoes"], json!({ "deploymentId": id, "reason": reason }));
     // The rollback is not a canary deployment itself.
-    let refused = word(&node, &back, "withdraw").await;
+    let refused = post_action(&node, &back, "withdraw").await;
     assert_eq!(refused.status, 409, "{}", refused.text);
     assert!(refused.text.contains("not a canary or blue/green deployment"), "{}", refused.text);
     let app = node.get("/v2/apps/a").await.json()["app"].clone();
@@ -150,11 +150,11 @@ async fn what_is_withdrawn_is_told_with_its_reason() {
     let stats = node.get("/v2/apps/a?embed=app.taskStats").await.json();
     let running = &stats["app"]["taskStats"]["withLatestConfig"]["stats"]["counts"]["running"];
     assert_eq!(running, &json!(2), "{stats}");
-    assert_eq!(word(&node, &id, "withdraw").await.status, 404);
+    assert_eq!(post_action(&node, &id, "withdraw").await.status, 404);
 }
 
 #[tokio::test]
-async fn labels_that_cannot_be_followed_are_refused_by_name() {
+async fn invalid_rollout_labels_are_rejected_by_name() {
     let node = Node::start().await;
     let single = json!({ "MARATHON_SINGLE_INSTANCE_APP": "true", "BRAMBLE_BLUEGREEN": "true" });
     let rows = [
@@ -166,7 +166,7 @@ async fn labels_that_cannot_be_followed_are_refused_by_name() {
     for (labels, path, message) in rows {
         let body = json!({ "id": "a", "cmd": "x y", "labels": labels,
             "upgradeStrategy": { "minimumHealthCapacity": 0, "maximumOverCapacity": 0 } });
-        let answer = node.ask("POST", "/v2/apps", &body.to_string()).await;
+        let answer = node.request("POST", "/v2/apps", &body.to_string()).await;
         assert_eq!(answer.status, 422, "{body}: {}", answer.text);
         let details = &answer.json()["details"];
         assert_eq!(
@@ -179,15 +179,15 @@ async fn labels_that_cannot_be_followed_are_refused_by_name() {
         "upgradeStrategy": { "minimumHealthCapacity": 0, "maximumOverCapacity": 0 },
         "container": { "type": "MESOS", "volumes": [
             { "containerPath": "data", "mode": "RW", "persistent": { "size": 10 } }] } });
-    let answer = node.ask("POST", "/v2/apps", &resident.to_string()).await;
+    let answer = node.request("POST", "/v2/apps", &resident.to_string()).await;
     assert_eq!(answer.status, 422, "{}", answer.text);
     assert!(answer.text.contains("/labels/BRAMBLE_BLUEGREEN"), "{}", answer.text);
     assert!(answer.text.contains("persistent volumes"), "{}", answer.text);
 }
 
 #[tokio::test]
-async fn a_trial_without_a_deadline_shows_none() {
-    let (node, _) = on_trial(json!({ "BRAMBLE_CANARY": "1" })).await;
+async fn a_canary_without_a_deadline_shows_none() {
+    let (node, _) = start_rollout(json!({ "BRAMBLE_CANARY": "1" })).await;
     assert_eq!(shown(&node).await[0]["apps"][0].get("deadline"), None);
     assert_eq!(node.store.read(deploy::next_deadline), None::<Time>);
 }

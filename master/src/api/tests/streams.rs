@@ -37,7 +37,7 @@ async fn logs_come_from_the_tasks_agent() {
         assert_eq!((logs.status, logs.text.as_str()), (200, "one\ntwo\n"), "{name}");
         assert_eq!(logs.header("content-type"), "text/plain; charset=utf-8");
     }
-    let seen = node.agents.seen.lock().unwrap().clone();
+    let seen = node.agents.requests.lock().unwrap().clone();
     let want = StreamRequest::Logs {
         task_id: bramble_core::model::TaskId::new(TASK),
         stderr: true,
@@ -73,7 +73,7 @@ async fn logs_are_refused_with_a_reason() {
         let answer = node.get(path).await;
         assert_eq!((answer.status, answer.text.as_str()), (status, text), "{path}");
     }
-    let post = node.ask("POST", "/v1/bramble/tasks/a/logs", "").await;
+    let post = node.request("POST", "/v1/bramble/tasks/a/logs", "").await;
     assert_eq!(post.status, 405);
 }
 
@@ -122,7 +122,7 @@ async fn exec_relays_frames_both_ways() {
         let end: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
         assert_eq!(end, None);
     }
-    let seen = node.agents.seen.lock().unwrap().clone();
+    let seen = node.agents.requests.lock().unwrap().clone();
     let want = StreamRequest::Exec {
         task_id: bramble_core::model::TaskId::new(TASK),
         command: ["sh", "-c", "echo hi"].map(str::to_string).to_vec(),
@@ -134,7 +134,7 @@ async fn exec_relays_frames_both_ways() {
 }
 
 #[tokio::test]
-async fn input_that_the_command_leaves_unread_loses_none_of_its_output() {
+async fn unread_input_does_not_lose_command_output() {
     let node = node().await;
     for mut client in [node.tcp().await, node.unix().await] {
         let answer = client.open("POST", "/v1/bramble/tasks/a/exec?arg=x", &UPGRADE, "").await;
@@ -186,7 +186,7 @@ async fn exec_needs_an_upgrade_a_command_and_a_running_task() {
     ];
     for (path, headers, status, message) in rows {
         let path = format!("/v1/bramble/tasks/{path}");
-        let answer = node.tcp().await.ask("POST", &path, headers, "").await;
+        let answer = node.tcp().await.request("POST", &path, headers, "").await;
         assert_eq!(answer.status, status, "{path}: {}", answer.text);
         assert_eq!(answer.json()["message"], message, "{path}");
     }
@@ -205,7 +205,7 @@ fn held() -> ImageView {
 }
 
 async fn load(client: &mut Client, path: &str, archive: Body) -> Vec<LoadLine> {
-    let answer = client.ask("POST", path, &[], archive).await;
+    let answer = client.request("POST", path, &[], archive).await;
     assert_eq!(answer.status, 200, "{}", answer.text);
     assert_eq!(answer.header("content-type"), "application/x-ndjson");
     answer.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -243,32 +243,32 @@ async fn images_are_listed_and_loaded() {
 }
 
 #[tokio::test]
-async fn a_bad_archive_is_refused_while_it_still_comes() {
+async fn a_bad_archive_is_rejected_during_the_upload() {
     let node = node().await;
     let mut client = node.tcp().await;
     let lines = load(&mut client, "/v1/bramble/images", archive(b"bad", 16)).await;
     assert_eq!(lines, [LoadLine::Failed("not an archive".into())]);
-    let nobody = node.ask("POST", "/v1/bramble/images?agent=nobody", "").await;
+    let nobody = node.request("POST", "/v1/bramble/images?agent=nobody", "").await;
     assert_eq!(nobody.status, 422);
     assert_eq!(nobody.json()["message"], "agent 'nobody' does not exist");
 }
 
 #[tokio::test]
-async fn an_archive_cut_off_is_no_whole_one() {
+async fn a_truncated_archive_is_detected() {
     let node = node().await;
     let mut client = tokio::net::TcpStream::connect(node.http).await.unwrap();
     let begin = "POST /v1/bramble/images HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\ntar";
     client.write_all(begin.as_bytes()).await.unwrap();
     assert_eq!(node.agents.upload().await, Upload::Begun);
     drop(client);
-    assert_eq!(node.agents.upload().await, Upload::Cut);
+    assert_eq!(node.agents.upload().await, Upload::Aborted);
 }
 
 #[tokio::test]
-async fn without_an_agent_there_is_nowhere_to_load() {
+async fn loading_an_image_requires_a_connected_agent() {
     let node = Node::start().await;
     assert_eq!(node.get("/v1/bramble/images").await.text, "[]");
-    let answer = node.ask("POST", "/v1/bramble/images", "").await;
+    let answer = node.request("POST", "/v1/bramble/images", "").await;
     assert_eq!(
         (answer.status, answer.text.as_str()),
         (503, r#"{"message":"no agent is connected"}"#)
@@ -276,7 +276,7 @@ async fn without_an_agent_there_is_nowhere_to_load() {
 }
 
 #[tokio::test]
-async fn images_of_machines_are_shown_staged_and_tried() {
+async fn os_images_are_listed_staged_and_tried() {
     let node = node().await;
     let all = node.get("/v1/bramble/os").await.json();
     assert_eq!((&all[0]["host"], &all[0]["slots"]["board"]), (&json!("node1"), &json!("x86")));
@@ -285,16 +285,16 @@ async fn images_of_machines_are_shown_staged_and_tried() {
     let mut client = node.tcp().await;
     let lines = load(&mut client, "/v1/bramble/agents/node1/os", archive(b"tar", 16)).await;
     assert!(matches!(lines.last(), Some(LoadLine::Done(_))), "{lines:?}");
-    let answer = node.ask("POST", "/v1/bramble/agents/node1/os/try?alone=true", "").await;
+    let answer = node.request("POST", "/v1/bramble/agents/node1/os/try?alone=true", "").await;
     assert_eq!(answer.status, 503, "{}", answer.text);
     assert!(answer.text.contains("the spare slot is empty"), "{}", answer.text);
-    let answer = node.ask("POST", "/v1/bramble/agents/node1/os/confirm", "").await;
+    let answer = node.request("POST", "/v1/bramble/agents/node1/os/confirm", "").await;
     assert_eq!(answer.status, 200, "{}", answer.text);
-    let seen = node.agents.seen.lock().unwrap().clone();
+    let seen = node.agents.requests.lock().unwrap().clone();
     assert!(
         seen.contains(&StreamRequest::Os(OsRequest::Try { alone: true, drained: false })),
         "{seen:?}"
     );
     assert_eq!(node.get("/v1/bramble/agents/nobody/os").await.status, 404);
-    assert_eq!(node.ask("DELETE", "/v1/bramble/agents/node1/os", "").await.status, 405);
+    assert_eq!(node.request("DELETE", "/v1/bramble/agents/node1/os", "").await.status, 405);
 }

@@ -7,7 +7,7 @@ use bramble_core::model::AgentId;
 use serde_json::json;
 
 #[tokio::test]
-async fn ping_speaks_the_callers_language() {
+async fn ping_honors_the_accept_header() {
     let node = Node::start().await;
     let rows = [
         ("*/*", 200, "text/plain", "pong"),
@@ -16,16 +16,16 @@ async fn ping_speaks_the_callers_language() {
         ("image/png", 204, "", ""),
     ];
     for (accept, status, kind, body) in rows {
-        let answer = node.tcp().await.ask("GET", "/ping", &[("Accept", accept)], "").await;
+        let answer = node.tcp().await.request("GET", "/ping", &[("Accept", accept)], "").await;
         assert_eq!((answer.status, answer.text.as_str()), (status, body), "{accept}");
         assert_eq!(answer.header("content-type"), kind, "{accept}");
     }
-    let head = node.ask("HEAD", "/ping", "").await;
+    let head = node.request("HEAD", "/ping", "").await;
     assert_eq!((head.status, head.text.as_str()), (200, ""));
 }
 
 #[tokio::test]
-async fn every_answer_carries_the_common_headers() {
+async fn every_response_carries_the_common_headers() {
     let node = Node::start().await;
     for path in ["/v2/apps", "/ping", "/nowhere"] {
         let answer = node.get(path).await;
@@ -72,7 +72,7 @@ async fn info_leader_and_metrics() {
     let mut client = node.tcp().await;
     let scrape = [("Accept", "application/openmetrics-text;q=0.8,text/plain;q=0.5,*/*;q=0.1")];
     for (path, headers) in [("/metrics", &scrape[..]), ("/metrics/prometheus", &[][..])] {
-        let text = client.ask("GET", path, headers, "").await;
+        let text = client.request("GET", path, headers, "").await;
         assert!(text.header("content-type").starts_with("text/plain"));
         assert!(text.text.contains("\nmarathon_apps_active_gauge 1\n"), "{}", text.text);
     }
@@ -104,25 +104,25 @@ async fn status_agents_and_token() {
     assert_eq!(agent["total"]["mem"], 1024.0);
     assert_eq!(agent["ports"], json!([[31000, 32000]]));
     for mut client in [node.tcp().await, node.unix().await] {
-        let token = client.ask("GET", "/v1/bramble/token", &[], "").await;
+        let token = client.request("GET", "/v1/bramble/token", &[], "").await;
         assert_eq!(token.text, r#"{"token":"BRAMBLE-1-aa-bb"}"#);
     }
 }
 
 #[tokio::test]
-async fn backups_are_given_on_the_local_socket_only() {
+async fn backups_are_only_served_on_the_local_socket() {
     let node = Node::start().await;
-    let answer = node.unix().await.ask("GET", "/v1/bramble/backup", &[], "").await;
+    let answer = node.unix().await.request("GET", "/v1/bramble/backup", &[], "").await;
     assert_eq!((answer.status, answer.text.as_str()), (200, "everything"));
     assert_eq!(answer.header("content-type"), "application/octet-stream");
     let answer = node.get("/v1/bramble/backup").await;
     assert_eq!(answer.status, 403);
     assert!(answer.text.contains("only served on the local socket"), "{}", answer.text);
-    assert_eq!(node.unix().await.ask("POST", "/v1/bramble/backup", &[], "").await.status, 405);
+    assert_eq!(node.unix().await.request("POST", "/v1/bramble/backup", &[], "").await.status, 405);
 }
 
 #[tokio::test]
-async fn of_two_nodes_with_one_name_the_one_that_is_away_is_told() {
+async fn an_ambiguous_node_name_marks_the_unreachable_candidate() {
     let node = Node::start_with(Agents::one().await).await;
     node.edit(|all| {
         state::add_agent(all);
@@ -131,7 +131,7 @@ async fn of_two_nodes_with_one_name_the_one_that_is_away_is_told() {
         old.id = AgentId::new("older-self");
         all.agents.insert(old.id.clone(), old);
     });
-    let refused = node.unix().await.ask("DELETE", "/v1/bramble/nodes/node1", &[], "").await;
+    let refused = node.unix().await.request("DELETE", "/v1/bramble/nodes/node1", &[], "").await;
     let answer: serde_json::Value = serde_json::from_str(&refused.text).unwrap();
     assert_eq!((refused.status, &answer["candidates"]), (409, &json!([AGENT, "older-self"])));
     assert_eq!(answer["message"], "'node1' could be any of: agent-1, older-self (unreachable)");

@@ -4,7 +4,7 @@ use crate::api::testing::Node;
 use crate::api::testing::state;
 use bramble_core::command::Command;
 use bramble_core::model::*;
-use bramble_core::place::{Reason, Refused};
+use bramble_core::place::{Reason, Unplaced};
 use serde_json::json;
 
 async fn two_apps() -> Node {
@@ -66,7 +66,7 @@ async fn lists_in_json_and_text() {
     for (path, want) in
         [("/v2/tasks", format!("{web}idle\t \t\n")), ("/v2/apps/g/web/tasks", web.to_string())]
     {
-        let text = node.tcp().await.ask("GET", path, &[("Accept", "text/plain")], "").await;
+        let text = node.tcp().await.request("GET", path, &[("Accept", "text/plain")], "").await;
         assert_eq!((text.status, text.header("content-type")), (200, "text/plain"));
         assert_eq!(text.text, want, "{path}");
     }
@@ -75,26 +75,27 @@ async fn lists_in_json_and_text() {
 #[tokio::test]
 async fn kills_without_scale_leave_the_count() {
     let node = two_apps().await;
-    let one = node.ask("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}"), "").await;
+    let one = node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}"), "").await;
     assert_eq!((one.status, &one.json()["task"]["id"]), (200, &json!(ONE)));
     let body = format!(r#"{{"ids":["{TWO}","g_web.instance-unknown._app.1"]}}"#);
-    let some = node.ask("POST", "/v2/tasks/delete", &body).await;
+    let some = node.request("POST", "/v2/tasks/delete", &body).await;
     assert_eq!((some.status, ids(&some.json())), (200, vec![TWO.to_string()]));
     node.store.read(|state| {
         let goals: Vec<Goal> = state.instances.values().map(|i| i.goal).collect();
         assert_eq!(goals, [Goal::Decommissioned, Goal::Decommissioned, Goal::Running]);
         assert_eq!(state.apps[&AppId::new("/g/web")].app.instances, 3);
     });
-    let elsewhere = node.ask("DELETE", "/v2/apps/g/web/tasks?host=other", "").await;
+    let elsewhere = node.request("DELETE", "/v2/apps/g/web/tasks?host=other", "").await;
     assert_eq!((elsewhere.status, elsewhere.text.as_str()), (200, r#"{"tasks":[]}"#));
-    let all = node.ask("DELETE", "/v2/apps/g/web/tasks?host=*", "").await;
+    let all = node.request("DELETE", "/v2/apps/g/web/tasks?host=*", "").await;
     assert_eq!(ids(&all.json()).len(), 3);
 }
 
 #[tokio::test]
 async fn kills_with_scale_take_exactly_these_off_the_count() {
     let node = two_apps().await;
-    let answer = node.ask("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}?scale=True"), "").await;
+    let answer =
+        node.request("DELETE", &format!("/v2/apps/g/web/tasks/{ONE}?scale=True"), "").await;
     assert_eq!(answer.status, 200, "{}", answer.text);
     assert_eq!(answer.json()["deploymentId"], answer.header("marathon-deployment-id"));
     node.store.read(|state| {
@@ -103,19 +104,19 @@ async fn kills_with_scale_take_exactly_these_off_the_count() {
     });
     // The deployment of the first kill locks the app: the second kills nothing.
     let body = format!(r#"{{"ids":["{TWO}"]}}"#);
-    let locked = node.ask("POST", "/v2/tasks/delete?scale=true", &body).await;
+    let locked = node.request("POST", "/v2/tasks/delete?scale=true", &body).await;
     assert_eq!(locked.status, 409);
     let goal =
         |node: &Node| node.store.read(|state| state.task(&TaskId::new(TWO)).map(|(i, _)| i.goal));
     assert_eq!(goal(&node), Some(Goal::Running));
-    let forced = node.ask("POST", "/v2/tasks/delete?scale=true&force=true", &body).await;
+    let forced = node.request("POST", "/v2/tasks/delete?scale=true&force=true", &body).await;
     assert_eq!(forced.status, 200, "{}", forced.text);
     assert_eq!(goal(&node), Some(Goal::Decommissioned));
     node.store.read(|state| assert_eq!(state.apps[&AppId::new("/g/web")].app.instances, 1));
 }
 
 #[tokio::test]
-async fn kills_that_make_no_sense() {
+async fn invalid_kills_are_rejected() {
     let node = two_apps().await;
     let rows = [
         (
@@ -138,7 +139,7 @@ async fn kills_that_make_no_sense() {
         ("POST", "/v2/tasks/delete", r#"{"ids":["x"]}"#, 400, "Invalid task id 'x'."),
     ];
     for (method, path, body, status, message) in rows {
-        let answer = node.ask(method, path, body).await;
+        let answer = node.request(method, path, body).await;
         assert_eq!(answer.status, status, "{path}: {}", answer.text);
         let text = answer.json()["message"].as_str().unwrap().to_string();
         assert!(text.starts_with(message), "{path}: {text}");
@@ -166,14 +167,14 @@ fn offer() -> Offer {
 }
 
 #[tokio::test]
-async fn the_queue_says_what_is_missing_and_by_how_much() {
+async fn the_queue_reports_declined_offers_and_their_resources() {
     let node = Node::start().await;
     assert_eq!(node.get("/v2/queue").await.text, r#"{"queue":[]}"#);
     node.edit(|all| {
         state::add_app(all, "/big", 2);
         let one = state::waiting(all, "/big", "1");
         state::waiting(all, "/big", "2");
-        let refused = Refused {
+        let refused = Unplaced {
             instance_id: one,
             app_id: AppId::new("/big"),
             per_agent: vec![(
@@ -227,11 +228,11 @@ async fn a_delay_is_shown_and_reset() {
     });
     let delay = node.get("/v2/queue").await.json()["queue"][0]["delay"].clone();
     assert_eq!(delay, json!({ "timeLeftSeconds": 5, "overdue": false }));
-    let reset = node.ask("DELETE", "/v2/queue//g/a/delay", "").await;
+    let reset = node.request("DELETE", "/v2/queue//g/a/delay", "").await;
     assert_eq!((reset.status, reset.text.as_str()), (204, ""));
     let last = node.memory.commands.lock().unwrap().last().cloned();
     assert_eq!(last, Some(Command::ResetDelay { app_id: AppId::new("/g/a") }));
-    let none = node.ask("DELETE", "/v2/queue/b/delay", "").await;
+    let none = node.request("DELETE", "/v2/queue/b/delay", "").await;
     let text = r#"{"message":"Application /b not found in tasks queue."}"#;
     assert_eq!((none.status, none.text.as_str()), (404, text));
 }

@@ -1,7 +1,7 @@
 //! Tests of users, passwords, tokens and permissions.
 
 use crate::api::testing::Node;
-use crate::api::testing::client::{Answer, Client};
+use crate::api::testing::client::{Client, TestResponse};
 use crate::api::testing::state::{add_app, running};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -22,14 +22,20 @@ pub(super) async fn root(
     method: &str,
     path: &str,
     body: &serde_json::Value,
-) -> Answer {
-    Client::unix(&node.socket).await.ask(method, path, &[JSON], body.to_string()).await
+) -> TestResponse {
+    Client::unix(&node.socket).await.request(method, path, &[JSON], body.to_string()).await
 }
 
 /// A request with credentials.
-pub(super) async fn with(node: &Node, login: &str, method: &str, path: &str, body: &str) -> Answer {
+pub(super) async fn with(
+    node: &Node,
+    login: &str,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> TestResponse {
     let headers = [("Authorization", login), JSON];
-    Client::tcp(node.http).await.ask(method, path, &headers, body.to_string()).await
+    Client::tcp(node.http).await.request(method, path, &headers, body.to_string()).await
 }
 
 async fn node_with_users() -> Node {
@@ -59,7 +65,7 @@ async fn users_change_their_groups_and_see_no_others() {
         root(&node, "POST", "/v2/apps", &json!({"id": "/own", "cmd": "true"})).await.status,
         201
     );
-    let ids = |answer: Answer| {
+    let ids = |answer: TestResponse| {
         let apps = answer.json()["apps"].as_array().expect("apps").clone();
         apps.iter().map(|app| app["id"].as_str().expect("an id").to_string()).collect::<Vec<_>>()
     };
@@ -117,7 +123,7 @@ async fn users_change_their_groups_and_see_no_others() {
     let exec = "/v1/bramble/tasks/shop/exec?arg=sh";
     let headers =
         [("Authorization", joe.as_str()), ("Connection", "upgrade"), ("Upgrade", "bramble-exec/1")];
-    let refused = Client::tcp(node.http).await.ask("POST", exec, &headers, "").await;
+    let refused = Client::tcp(node.http).await.request("POST", exec, &headers, "").await;
     assert_eq!(refused.status, 404, "{refused:?}");
     let by = node.memory.requesters.lock().expect("a lock").clone();
     let by: Vec<_> = by.iter().map(|by| by.user.as_deref()).collect();
@@ -125,7 +131,7 @@ async fn users_change_their_groups_and_see_no_others() {
 }
 
 #[tokio::test]
-async fn an_app_tells_who_changed_it() {
+async fn app_history_records_the_user() {
     let node = node_with_users().await;
     let joe = basic("joe", "joe-password");
     let app = |instances: u32| json!({"id": "/shop/web", "cmd": "true", "instances": instances});
@@ -147,7 +153,7 @@ async fn an_app_tells_who_changed_it() {
 }
 
 #[tokio::test]
-async fn tokens_and_passwords_prove_who_somebody_is() {
+async fn tokens_and_passwords_authenticate_users() {
     let node = node_with_users().await;
     let token = root(&node, "PUT", "/v1/bramble/users/joe/tokens/ci", &json!({"days": 1})).await;
     let token = token.json()["token"].as_str().expect("a token").to_string();
@@ -185,23 +191,23 @@ async fn tokens_and_passwords_prove_who_somebody_is() {
 }
 
 #[tokio::test]
-async fn the_page_has_a_login_of_its_own() {
+async fn the_web_ui_has_a_session_login() {
     let node = node_with_users().await;
     let html = ("Accept", "text/html,application/xhtml+xml");
     let mut client = Client::tcp(node.http).await;
     let form = "user=joe&password=joe-password&next=%2Fui%2Fapps";
     let wrong = form.replace("joe-password", "wrong-password");
-    let refused = client.ask("POST", "/ui/login", &[html], wrong).await;
+    let refused = client.request("POST", "/ui/login", &[html], wrong).await;
     assert!(
         refused.status == 403 && refused.text.contains("Incorrect username or password"),
         "{refused:?}"
     );
-    let entered = client.ask("POST", "/ui/login", &[html], form).await;
+    let entered = client.request("POST", "/ui/login", &[html], form).await;
     assert_eq!((entered.status, entered.header("location")), (303, "/ui/apps"), "{entered:?}");
     let cookie = entered.header("set-cookie").to_string();
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
     let cookie = cookie.split(';').next().expect("its value");
-    let page = client.ask("GET", "/ui/", &[("Cookie", cookie), html], "").await;
+    let page = client.request("GET", "/ui/", &[("Cookie", cookie), html], "").await;
     assert!(page.status == 200 && page.text.contains("<span>joe</span>"), "{page:?}");
     assert!(page.header("content-security-policy").contains("default-src 'none'"));
     // Another site can make a browser send the cookie, but cannot forge the Origin header.
@@ -211,25 +217,25 @@ async fn the_page_has_a_login_of_its_own() {
     {
         let headers = [("Cookie", cookie), JSON, ("Origin", origin)];
         let headers = if origin.is_empty() { &headers[..2] } else { &headers[..] };
-        let answer = client.ask("POST", "/v2/apps", headers, app).await;
+        let answer = client.request("POST", "/v2/apps", headers, app).await;
         assert_eq!(answer.status, status, "{origin}: {answer:?}");
     }
     let origin = ("Origin", "http://localhost:8080");
-    let left = client.ask("POST", "/ui/logout", &[("Cookie", cookie), origin], "").await;
+    let left = client.request("POST", "/ui/logout", &[("Cookie", cookie), origin], "").await;
     assert_eq!(left.status, 303, "{left:?}");
-    let who = client.ask("GET", "/v1/bramble/whoami", &[("Cookie", cookie)], "").await;
+    let who = client.request("GET", "/v1/bramble/whoami", &[("Cookie", cookie)], "").await;
     assert!(who.json()["user"].is_null());
 }
 
 #[tokio::test]
-async fn the_code_of_a_new_cluster_makes_one_user() {
+async fn the_setup_code_creates_exactly_one_user() {
     let node = Node::start().await;
     node.edit(|state| state.level = level::USERS);
     let code = async || root(&node, "POST", "/v1/bramble/first-user", &json!({})).await;
     let first = code().await.json()["code"].as_str().expect("a code").to_string();
     assert_eq!(code().await.json()["code"], json!(first), "it stays the same");
     let mut client = Client::tcp(node.http).await;
-    let form = client.ask("GET", "/ui/login", &[], "").await;
+    let form = client.request("GET", "/ui/login", &[], "").await;
     assert!(form.text.contains("/ui/first-user") && !form.text.contains(&first), "{form:?}");
     let typed = format!("{}-{}", first[..4].to_lowercase(), &first[4..]);
     for (code, password, status) in [
@@ -240,18 +246,18 @@ async fn the_code_of_a_new_cluster_makes_one_user() {
     ] {
         let password = password.replace(' ', "+");
         let form = format!("code={code}&user=ann&password={password}");
-        let answer = client.ask("POST", "/ui/first-user", &[], form).await;
+        let answer = client.request("POST", "/ui/first-user", &[], form).await;
         assert_eq!(answer.status, status, "{code} {password}: {answer:?}");
     }
     let who = with(&node, &basic("ann", "long enough"), "GET", "/v1/bramble/whoami", "").await;
     assert_eq!(who.json(), json!({"user": "ann", "rights": {"/": "admin"}}));
     assert_eq!(code().await.status, 409);
-    let form = client.ask("GET", "/ui/login", &[], "").await;
+    let form = client.request("GET", "/ui/login", &[], "").await;
     assert!(form.text.contains("action=\"/ui/login\""), "{form:?}");
 }
 
 #[tokio::test]
-async fn users_that_cannot_be_are_refused_with_the_reason() {
+async fn invalid_users_are_rejected_with_the_reason() {
     let node = Node::start().await;
     let put = async |name: &str, body: serde_json::Value| {
         root(&node, "PUT", &format!("/v1/bramble/users/{name}"), &body).await
@@ -275,7 +281,7 @@ async fn users_that_cannot_be_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn who_gives_up_while_his_password_is_checked_gets_in_later() {
+async fn a_client_that_times_out_during_the_password_check_succeeds_later() {
     let node = node_with_users().await;
     let joe = basic("joe", "joe-password");
     // Verifying a password takes longer than this in an unoptimized build.

@@ -8,7 +8,7 @@ mod pairs;
 mod platter;
 
 pub(super) use pairs::Pairs;
-pub use platter::Platter;
+pub use platter::FakeDisk;
 
 use super::{Consensus, ConsensusConfig, ConsensusError, PeerLink};
 use crate::store::Store;
@@ -22,21 +22,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 thread_local! {
-    static PLATTERS: RefCell<BTreeMap<PathBuf, Arc<Platter>>> = RefCell::default();
+    static PLATTERS: RefCell<BTreeMap<PathBuf, Arc<FakeDisk>>> = RefCell::default();
 }
 
 /// Makes the voter in `dir` (see [`super::ConsensusConfig`]) store its log on the given fake disk.
-pub fn register(dir: &Path, platter: Arc<Platter>) {
+pub fn register(dir: &Path, platter: Arc<FakeDisk>) {
     PLATTERS.with_borrow_mut(|platters| platters.insert(dir.join("log"), platter));
 }
 
-pub(super) fn platter(log_dir: &Path) -> Option<Arc<Platter>> {
+pub(super) fn fake_disk(log_dir: &Path) -> Option<Arc<FakeDisk>> {
     PLATTERS.with_borrow(|platters| platters.get(log_dir).cloned())
 }
 
 /// Whether the disk of the voter in `dir` is full.
 pub(super) fn is_full(dir: &Path) -> bool {
-    platter(&dir.join("log")).is_some_and(|platter| platter.is_full())
+    fake_disk(&dir.join("log")).is_some_and(|platter| platter.is_full())
 }
 
 /// Returns whether this thread runs a simulation, in which case no work may run on other threads.

@@ -19,7 +19,7 @@ type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An in-memory disk that outlives its voter.
 #[derive(Default)]
-pub struct Platter {
+pub struct FakeDisk {
     content: Mutex<Content>,
     votes_unsynced: bool,
     full: AtomicBool,
@@ -37,7 +37,7 @@ struct Content {
     synced: usize,
 }
 
-impl Platter {
+impl FakeDisk {
     /// Creates an empty disk. `votes_unsynced` injects a bug: votes are acknowledged before they
     /// are synced.
     pub fn new(votes_unsynced: bool) -> Self {
@@ -148,7 +148,7 @@ impl Platter {
     /// The term and the leader of a stored entry.
     ///
     /// # Panics
-    /// As [`Platter::raw_entries_after`].
+    /// As [`FakeDisk::raw_entries_after`].
     pub fn author(index: u64, bytes: Vec<u8>) -> (u64, u64) {
         let parts: Vec<Vec<u8>> = bytes.chunks(VALUE_BYTES_MAX).map(<[u8]>::to_vec).collect();
         let entry = record::decode(index, &parts).expect("an entry of the log");

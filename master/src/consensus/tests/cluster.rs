@@ -1,7 +1,7 @@
 //! Tests with three voters and an in-memory transport that encodes every message.
 
 use super::*;
-use crate::proof::Proof;
+use crate::proof::LeadershipProof;
 use bramble_protocol::codec;
 use std::collections::BTreeSet;
 
@@ -73,24 +73,27 @@ async fn commit(voters: &[&Voter], command: Command) -> u64 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, attempts).await.expect("a leader commits")
+    tokio::time::timeout(TEST_STEP_TIMEOUT, attempts).await.expect("a leader commits")
 }
 
 async fn reaches(voter: &Voter, index: u64) {
     let mut applied = voter.store.watch();
     let reached = applied.wait_for(|a| *a >= index);
-    tokio::time::timeout(PATIENCE, reached).await.expect("catches up").expect("the store lives");
+    tokio::time::timeout(TEST_STEP_TIMEOUT, reached)
+        .await
+        .expect("catches up")
+        .expect("the store lives");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_voters_survive_their_leader_and_take_it_back_by_snapshot() {
+async fn three_voters_survive_leader_loss_and_the_old_leader_rejoins_by_snapshot() {
     let dir = tempfile::tempdir().expect("a directory");
     let mesh = Arc::new(Mesh::default());
     let a = start(&mesh, dir.path(), 1).await;
     let b = start(&mesh, dir.path(), 2).await;
     let c = start(&mesh, dir.path(), 3).await;
-    assert!(a.consensus.found().await.expect("founds"));
-    a.consensus.wait_for_leader(PATIENCE).await.expect("leads");
+    assert!(a.consensus.bootstrap().await.expect("founds"));
+    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
     for n in [2, 3] {
         let peer = Peer { id: node_id(n) };
         a.consensus.engine_raft().add_learner(n, peer, true).await.expect("a learner");
@@ -138,8 +141,8 @@ async fn a_leader_without_its_quorum_commits_nothing() {
     let mesh = Arc::new(Mesh::default());
     let a = start(&mesh, dir.path(), 1).await;
     let b = start(&mesh, dir.path(), 2).await;
-    a.consensus.found().await.expect("founds");
-    a.consensus.wait_for_leader(PATIENCE).await.expect("leads");
+    a.consensus.bootstrap().await.expect("founds");
+    a.consensus.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
     a.consensus
         .engine_raft()
         .add_learner(2, Peer { id: node_id(2) }, true)

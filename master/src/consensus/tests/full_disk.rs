@@ -29,7 +29,7 @@ async fn a_failed_sync_is_never_acknowledged_and_is_reported() {
     voter.disk().fail_syncs.store(true, Ordering::SeqCst);
     let error = propose(&voter, put("b", 1)).await.expect_err("not durable");
     assert!(matches!(error, ProposeError::Unavailable(_)), "{error}");
-    let reason = tokio::time::timeout(PATIENCE, voter.failed()).await.expect("reported");
+    let reason = tokio::time::timeout(TEST_STEP_TIMEOUT, voter.failed()).await.expect("reported");
     assert!(reason.contains("Logs"), "{reason}");
     assert_eq!(names(&store), ["a"]);
     assert!(!voter.is_leader());
@@ -38,7 +38,7 @@ async fn a_failed_sync_is_never_acknowledged_and_is_reported() {
     voter.disk().fail_syncs.store(false, Ordering::SeqCst);
     let error = propose(&voter, put("c", 1)).await.expect_err("stopped");
     assert!(matches!(error, ProposeError::Unavailable(_)), "{error}");
-    let error = voter.wait_for_leader(PATIENCE).await.expect_err("stopped");
+    let error = voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect_err("stopped");
     assert!(matches!(error, ConsensusError::Failed(_)), "{error}");
     let copy = dir.path().join("copy");
     copy_dir(&dir.path().join("log"), &copy.join("log"));

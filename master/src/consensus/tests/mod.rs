@@ -19,7 +19,7 @@ use bramble_core::model::{Node, NodeRole, State, Time};
 use std::path::Path;
 
 /// Longer than any step takes on a busy host. A test that reaches this timeout fails.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The node id whose Raft id is `n`.
 pub fn node_id(n: u64) -> NodeId {
@@ -66,20 +66,20 @@ pub fn config(dir: &Path, n: u64) -> ConsensusConfig {
 pub async fn single(config: ConsensusConfig) -> (Arc<Consensus>, Arc<Store>) {
     let (voter, store) =
         Consensus::open_with(config, Arc::new(NoPeers), APPLY).await.expect("opens");
-    voter.found().await.expect("founds");
-    voter.wait_for_leader(PATIENCE).await.expect("leads");
+    voter.bootstrap().await.expect("founds");
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
     (voter, store)
 }
 
 pub async fn propose(voter: &Consensus, command: Command) -> Result<Committed, ProposeError> {
-    tokio::time::timeout(PATIENCE, voter.propose(command)).await.expect("an answer")
+    tokio::time::timeout(TEST_STEP_TIMEOUT, voter.propose(command)).await.expect("an answer")
 }
 
 /// Wait until the voter's metrics satisfy `ready`.
 pub async fn until(voter: &Consensus, what: &str, ready: impl FnMut(&types::Metrics) -> bool) {
     let mut metrics = voter.engine_raft().metrics();
     let ready = metrics.wait_for(ready);
-    let seen = tokio::time::timeout(PATIENCE, ready).await;
+    let seen = tokio::time::timeout(TEST_STEP_TIMEOUT, ready).await;
     seen.unwrap_or_else(|_| panic!("{what}")).expect("raft runs");
 }
 

@@ -13,7 +13,7 @@ fn master(n: u64) -> Node {
     Node { id, name, role: NodeRole::Full, public_key: vec![1], admitted_at: Time(0) }
 }
 
-fn founding() -> Command {
+fn bootstrap_command() -> Command {
     let cluster = Cluster {
         id: "c1".into(),
         ca_certificate: vec![1],
@@ -46,7 +46,7 @@ async fn opened(config: ConsensusConfig, link: Arc<dyn PeerLink>) -> (Arc<Consen
 
 /// Creates a cluster of masters 1, 2 and 3 and an agent in `dir`, and stops it. Returns the index
 /// of the last committed entry.
-async fn three_that_stopped(dir: &Path) -> u64 {
+async fn stopped_three_master_cluster(dir: &Path) -> u64 {
     let mesh = Arc::new(Mesh::default());
     let mut voters = Vec::new();
     for n in [1, 2, 3] {
@@ -58,8 +58,8 @@ async fn three_that_stopped(dir: &Path) -> u64 {
         voters.push(voter);
     }
     let leader = &voters[0];
-    leader.found().await.expect("founds");
-    leader.wait_for_leader(PATIENCE).await.expect("leads");
+    leader.bootstrap().await.expect("founds");
+    leader.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
     for n in [2, 3] {
         let peer = Peer { id: node_id(n) };
         leader.engine_raft().add_learner(n, peer, true).await.expect("a learner");
@@ -67,7 +67,7 @@ async fn three_that_stopped(dir: &Path) -> u64 {
     let all = BTreeSet::from([1, 2, 3]);
     leader.engine_raft().change_membership(all, false).await.expect("three voters");
     let commands = [
-        founding(),
+        bootstrap_command(),
         Command::AdmitNode { node: master(2) },
         Command::AdmitNode { node: master(3) },
         put("an agent", 1),
@@ -91,9 +91,9 @@ async fn three_that_stopped(dir: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sole_survivor_leads_with_all_it_knew() {
+async fn a_sole_survivor_becomes_leader_with_its_full_state() {
     let dir = tempfile::tempdir().expect("a directory");
-    let last = three_that_stopped(dir.path()).await;
+    let last = stopped_three_master_cluster(dir.path()).await;
     let config = config(&dir.path().join("2"), 2);
     let recovery = recover(&config, Time(0)).await.expect("recovers");
     let names: Vec<_> = recovery.removed.iter().map(|(_, name)| name.as_str()).collect();
@@ -101,7 +101,7 @@ async fn a_sole_survivor_leads_with_all_it_knew() {
     assert!(recovery.last_index >= last);
 
     let (voter, store) = opened(config.clone(), Arc::new(NoPeers)).await;
-    voter.wait_for_leader(PATIENCE).await.expect("leads alone");
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
     let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
     assert_eq!(nodes, [node_id(2), NodeId::new("an agent")]);
     let away: Vec<AgentId> = store.read(|state| state.away.keys().cloned().collect());
@@ -111,17 +111,17 @@ async fn a_sole_survivor_leads_with_all_it_knew() {
     voter.shutdown().await;
     // The state is the same after another start.
     let (voter, store) = opened(config.clone(), Arc::new(NoPeers)).await;
-    voter.wait_for_leader(PATIENCE).await.expect("leads alone");
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
     assert!(store.read(|state| state.nodes.contains_key(&NodeId::new("later"))));
     voter.shutdown().await;
     let again = recover(&config, Time(0)).await.expect_err("alone");
-    assert!(matches!(again, ConsensusError::AloneAlready), "{again}");
+    assert!(matches!(again, ConsensusError::AlreadyOnlyMaster), "{again}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn others_can_join_a_survivor() {
     let dir = tempfile::tempdir().expect("a directory");
-    three_that_stopped(dir.path()).await;
+    stopped_three_master_cluster(dir.path()).await;
     let mesh = Arc::new(Mesh::default());
     let mut config = config(&dir.path().join("1"), 1);
     recover(&config, Time(0)).await.expect("recovers");
@@ -129,11 +129,11 @@ async fn others_can_join_a_survivor() {
     let link = Arc::new(MeshLink { mesh: mesh.clone(), from: node_id(1) });
     let (survivor, _store) = opened(config.clone(), link).await;
     mesh.set(1, Some(survivor.clone()));
-    survivor.wait_for_leader(PATIENCE).await.expect("leads alone");
+    survivor.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
     // A lost master rejoins without data. Its log starts with the survivor's snapshot.
     config.dir = dir.path().join("wiped");
     config.node = node_id(4);
-    config.founds = false;
+    config.bootstraps = false;
     let link = Arc::new(MeshLink { mesh: mesh.clone(), from: node_id(4) });
     let (other, store) = opened(config, link).await;
     mesh.set(4, Some(other.clone()));
@@ -151,7 +151,7 @@ async fn others_can_join_a_survivor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_that_fails_can_be_tried_again() {
     let dir = tempfile::tempdir().expect("a directory");
-    three_that_stopped(dir.path()).await;
+    stopped_three_master_cluster(dir.path()).await;
     let at = dir.path().join("3");
     let config = config(&at, 3);
     // A file blocks the path of the snapshots' directory.
@@ -165,34 +165,34 @@ async fn a_recovery_that_fails_can_be_tried_again() {
 }
 
 #[tokio::test]
-async fn what_is_no_master_is_refused() {
+async fn recovery_rejects_unsuitable_directories() {
     let dir = tempfile::tempdir().expect("a directory");
     let empty = recover(&config(dir.path(), 1), Time(0)).await.expect_err("empty");
     assert!(matches!(empty, ConsensusError::Empty { .. }), "{empty}");
     assert_eq!(std::fs::read_dir(dir.path()).expect("lists").count(), 0, "nothing is made");
     let (voter, _store) = opened(config(dir.path(), 1), Arc::new(NoPeers)).await;
-    voter.found().await.expect("founds");
-    voter.wait_for_leader(PATIENCE).await.expect("leads");
-    propose(&voter, founding()).await.expect("commits");
+    voter.bootstrap().await.expect("founds");
+    voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    propose(&voter, bootstrap_command()).await.expect("commits");
     let running = recover(&config(dir.path(), 1), Time(0)).await.expect_err("runs");
     assert!(matches!(running, ConsensusError::Lock(_)), "{running}");
     voter.shutdown().await;
     let other = recover(&config(dir.path(), 2), Time(0)).await.expect_err("another's log");
     assert!(matches!(other, ConsensusError::NotAMaster(_)), "{other}");
     let alone = recover(&config(dir.path(), 1), Time(0)).await.expect_err("alone");
-    assert!(matches!(alone, ConsensusError::AloneAlready), "{alone}");
+    assert!(matches!(alone, ConsensusError::AlreadyOnlyMaster), "{alone}");
 }
 
 #[tokio::test]
-async fn an_image_grows_into_another_voter() {
+async fn an_image_is_restored_as_another_voter() {
     let dir = tempfile::tempdir().expect("a directory");
     let (old, _store) = opened(config(&dir.path().join("old"), 1), Arc::new(NoPeers)).await;
-    old.found().await.expect("founds");
-    old.wait_for_leader(PATIENCE).await.expect("leads");
-    for command in [founding(), put("kept", 1), registered(1)] {
+    old.bootstrap().await.expect("founds");
+    old.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads");
+    for command in [bootstrap_command(), put("kept", 1), registered(1)] {
         propose(&old, command).await.expect("commits");
     }
-    let image = old.image().expect("an image");
+    let image = old.export_snapshot().expect("an image");
     let mut seen = 0;
     for n in 0..20 {
         seen = propose(&old, put(&format!("lost-{n}"), 1)).await.expect("commits").index;
@@ -202,16 +202,16 @@ async fn an_image_grows_into_another_voter() {
     // Restore the same image twice. The second restore starts after all entries of the first.
     for (life, name) in [(1, "first"), (2, "second")] {
         let at = dir.path().join(name);
-        let image = Image::decode(&image).expect("decodes");
+        let image = StateSnapshot::decode(&image).expect("decodes");
         let clock = Time(life * HALF_A_DAY_MS + 1_700_000_000_000);
         let enter = |state: &mut State| {
             state.nodes.insert(node_id(7), master(7));
         };
-        let removed = plant(&config(&at, 7), image, clock, enter).await.expect("plants");
+        let removed = restore_snapshot(&config(&at, 7), image, clock, enter).await.expect("plants");
         assert_eq!(removed, [(node_id(1), "pi-1".to_string())]);
         let (voter, store) = opened(config(&at, 7), Arc::new(NoPeers)).await;
-        assert!(!voter.found().await.expect("asks"), "there is a log");
-        voter.wait_for_leader(PATIENCE).await.expect("leads alone");
+        assert!(!voter.bootstrap().await.expect("asks"), "there is a log");
+        voter.wait_for_leader(TEST_STEP_TIMEOUT).await.expect("leads alone");
         let nodes: Vec<_> = store.read(|state| state.nodes.keys().cloned().collect());
         assert_eq!(nodes, [node_id(7), NodeId::new("kept")]);
         assert!(store.read(|state| state.away.contains_key(&node_id(1).agent())));
@@ -221,13 +221,13 @@ async fn an_image_grows_into_another_voter() {
             seen = index;
         }
         voter.shutdown().await;
-        let image = Image::decode(&image_of_nothing()).expect("decodes");
-        let again = plant(&config(&at, 7), image, clock, |_| {}).await;
+        let image = StateSnapshot::decode(&empty_image()).expect("decodes");
+        let again = restore_snapshot(&config(&at, 7), image, clock, |_| {}).await;
         assert!(matches!(again, Err(ConsensusError::NotEmpty { .. })));
     }
 }
 
-fn image_of_nothing() -> Vec<u8> {
+fn empty_image() -> Vec<u8> {
     let contents = Contents {
         last_applied: None,
         membership: types::StoredMembership::default(),

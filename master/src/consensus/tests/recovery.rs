@@ -5,7 +5,7 @@ use super::*;
 const BIG: usize = 300_000;
 
 #[tokio::test]
-async fn a_restart_finds_everything() {
+async fn a_restart_recovers_the_full_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, store) = single(config(dir.path(), 1)).await;
     for n in 0..20 {
@@ -134,7 +134,7 @@ fn snapshot_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn snapshots_and_log_give_the_state_back() {
+async fn snapshots_and_log_restore_the_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let before = with_snapshots(dir.path()).await;
     assert_eq!(before.len(), 240);

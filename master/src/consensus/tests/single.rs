@@ -4,12 +4,12 @@ use super::*;
 use std::sync::atomic::Ordering;
 
 #[tokio::test]
-async fn a_founder_leads_and_commits() {
+async fn a_bootstrapped_voter_leads_and_commits() {
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, store) = single(config(dir.path(), 1)).await;
     assert!(voter.is_leader());
     assert_eq!(voter.leadership().borrow().leader, Some(node_id(1)));
-    assert!(!voter.found().await.expect("asks"), "founded twice");
+    assert!(!voter.bootstrap().await.expect("asks"), "founded twice");
 
     let mut events = store.events();
     let first = propose(&voter, put("a", 1)).await.expect("commits");
@@ -40,28 +40,28 @@ async fn cluster_time_never_goes_back() {
     });
     propose(&voter, put("b", 1)).await.expect("commits");
     let admitted = store.read(|state| state.nodes[&NodeId::new("b")].admitted_at);
-    let passed = u64::try_from(PATIENCE.as_millis()).expect("short");
+    let passed = u64::try_from(TEST_STEP_TIMEOUT.as_millis()).expect("short");
     assert!(ahead <= admitted && admitted < ahead.plus_ms(passed), "{admitted:?}");
     voter.shutdown().await;
 }
 
 #[tokio::test]
-async fn one_that_abdicates_steps_down_and_leads_again_in_a_later_term() {
+async fn a_voter_that_steps_down_is_reelected_in_a_later_term() {
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, store) = single(config(dir.path(), 1)).await;
     propose(&voter, put("a", 1)).await.expect("commits");
     let mut leadership = voter.leadership();
     for name in ["b", "c"] {
         let before = leadership.borrow_and_update().term;
-        voter.abdicate().await.expect("steps down");
-        let anew = leadership.wait_for(|seen| seen.here && seen.term > before);
-        tokio::time::timeout(PATIENCE, anew).await.expect("in time").expect("raft runs");
+        voter.step_down().await.expect("steps down");
+        let anew = leadership.wait_for(|seen| seen.is_leader && seen.term > before);
+        tokio::time::timeout(TEST_STEP_TIMEOUT, anew).await.expect("in time").expect("raft runs");
         propose(&voter, put(name, 1)).await.expect("commits");
     }
     assert_eq!(names(&store), ["a", "b", "c"]);
     voter.shutdown().await;
-    let error = voter.abdicate().await.expect_err("nobody leads");
-    assert!(matches!(error, AbdicateError::NotLeading), "{error}");
+    let error = voter.step_down().await.expect_err("nobody leads");
+    assert!(matches!(error, StepDownError::NotLeader), "{error}");
     let (again, store) = single(config(dir.path(), 1)).await;
     assert_eq!(names(&store), ["a", "b", "c"]);
     again.shutdown().await;
@@ -95,7 +95,7 @@ async fn a_directory_has_one_owner() {
 }
 
 #[tokio::test]
-async fn what_waits_together_shares_a_sync() {
+async fn queued_commands_share_a_sync() {
     const COMMANDS: usize = 200;
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, store) = single(config(dir.path(), 1)).await;
@@ -159,7 +159,7 @@ async fn an_idle_voter_writes_nothing() {
 }
 
 #[tokio::test]
-async fn an_oversized_command_is_refused_alone() {
+async fn an_oversized_command_does_not_affect_later_commands() {
     let dir = tempfile::tempdir().expect("a directory");
     let (voter, store) = single(config(dir.path(), 1)).await;
     let error = propose(&voter, put("big", 5_000_000)).await.expect_err("too big");

@@ -1,5 +1,5 @@
 use super::*;
-use crate::events::Wanted;
+use crate::events::EventFilter;
 use bramble_core::model::State;
 use bramble_protocol::rest::event::EventBody;
 use std::net::Ipv4Addr;
@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 
 #[test]
-fn only_what_can_be_posted_to_is_a_callback() {
+fn callback_urls_are_validated() {
     let good = |address: &str, authority: &str, path: &str| {
         Ok(CallbackUrl { address: address.into(), authority: authority.into(), path: path.into() })
     };
@@ -90,7 +90,7 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn events_are_posted_in_order_whatever_the_answer() {
+async fn events_are_posted_in_order_whatever_the_response() {
     let bench = Bench::start().await;
     bench.subscribe(&bench.url);
     bench.listening(1).await;
@@ -109,7 +109,7 @@ async fn events_are_posted_in_order_whatever_the_answer() {
 }
 
 #[tokio::test]
-async fn a_dead_receiver_is_tried_again_and_holds_up_nobody() {
+async fn a_dead_receiver_is_retried_without_blocking_others() {
     let bench = Bench::start().await;
     // The port is bound, but not listening yet.
     let dead = TcpSocket::new_v4().unwrap();
@@ -135,6 +135,6 @@ async fn callbacks_do_not_count_as_streams() {
     bench.subscribe(&bench.url);
     bench.listening(1).await;
     let cut = CancellationToken::new();
-    assert!(bench.hub.attach("a".into(), Wanted::default(), cut).is_some());
+    assert!(bench.hub.attach("a".into(), EventFilter::default(), cut).is_some());
     bench.stop.cancel();
 }

@@ -1,7 +1,7 @@
 use super::*;
 use bramble_core::model::{
-    ActionKind, AgentId, DeploymentAction, DeploymentId, Group, HealthCheckKind, Plan, Step,
-    UndoReason,
+    ActionKind, AgentId, DeploymentAction, DeploymentId, Group, HealthCheckKind, Plan,
+    RollbackReason, Step,
 };
 use serde_json::Value;
 
@@ -114,7 +114,7 @@ fn short(told: &[TranslatedEvents]) -> Vec<String> {
 }
 
 #[test]
-fn each_fact_has_its_events() {
+fn state_changes_translate_to_marathon_events() {
     use TaskState::{Failed, Finished, Killed, Lost, Running, Staging, Starting};
     let (good, bad, open) = (Some(true), Some(false), None);
     let run = Goal::Running;
@@ -208,7 +208,7 @@ fn each_fact_has_its_events() {
             vec![Event::DeploymentUndone {
                 id: id(),
                 deployment: deployment(&["/a"], 2, 1),
-                reason: UndoReason::Overdue { app_id: app_id(), after_ms: 5000 },
+                reason: RollbackReason::Overdue { app_id: app_id(), after_ms: 5000 },
             }],
             vec![
                 "deployment_step_failure ScaleApplication",
@@ -321,7 +321,7 @@ fn each_fact_has_its_events() {
 }
 
 #[test]
-fn a_task_is_told_with_all_that_is_known_of_it() {
+fn task_events_contain_all_known_fields() {
     let event =
         changed((TaskState::Staging, None), (TaskState::Running, None), Goal::Running, vec![]);
     let told = translate(vec![event]);
@@ -378,7 +378,7 @@ fn a_post_comes_first_with_the_app_as_stored() {
 }
 
 #[test]
-fn the_group_of_apps_is_what_their_paths_share() {
+fn the_group_of_apps_is_their_common_prefix() {
     let rows = [
         (vec![], "/"),
         (vec!["/a"], "/"),

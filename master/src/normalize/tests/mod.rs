@@ -55,7 +55,7 @@ fn apps_of(value: &Value, group: &str) -> Vec<(String, Value)> {
 }
 
 #[test]
-fn samples_mean_something_and_survive_a_round_trip() {
+fn samples_are_valid_and_survive_a_round_trip() {
     let mut seen = 0;
     for (name, text) in fixtures("samples") {
         let sample: Value = serde_json::from_str(&text).unwrap();
@@ -88,7 +88,7 @@ fn written_back(written: &Value) -> Value {
 }
 
 #[test]
-fn the_full_example_names_all_it_mixes() {
+fn the_full_example_reports_all_conflicting_fields() {
     let (_, text) =
         fixtures("samples").into_iter().find(|(name, _)| name == "raml-app-full").unwrap();
     let errors = create(&serde_json::from_str(&text).unwrap()).unwrap_err();

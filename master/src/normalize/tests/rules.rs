@@ -118,7 +118,7 @@ fn legacy_keys_become_canonical() {
 }
 
 #[test]
-fn mixtures_are_refused_by_path() {
+fn conflicting_fields_are_rejected_by_path() {
     let bridge = json!({"docker": {"image": "i", "network": "BRIDGE"}});
     let cases = [
         (
@@ -253,7 +253,7 @@ fn rollbacks_are_recognised() {
 }
 
 #[test]
-fn arrays_of_apps_name_each_mistake() {
+fn arrays_of_apps_report_each_error() {
     let errors = app_updates(&json!([{"id": "a"}, {"id": 1, "cpus": "x"}])).unwrap_err();
     let paths: Vec<&str> = errors.iter().map(|e| e.path.as_str()).collect();
     assert_eq!(paths, ["/(1)/id", "/(1)/cpus"]);

@@ -42,7 +42,7 @@ fn a_whole_file_becomes_a_group() {
     let db = json!({
         "args": ["--a=b", "c d"],
         "env": { "MYSQL_DATABASE": "nextcloud" },
-        "container": { "portMappings": doors, "volumes": [kept("/var/lib/mysql")] },
+        "container": { "portMappings": doors, "volumes": [persistent_volume_json("/var/lib/mysql")] },
     });
     let web = with(published(&[(80, 8081)]), parameters(&[("add-host", "db:host-gateway")]));
     let web = with(web, json!({ "env": { "MYSQL_HOST": "db" }, "dependencies": ["/shop/db"] }));
@@ -53,7 +53,7 @@ fn a_whole_file_becomes_a_group() {
 }
 
 #[test]
-fn every_key_has_its_place() {
+fn every_supported_key_is_translated() {
     for (keys, want) in [
         ("command: [a, 'b c']", json!({ "args": ["a", "b c"] })),
         ("command: |\n  a\n  'b c'\n", json!({ "args": ["a", "b c"] })),
@@ -85,7 +85,7 @@ fn every_key_has_its_place() {
             "volumes:\n  - {type: bind, source: /srv, target: /a, read_only: true}\n  \
              - {type: volume, source: v, target: /b}\n  - /c",
             json!({ "container": { "volumes": [
-                { "containerPath": "/a", "hostPath": "/srv", "mode": "RO" }, kept("/b"), kept("/c"),
+                { "containerPath": "/a", "hostPath": "/srv", "mode": "RO" }, persistent_volume_json("/b"), persistent_volume_json("/c"),
             ] } }),
         ),
         (
@@ -178,7 +178,7 @@ fn secrets_and_files_come_from_the_cluster() {
 }
 
 #[test]
-fn what_is_different_is_noted_with_its_place() {
+fn differences_from_docker_are_noted_with_their_location() {
     for (keys, words) in [
         ("build: .", vec!["services.a.build", "docker save x"]),
         ("env_file: [.env]", vec!["services.a.env_file", "docker compose config"]),

@@ -4,7 +4,7 @@ use super::*;
 use crate::translate::compose;
 use std::time::{Duration, Instant};
 
-fn translate(text: &str) -> Result<Translation, FormError> {
+fn translate(text: &str) -> Result<Translation, TranslateError> {
     compose(text, "shop", &|_| None)
 }
 
@@ -14,7 +14,7 @@ fn ids(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn files_of_all_ages_are_read() {
+fn all_format_versions_are_read() {
     for (text, want) in [
         ("services: {a_b: {image: x}, c: {image: y}}", vec!["/shop/a-b", "/shop/c"]),
         ("web:\n  image: x\n  links: [db]\ndb:\n  image: y\n", vec!["/shop/web", "/shop/db"]),
@@ -56,7 +56,7 @@ fn anchors_merges_and_extends_share_keys() {
 }
 
 #[test]
-fn services_with_the_same_port_are_told_apart() {
+fn port_and_volume_conflicts_are_noted() {
     let text = "services:\n  a: {image: x, expose: [80]}\n  b: {image: x, expose: [80]}\n";
     let done = translate(text).unwrap();
     assert_eq!(done.apps[0]["container"]["portMappings"][0]["servicePort"], 80);
@@ -67,7 +67,7 @@ fn services_with_the_same_port_are_told_apart() {
 }
 
 #[test]
-fn every_mistake_is_named_with_its_place() {
+fn every_error_reports_its_location() {
     for (text, want) in [
         ("", "found nothing"),
         ("[1]", "found a list"),

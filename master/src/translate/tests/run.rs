@@ -36,7 +36,7 @@ fn published_lines_become_apps() {
                     json!({
                         "env": { "A": "b c" },
                         "labels": { "x": "y" },
-                        "container": { "volumes": [kept("/app/data")] },
+                        "container": { "volumes": [persistent_volume_json("/app/data")] },
                     }),
                 ),
             ),
@@ -155,16 +155,16 @@ fn lines_are_understood_as_people_copy_them() {
 }
 
 #[test]
-fn what_only_the_writers_machine_knows_is_noted() {
+fn shell_variables_and_local_paths_are_noted() {
     let line = "docker run -d --user $(id -u) -v \"$PWD/data\":/data -v ~/site:/site -e TOKEN -e \
                 HOST=`hostname` -v C:\\Users\\me:/me:ro \
                 -v ./nginx.conf:/etc/nginx/nginx.conf:ro web $X";
     let (found, done) = one(line);
     let volumes = json!([
-        kept("/data"),
+        persistent_volume_json("/data"),
         { "containerPath": "/etc/nginx/nginx.conf", "secret": "nginx.conf" },
-        kept("/me"),
-        kept("/site"),
+        persistent_volume_json("/me"),
+        persistent_volume_json("/site"),
     ]);
     let want = json!({
         "args": ["$X"],
@@ -181,7 +181,7 @@ fn what_only_the_writers_machine_knows_is_noted() {
 }
 
 #[test]
-fn what_is_different_is_noted() {
+fn differences_from_docker_are_noted() {
     for (line, words) in [
         ("docker run -d -p 8080:80 x", vec!["8080:80", "API", "--http"]),
         ("docker run -d -p 127.0.0.1:81:80 x", vec!["81 of x", "only"]),
@@ -213,14 +213,14 @@ fn what_is_different_is_noted() {
 }
 
 #[test]
-fn containers_of_one_text_find_each_other() {
+fn containers_in_one_input_reach_each_other() {
     let text = "docker network create wp\n\
                 docker run --name db --network wp -v db:/var/lib/mysql -d mysql\n\
                 docker run -p 81:80 --network wp --link db:mysql -e DB_HOST=db -d wordpress";
     let done = run_line(text).unwrap();
     let cluster = json!({ "BRAMBLE_SERVICE": "cluster" });
     let doors = json!([{ "containerPort": 3306, "servicePort": 3306, "labels": cluster }]);
-    let db = json!({ "container": { "portMappings": doors, "volumes": [kept("/var/lib/mysql")] } });
+    let db = json!({ "container": { "portMappings": doors, "volumes": [persistent_volume_json("/var/lib/mysql")] } });
     let names = parameters(&[("add-host", "db:host-gateway"), ("add-host", "mysql:host-gateway")]);
     let web = with(with(published(&[(80, 81)]), names), json!({ "env": { "DB_HOST": "db" } }));
     assert_eq!(done.apps, [app("/db", "mysql", db), app("/wordpress", "wordpress", web)]);
@@ -235,7 +235,7 @@ fn containers_of_one_text_find_each_other() {
 }
 
 #[test]
-fn words_come_as_a_shell_gives_them() {
+fn split_arguments_are_not_expanded_again() {
     let words = ["--name", "a", "-e", "A=$B `c`", "x", "-p", "1"].map(str::to_string);
     let want = app("/a", "x", json!({ "env": { "A": "$B `c`" }, "args": ["-p", "1"] }));
     assert_eq!(run_words(&words).unwrap().apps, [want]);
@@ -243,7 +243,7 @@ fn words_come_as_a_shell_gives_them() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn errors_are_reported() {
     for (line, want) in [
         ("", "no `docker run`"),
         ("docker ps", "no `docker run`"),

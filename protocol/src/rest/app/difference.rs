@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
 /// Fields that change with every version.
-const NEVER_TOLD: [&str; 2] = ["version", "versionInfo"];
+const IGNORED_FIELDS: [&str; 2] = ["version", "versionInfo"];
 /// Maximum length, in characters, of a value that is shown.
 const VALUE_CHARS_MAX: usize = 60;
 
@@ -29,7 +29,7 @@ fn collect(
     all: &mut Vec<String>,
 ) {
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-    for name in names.into_iter().filter(|name| !NEVER_TOLD.contains(&name.as_str())) {
+    for name in names.into_iter().filter(|name| !IGNORED_FIELDS.contains(&name.as_str())) {
         let (old, new) = (before.get(name), after.get(name));
         let path = format!("{path}{name}");
         match (old, new) {
@@ -37,7 +37,7 @@ fn collect(
             (Some(Value::Object(old)), Some(Value::Object(new))) => {
                 collect(&format!("{path}."), old, new, all);
             }
-            _ => all.push(match (told(old), told(new)) {
+            _ => all.push(match (short_value(old), short_value(new)) {
                 (Some(old), Some(new)) => format!("{path}: {old} -> {new}"),
                 _ => path,
             }),
@@ -46,7 +46,7 @@ fn collect(
 }
 
 /// Formats a value, or returns `None` if it is too long.
-fn told(value: Option<&Value>) -> Option<String> {
+fn short_value(value: Option<&Value>) -> Option<String> {
     match value {
         None | Some(Value::Null) => Some("none".into()),
         Some(value) => Some(value.to_string()).filter(|t| t.chars().count() <= VALUE_CHARS_MAX),
@@ -59,7 +59,7 @@ mod tests {
     use bramble_core::model::{AppId, Time};
 
     #[test]
-    fn short_values_are_told_and_long_ones_named() {
+    fn shows_short_values_and_only_names_long_ones() {
         let app = |instances, tag: &str, command: String| {
             let mut app = App { instances, ..App::with_defaults(AppId::new("/a")) };
             app.version = Time(u64::from(instances));

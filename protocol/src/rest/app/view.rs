@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_embedded_leaves_no_key() {
+    fn omits_fields_that_are_not_embedded() {
         #[derive(Serialize)]
         struct Shape {
             #[serde(flatten)]

@@ -27,7 +27,7 @@ pub(super) fn health_check(errors: &mut Errors, path: &str, value: &Value) -> Op
         ignore_http_1xx: object.optional(errors, "ignoreHttp1xx", read::boolean).unwrap_or(false),
         ip_protocol: object
             .optional(errors, "ipProtocol", |e, p, v| {
-                read::word(e, p, v, &[("IPv4", "IPv4"), ("IPv6", "IPv6")])
+                read::one_of(e, p, v, &[("IPv4", "IPv4"), ("IPv6", "IPv6")])
             })
             .map(str::to_string),
     })
@@ -43,7 +43,7 @@ fn kind(errors: &mut Errors, path: &str, value: &Value) -> Option<HealthCheckKin
         HealthCheckKind::MesosHttps,
         HealthCheckKind::MesosTcp,
     ];
-    read::word(errors, path, value, &KINDS.map(|kind| (kind.as_str(), kind)))
+    read::one_of(errors, path, value, &KINDS.map(|kind| (kind.as_str(), kind)))
 }
 
 /// `{"value":"line"}`.
@@ -62,7 +62,7 @@ pub(super) fn check(errors: &mut Errors, path: &str, value: &Value) -> Option<Ch
     let probes = ["exec", "http", "tcp"].into_iter().filter(|key| object.has(key)).count();
     if probes != 1 {
         let fix = "must have exactly one of exec, http, tcp";
-        return errors.note(path, "error.path.missing", Some(fix.into()));
+        return errors.add(path, "error.path.missing", Some(fix.into()));
     }
     let exec = object.optional(errors, "exec", exec_probe);
     let http = object.optional(errors, "http", http_probe);
@@ -109,10 +109,10 @@ pub(super) fn readiness_check(
             * 1000
     };
     let text = |errors: &mut Errors, key: &str, default: &str| {
-        object.optional(errors, key, read::filled).unwrap_or_else(|| default.to_string())
+        object.optional(errors, key, read::non_empty).unwrap_or_else(|| default.to_string())
     };
     let https = object.optional(errors, "protocol", |e, p, v| {
-        read::word(e, p, v, &[("HTTP", false), ("HTTPS", true)])
+        read::one_of(e, p, v, &[("HTTP", false), ("HTTPS", true)])
     });
     let codes = object.optional(errors, "httpStatusCodesForReady", |e, p, v| {
         read::list(e, p, v, |e, p, v| {

@@ -25,7 +25,7 @@ const VOLUME_MODES: [(&str, VolumeMode); 2] =
 
 pub(super) fn container(errors: &mut Errors, path: &str, value: &Value) -> Option<ContainerUpdate> {
     let object = Object::open(errors, path, value)?;
-    let kind = object.optional(errors, "type", |e, p, v| read::word(e, p, v, &KINDS));
+    let kind = object.optional(errors, "type", |e, p, v| read::one_of(e, p, v, &KINDS));
     let volumes = object.optional(errors, "volumes", |e, p, v| read::list(e, p, v, volume));
     Some(ContainerUpdate {
         kind: kind.unwrap_or(ContainerKind::Docker),
@@ -38,7 +38,7 @@ pub(super) fn container(errors: &mut Errors, path: &str, value: &Value) -> Optio
 
 fn docker(errors: &mut Errors, path: &str, value: &Value) -> Option<DockerUpdate> {
     let object = Object::open(errors, path, value)?;
-    let network = object.optional(errors, "network", |e, p, v| read::word(e, p, v, &NETWORKS));
+    let network = object.optional(errors, "network", |e, p, v| read::one_of(e, p, v, &NETWORKS));
     let port_mappings = object.optional(errors, "portMappings", port_mappings);
     let privileged = object.optional(errors, "privileged", read::boolean).unwrap_or(false);
     let force_pull = object.optional(errors, "forcePullImage", read::boolean).unwrap_or(false);
@@ -72,7 +72,7 @@ fn parameters(errors: &mut Errors, path: &str, value: &Value) -> Option<Vec<(Str
     }
     read::list(errors, path, value, |errors, path, value| {
         let object = Object::open(errors, path, value)?;
-        let key = object.required(errors, "key", read::filled);
+        let key = object.required(errors, "key", read::non_empty);
         let value = object.required(errors, "value", read::text);
         key.zip(value)
     })
@@ -96,7 +96,7 @@ fn port_mappings(errors: &mut Errors, path: &str, value: &Value) -> Option<Vec<P
 fn volume(errors: &mut Errors, path: &str, value: &Value) -> Option<Volume> {
     let object = Object::open(errors, path, value)?;
     let container_path = object.required(errors, "containerPath", read::text);
-    let mode = object.optional(errors, "mode", |e, p, v| read::word(e, p, v, &VOLUME_MODES));
+    let mode = object.optional(errors, "mode", |e, p, v| read::one_of(e, p, v, &VOLUME_MODES));
     if object.has("persistent") {
         let mode = mode.unwrap_or(VolumeMode::ReadWrite);
         let persistent = |e: &mut Errors, p: &str, v: &Value| {
@@ -138,7 +138,7 @@ pub(super) fn persistent(
 ) -> Option<Volume> {
     const KINDS: [(&str, &str); 3] = [("root", "root"), ("path", "path"), ("mount", "mount")];
     let object = Object::open(errors, path, value)?;
-    let kind = object.optional(errors, "type", |e, p, v| read::word(e, p, v, &KINDS));
+    let kind = object.optional(errors, "type", |e, p, v| read::one_of(e, p, v, &KINDS));
     let max_size_mib = object.optional(errors, "maxSize", size);
     let profile_name = object.optional(errors, "profileName", read::text);
     let constraints =
@@ -185,7 +185,7 @@ pub(super) fn linux_info(errors: &mut Errors, path: &str, value: &Value) -> Opti
     });
     let ipc = object.optional(errors, "ipcInfo", |errors, path, value| {
         let object = Object::open(errors, path, value)?;
-        let mode = object.optional(errors, "mode", |e, p, v| read::word(e, p, v, &MODES));
+        let mode = object.optional(errors, "mode", |e, p, v| read::one_of(e, p, v, &MODES));
         Some(IpcInfo {
             mode: mode.unwrap_or("PRIVATE").to_string(),
             shm_size_mib: object.optional(errors, "shmSize", size),

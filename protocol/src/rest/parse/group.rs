@@ -1,7 +1,7 @@
 //! Groups: the tree in a request; each app in it is parsed like a single app.
 
 use super::read::{self, Errors, Object};
-use super::{FACTOR_MAX, finish, one, version};
+use super::{FACTOR_MAX, finish, read_app, version};
 use crate::rest::error::FieldError;
 use crate::rest::group::GroupUpdate;
 use crate::rest::number::PPM;
@@ -31,7 +31,7 @@ pub(super) fn group(errors: &mut Errors, path: &str, value: &Value) -> Option<Gr
     let object = Object::open(errors, path, value)?;
     Some(GroupUpdate {
         id: object.field(errors, "id", read::text),
-        apps: object.field(errors, "apps", |e, p, v| read::list(e, p, v, one)),
+        apps: object.field(errors, "apps", |e, p, v| read::list(e, p, v, read_app)),
         groups: object.field(errors, "groups", |e, p, v| read::list(e, p, v, group)),
         dependencies: object.field(errors, "dependencies", read::texts),
         scale_by_ppm: object
@@ -57,11 +57,11 @@ mod tests {
         let groups = update.groups.given().unwrap();
         assert_eq!(groups[0].apps, Field::Given(Vec::new()));
         assert_eq!(groups[1].apps, Field::Absent);
-        assert!(!update.goes_alone());
+        assert!(!update.has_only_exclusive_key());
         for alone in
             [json!({"scaleBy": 1.5}), json!({"id": "/g", "version": "2016-01-02T03:04:05.678Z"})]
         {
-            assert!(group_update(&alone).unwrap().goes_alone(), "{alone}");
+            assert!(group_update(&alone).unwrap().has_only_exclusive_key(), "{alone}");
         }
         let scale = group_update(&json!({"scaleBy": 1.5})).unwrap();
         assert_eq!(scale.scale_by_ppm, Field::Given(1_500_000));

@@ -42,7 +42,7 @@ const FACTOR_MAX: u64 = 1000;
 /// Every wrong type and broken schema limit.
 pub fn app_update(body: &Value) -> Result<AppUpdate, Vec<FieldError>> {
     let mut errors = Errors::default();
-    finish(one(&mut errors, "", body), errors)
+    finish(read_app(&mut errors, "", body), errors)
 }
 
 /// Read an array of apps (`PUT` and `PATCH /v2/apps`).
@@ -51,7 +51,7 @@ pub fn app_update(body: &Value) -> Result<AppUpdate, Vec<FieldError>> {
 /// Every wrong type and broken schema limit, at `/(0)/id` and the like.
 pub fn app_updates(body: &Value) -> Result<Vec<AppUpdate>, Vec<FieldError>> {
     let mut errors = Errors::default();
-    let updates = read::list(&mut errors, "/", body, one);
+    let updates = read::list(&mut errors, "/", body, read_app);
     finish(updates, errors)
 }
 
@@ -62,7 +62,7 @@ fn finish<T>(read: Option<T>, errors: Errors) -> Result<T, Vec<FieldError>> {
     }
 }
 
-fn one(errors: &mut Errors, path: &str, value: &Value) -> Option<AppUpdate> {
+fn read_app(errors: &mut Errors, path: &str, value: &Value) -> Option<AppUpdate> {
     let object = Object::open(errors, path, value)?;
     let mut update = AppUpdate::default();
     command(&object, errors, &mut update);
@@ -180,7 +180,7 @@ fn executor_resources(errors: &mut Errors, path: &str, value: &Value) -> Option<
     let object = Object::open(errors, path, value)?;
     let cpus_milli = object.optional(errors, "cpus", |e, p, v| cpus(e, p, v, 0)).unwrap_or(LEAST.0);
     if cpus_milli < LEAST.0 {
-        errors.note::<()>(&object.path("cpus"), "error.min", Some("must be at least 0.1".into()));
+        errors.add::<()>(&object.path("cpus"), "error.min", Some("must be at least 0.1".into()));
     }
     let mem = object.optional(errors, "mem", |e, p, v| mib(e, p, v, LEAST.1));
     let disk = object.optional(errors, "disk", |e, p, v| mib(e, p, v, LEAST.2));
@@ -225,11 +225,11 @@ fn constraint(errors: &mut Errors, path: &str, value: &Value) -> Option<Constrai
         _ => {
             let code = if parts.len() < 2 { "error.minLength" } else { "error.maxLength" };
             let fix = "must have a field, an operator and, for some operators, a value";
-            return errors.note(path, code, Some(fix.into()));
+            return errors.add(path, code, Some(fix.into()));
         }
     };
     let upper = Value::String(operator.to_uppercase());
-    let operator = read::word(errors, &format!("{path}(1)"), &upper, &OPERATORS)?;
+    let operator = read::one_of(errors, &format!("{path}(1)"), &upper, &OPERATORS)?;
     Some(Constraint { field: field.clone(), operator, value })
 }
 
@@ -249,12 +249,12 @@ fn kill_selection(errors: &mut Errors, path: &str, value: &Value) -> Option<Kill
         ("YOUNGEST_FIRST", KillSelection::YoungestFirst),
         ("OLDEST_FIRST", KillSelection::OldestFirst),
     ];
-    read::word(errors, path, value, &WORDS)
+    read::one_of(errors, path, value, &WORDS)
 }
 
 fn unreachable(errors: &mut Errors, path: &str, value: &Value) -> Option<UnreachableStrategy> {
     if value.is_string() {
-        return read::word(errors, path, value, &[("disabled", UnreachableStrategy::Disabled)]);
+        return read::one_of(errors, path, value, &[("disabled", UnreachableStrategy::Disabled)]);
     }
     let object = Object::open(errors, path, value)?;
     let inactive_ms = object.optional(errors, "inactiveAfterSeconds", seconds).unwrap_or(0);
@@ -270,7 +270,7 @@ fn residency(errors: &mut Errors, path: &str, value: &Value) -> Option<Residency
     let object = Object::open(errors, path, value)?;
     let escalation = object.optional(errors, "relaunchEscalationTimeoutSeconds", seconds);
     let behavior = object
-        .optional(errors, "taskLostBehavior", |e, p, v| read::word(e, p, v, &BEHAVIORS))
+        .optional(errors, "taskLostBehavior", |e, p, v| read::one_of(e, p, v, &BEHAVIORS))
         .unwrap_or("WAIT_FOREVER");
     Some(Residency {
         relaunch_escalation_ms: escalation.unwrap_or(ESCALATION_MS),
@@ -282,7 +282,7 @@ fn version(errors: &mut Errors, path: &str, value: &Value) -> Option<Time> {
     let text = read::text(errors, path, value)?;
     match timestamp::parse(&text) {
         Some(time) => Some(time),
-        None => errors.note(
+        None => errors.add(
             path,
             &format!("Invalid timestamp provided '{text}'. Expecting ISO-8601 datetime string."),
             None,

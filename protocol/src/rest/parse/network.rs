@@ -21,7 +21,7 @@ pub(super) fn port(errors: &mut Errors, path: &str, value: &Value) -> Option<u16
 }
 
 pub(super) fn protocol(errors: &mut Errors, path: &str, value: &Value) -> Option<Protocol> {
-    read::word(errors, path, value, &PROTOCOLS)
+    read::one_of(errors, path, value, &PROTOCOLS)
 }
 
 pub(super) fn port_definition(
@@ -40,7 +40,7 @@ pub(super) fn port_definition(
 
 pub(super) fn network(errors: &mut Errors, path: &str, value: &Value) -> Option<NetworkUpdate> {
     let object = Object::open(errors, path, value)?;
-    let mode = object.optional(errors, "mode", |e, p, v| read::word(e, p, v, &MODES));
+    let mode = object.optional(errors, "mode", |e, p, v| read::one_of(e, p, v, &MODES));
     Some(NetworkUpdate {
         mode: mode.unwrap_or(NetworkMode::Container),
         name: object.optional(errors, "name", read::text),

@@ -1,7 +1,7 @@
 //! Reads JSON values and collects all errors, with path and Marathon's code.
 
 use super::super::error::FieldError;
-use super::super::number::{self, Misfit};
+use super::super::number::{self, ConversionError};
 use super::super::update::Field;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub(super) struct Errors {
 impl Errors {
     /// Add an error, with an explanation if the code alone is not clear. Returns `None`, so that a
     /// reader can return the result directly.
-    pub(super) fn note<T>(&mut self, path: &str, code: &str, fix: Option<String>) -> Option<T> {
+    pub(super) fn add<T>(&mut self, path: &str, code: &str, fix: Option<String>) -> Option<T> {
         if self.found.len() < ERRORS_MAX {
             let path = if path.is_empty() { "/" } else { path };
             let errors = std::iter::once(code.to_string()).chain(fix).collect();
@@ -48,15 +48,15 @@ fn must_be(what: &str, value: &Value) -> Option<String> {
 pub(super) fn text(errors: &mut Errors, path: &str, value: &Value) -> Option<String> {
     match value.as_str() {
         Some(text) => Some(text.to_string()),
-        None => errors.note(path, "error.expected.jsstring", must_be("a string", value)),
+        None => errors.add(path, "error.expected.jsstring", must_be("a string", value)),
     }
 }
 
 /// Text that must not be empty.
-pub(super) fn filled(errors: &mut Errors, path: &str, value: &Value) -> Option<String> {
+pub(super) fn non_empty(errors: &mut Errors, path: &str, value: &Value) -> Option<String> {
     let text = text(errors, path, value)?;
     if text.is_empty() {
-        return errors.note(path, "error.minLength", Some("must not be empty".into()));
+        return errors.add(path, "error.minLength", Some("must not be empty".into()));
     }
     Some(text)
 }
@@ -64,7 +64,7 @@ pub(super) fn filled(errors: &mut Errors, path: &str, value: &Value) -> Option<S
 pub(super) fn boolean(errors: &mut Errors, path: &str, value: &Value) -> Option<bool> {
     match value.as_bool() {
         Some(value) => Some(value),
-        None => errors.note(path, "error.expected.jsboolean", must_be("true or false", value)),
+        None => errors.add(path, "error.expected.jsboolean", must_be("true or false", value)),
     }
 }
 
@@ -76,15 +76,15 @@ pub(super) fn integer(
     (min, max): (u64, u64),
 ) -> Option<u64> {
     let Value::Number(number) = value else {
-        return errors.note(path, "error.expected.jsnumber", must_be("a number", value));
+        return errors.add(path, "error.expected.jsnumber", must_be("a number", value));
     };
     match number::whole(number) {
         Ok(n) => bounded(errors, path, n, n, (min, max), (min, max)),
-        Err(Misfit::NotWhole) => {
-            errors.note(path, "error.expected.int", Some("must be a whole number".into()))
+        Err(ConversionError::NotWhole) => {
+            errors.add(path, "error.expected.int", Some("must be a whole number".into()))
         }
-        Err(Misfit::Negative) => below(errors, path, min),
-        Err(Misfit::TooLarge) => above(errors, path, max),
+        Err(ConversionError::Negative) => below(errors, path, min),
+        Err(ConversionError::TooLarge) => above(errors, path, max),
     }
 }
 
@@ -97,15 +97,15 @@ pub(super) fn decimal(
     (min, max): (u64, u64),
 ) -> Option<u64> {
     let Value::Number(number) = value else {
-        return errors.note(path, "error.expected.jsnumber", must_be("a number", value));
+        return errors.add(path, "error.expected.jsnumber", must_be("a number", value));
     };
     match number::scaled(number, factor) {
         Ok(n) => {
             let scaled = (min.saturating_mul(factor), max.saturating_mul(factor));
             bounded(errors, path, n, n, scaled, (min, max))
         }
-        Err(Misfit::Negative) => below(errors, path, min),
-        Err(Misfit::TooLarge | Misfit::NotWhole) => above(errors, path, max),
+        Err(ConversionError::Negative) => below(errors, path, min),
+        Err(ConversionError::TooLarge | ConversionError::NotWhole) => above(errors, path, max),
     }
 }
 
@@ -127,15 +127,15 @@ fn bounded(
 }
 
 fn below<T>(errors: &mut Errors, path: &str, min: u64) -> Option<T> {
-    errors.note(path, "error.min", Some(format!("must be at least {min}")))
+    errors.add(path, "error.min", Some(format!("must be at least {min}")))
 }
 
 fn above<T>(errors: &mut Errors, path: &str, max: u64) -> Option<T> {
-    errors.note(path, "error.max", Some(format!("must be at most {max}")))
+    errors.add(path, "error.max", Some(format!("must be at most {max}")))
 }
 
 /// One of a few words, in any case.
-pub(super) fn word<T: Copy>(
+pub(super) fn one_of<T: Copy>(
     errors: &mut Errors,
     path: &str,
     value: &Value,
@@ -147,7 +147,7 @@ pub(super) fn word<T: Copy>(
     }
     let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
     let fix = format!("must be one of: {}", all.join(", "));
-    errors.note(path, "error.unknown.enum.literal", Some(fix))
+    errors.add(path, "error.unknown.enum.literal", Some(fix))
 }
 
 /// A list whose items are all read, so that the errors of each one are reported.
@@ -158,7 +158,7 @@ pub(super) fn list<T>(
     mut read: impl FnMut(&mut Errors, &str, &Value) -> Option<T>,
 ) -> Option<Vec<T>> {
     let Value::Array(items) = value else {
-        return errors.note(path, "error.expected.jsarray", must_be("a list", value));
+        return errors.add(path, "error.expected.jsarray", must_be("a list", value));
     };
     let read: Vec<Option<T>> = items
         .iter()
@@ -180,7 +180,7 @@ pub(super) fn map<T>(
     mut read: impl FnMut(&mut Errors, &str, &Value) -> Option<T>,
 ) -> Option<BTreeMap<String, T>> {
     let Value::Object(entries) = value else {
-        return errors.note(path, "error.expected.jsobject", must_be("an object", value));
+        return errors.add(path, "error.expected.jsobject", must_be("an object", value));
     };
     let read: Vec<Option<(String, T)>> = entries
         .iter()
@@ -212,7 +212,7 @@ impl<'a> Object<'a> {
                 }
                 Some(Self { map, path: path.to_string() })
             }
-            None => errors.note(path, "error.expected.jsobject", must_be("an object", value)),
+            None => errors.add(path, "error.expected.jsobject", must_be("an object", value)),
         }
     }
 
@@ -261,7 +261,7 @@ impl<'a> Object<'a> {
     ) -> Option<T> {
         match self.value(errors, key) {
             Some(value) => read(errors, &self.path(key), value),
-            None => errors.note(&self.path(key), "error.path.missing", None),
+            None => errors.add(&self.path(key), "error.path.missing", None),
         }
     }
 }

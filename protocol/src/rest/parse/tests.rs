@@ -3,7 +3,7 @@ use super::*;
 use serde_json::json;
 
 #[test]
-fn every_mistake_is_named_at_its_path() {
+fn every_error_is_reported_at_its_path() {
     let cases: [(Value, &str, &str); 44] = [
         (json!([]), "/", "error.expected.jsobject"),
         (json!({"id": 5}), "/id", "error.expected.jsstring"),
@@ -115,7 +115,7 @@ fn every_mistake_is_named_at_its_path() {
 }
 
 #[test]
-fn all_mistakes_come_in_one_answer() {
+fn all_errors_are_reported_at_once() {
     let body = json!({"id": 1, "cpus": -1, "container": {"docker": {"network": 1},
         "volumes": [1, {"containerPath": 2, "hostPath": 3}]}, "healthChecks": [{"port": "x"}]});
     let errors = app_update(&body).unwrap_err();

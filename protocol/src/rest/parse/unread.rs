@@ -2,12 +2,12 @@
 //! ignores them, as Marathon does, but the author should be warned.
 
 use super::read::Errors;
-use super::{group, one, pod};
+use super::{group, pod, read_app};
 use serde_json::Value;
 
 /// Keys that appear only in responses. They are not reported, so that a response can be deployed
 /// again.
-const ANSWERED: [&str; 12] = [
+const RESPONSE_ONLY_KEYS: [&str; 12] = [
     "deployments",
     "instances",
     "lastTaskFailure",
@@ -34,13 +34,14 @@ pub enum Kind {
 pub fn unread_keys(kind: Kind, definition: &Value) -> Vec<String> {
     let mut errors = Errors { unread: Some(Default::default()), ..Errors::default() };
     match kind {
-        Kind::App => drop(one(&mut errors, "", definition)),
+        Kind::App => drop(read_app(&mut errors, "", definition)),
         Kind::Pod => drop(pod::pod(&mut errors, "", definition)),
         Kind::Group => drop(group::group(&mut errors, "", definition)),
     }
     // Keys below an invalid one were not read; the API reports the invalid one itself.
     let wrong = |path: &str| errors.found.iter().any(|error| path.starts_with(&error.path));
-    let answered = |path: &str| path.rsplit('/').next().is_some_and(|key| ANSWERED.contains(&key));
+    let answered =
+        |path: &str| path.rsplit('/').next().is_some_and(|key| RESPONSE_ONLY_KEYS.contains(&key));
     let unread = errors.unread.iter().flatten();
     unread.filter(|path| !answered(path) && !wrong(path)).cloned().collect()
 }
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_can_be_deployed_without_a_word() {
+    fn response_only_keys_are_not_reported() {
         let app = json!({"id": "/a", "tasks": [], "tasksRunning": 1, "versionInfo": {"x": 1}});
         assert_eq!(unread_keys(Kind::App, &app), [""; 0]);
     }

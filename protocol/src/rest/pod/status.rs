@@ -6,8 +6,8 @@ use super::container::{ResourcesJson, resources};
 use super::{PodJson, pod, unreachable};
 use crate::timestamp;
 use bramble_core::model::{
-    Agent, App, Goal, Instance, InstanceStanding, Network, Pod, PodContainer, PodProbe, State,
-    Task, TaskContainer, TaskEnd, TaskState, Time,
+    Agent, App, Goal, Instance, Network, Pod, PodContainer, PodInstanceState, PodProbe, State,
+    Task, TaskContainer, TaskExit, TaskState, Time,
 };
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -16,20 +16,20 @@ use std::collections::BTreeMap;
 const BRIDGE_NAME: &str = "mesos-bridge";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum PodStatus {
     Stable,
     Degraded,
     /// Removed; its last instances are still stopping.
     Terminal,
 }
 
-impl Standing {
+impl PodStatus {
     /// Marathon's name.
     pub fn as_str(self) -> &'static str {
         match self {
-            Standing::Stable => "STABLE",
-            Standing::Degraded => "DEGRADED",
-            Standing::Terminal => "TERMINAL",
+            PodStatus::Stable => "STABLE",
+            PodStatus::Degraded => "DEGRADED",
+            PodStatus::Terminal => "TERMINAL",
         }
     }
 }
@@ -139,7 +139,7 @@ pub struct EndedInstanceJson {
     pub containers: [(); 0],
 }
 
-fn ended(end: &TaskEnd) -> EndedInstanceJson {
+fn ended(end: &TaskExit) -> EndedInstanceJson {
     EndedInstanceJson {
         instance_id: end.task_id.instance().map_or_else(|| end.task_id.0.clone(), |id| id.0),
         started_at: timestamp::format(end.started_at.unwrap_or(end.at)),
@@ -156,22 +156,22 @@ pub fn pod_status(
     app: &App,
     removed: bool,
     message: Option<&str>,
-    ends: &[TaskEnd],
+    ends: &[TaskExit],
 ) -> Option<PodStatusJson> {
     let spec = pod(app)?;
     let own: Vec<&Instance> = state.instances_of(&app.id).collect();
     let stable = own.iter().filter(|i| {
         let defined = state.app_of(i).unwrap_or(app);
-        i.standing(state, defined) == InstanceStanding::Stable
+        i.pod_state(state, defined) == PodInstanceState::Stable
     });
     let standing = match usize::try_from(app.instances) {
-        _ if removed => Standing::Terminal,
-        Ok(wanted) if stable.count() >= wanted => Standing::Stable,
-        _ => Standing::Degraded,
+        _ if removed => PodStatus::Terminal,
+        Ok(wanted) if stable.count() >= wanted => PodStatus::Stable,
+        _ => PodStatus::Degraded,
     };
-    let since = own.iter().map(|i| i.standing_since()).fold(app.version, Time::max);
+    let since = own.iter().map(|i| i.pod_state_since()).fold(app.version, Time::max);
     let changed = own.iter().map(|i| changed(i)).fold(since, Time::max);
-    let message = message.filter(|text| !text.is_empty() && standing == Standing::Degraded);
+    let message = message.filter(|text| !text.is_empty() && standing == PodStatus::Degraded);
     Some(PodStatusJson {
         id: app.id.0.clone(),
         spec,
@@ -202,10 +202,10 @@ fn instance_status(
     let changed = timestamp::format(changed(instance));
     Some(InstanceStatusJson {
         id: instance.id.0.clone(),
-        status: instance.standing(state, app).as_str(),
-        status_since: timestamp::format(instance.standing_since()),
+        status: instance.pod_state(state, app).as_str(),
+        status_since: timestamp::format(instance.pod_state_since()),
         message,
-        agent_hostname: task.map(|t| t.reached_at().to_string()),
+        agent_hostname: task.map(|t| t.advertised_host().to_string()),
         agent_id: task.map(|t| t.agent_id.0.clone()),
         resources: resources(&app.resources),
         networks: task.map(|t| networks(app, t)).unwrap_or_default(),
@@ -249,7 +249,7 @@ fn container(
     let endpoints = own.map(|(_, endpoint, host_port)| EndpointStatusJson {
         name: endpoint.name.clone(),
         allocated_host_port: host_port,
-        healthy: status.healthy.filter(|_| asks(defined, &endpoint.name)),
+        healthy: status.healthy.filter(|_| probes_endpoint(defined, &endpoint.name)),
     });
     ContainerStatusJson {
         name: defined.name.clone(),
@@ -272,7 +272,7 @@ fn container(
 }
 
 /// Whether the health check of a container probes this endpoint.
-fn asks(container: &PodContainer, name: &str) -> bool {
+fn probes_endpoint(container: &PodContainer, name: &str) -> bool {
     match container.health_check.as_ref().map(|check| &check.probe) {
         Some(PodProbe::Http { endpoint, .. } | PodProbe::Tcp { endpoint }) => endpoint == name,
         Some(PodProbe::Exec { .. }) | None => false,
@@ -341,7 +341,7 @@ pub fn instance(state: &State, app: &App, instance: &Instance) -> InstanceJson {
         instance_id: instance.id.0.clone(),
         state: InstanceStateJson {
             condition: task.map_or_else(|| "Scheduled".into(), |t| condition(t.state)),
-            since: timestamp::format(instance.standing_since()),
+            since: timestamp::format(instance.pod_state_since()),
             active_since: task.and_then(|t| t.started_at).map(timestamp::format),
             healthy: task.and_then(|t| t.healthy),
             goal: match instance.goal {
@@ -351,7 +351,7 @@ pub fn instance(state: &State, app: &App, instance: &Instance) -> InstanceJson {
             },
         },
         agent_info: task.map(|t| AgentInfoJson {
-            host: t.reached_at().to_string(),
+            host: t.advertised_host().to_string(),
             agent_id: t.agent_id.0.clone(),
             attributes: state.agents.get(&t.agent_id).map(attributes).unwrap_or_default(),
         }),

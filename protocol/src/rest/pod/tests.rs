@@ -124,12 +124,12 @@ fn a_pod_is_written_as_it_was_read() {
 }
 
 #[test]
-fn what_is_no_pod_has_no_form() {
+fn an_app_has_no_pod_representation() {
     assert!(pod(&App::with_defaults(AppId::new("/a"))).is_none());
 }
 
 #[test]
-fn every_mistake_is_named_by_its_place() {
+fn every_error_is_reported_at_its_path() {
     let body = json!({
         "id": 1,
         "containers": [

@@ -1,7 +1,7 @@
 //! No acknowledged write is lost: every leader has it, and at the end all masters have it.
 
-use super::{Invariant, Sight};
-use crate::client::Known;
+use super::{Invariant, WorldView};
+use crate::client::ExpectedApp;
 use std::collections::BTreeMap;
 
 /// For each master: its incarnation, its term and the number of writes at the last check.
@@ -13,13 +13,13 @@ impl Invariant for Acknowledged {
         "no acknowledged write is lost"
     }
 
-    fn look(&mut self, sight: &Sight) -> Result<(), String> {
+    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
         let writes = &sight.world.client.acknowledged;
         for (place, master) in sight.world.masters.iter().enumerate() {
-            let Some(inside) = master.inside() else { continue };
+            let Some(inside) = master.running() else { continue };
             let seen = inside.consensus.leadership().borrow().clone();
-            let now = (sight.world.nodes[place].life, seen.term, writes.len());
-            if !seen.here || self.0.get(&place) == Some(&now) {
+            let now = (sight.world.nodes[place].incarnation, seen.term, writes.len());
+            if !seen.is_leader || self.0.get(&place) == Some(&now) {
                 continue;
             }
             let lost = inside.store.read(|state| {
@@ -35,10 +35,10 @@ impl Invariant for Acknowledged {
         Ok(())
     }
 
-    fn at_the_end(&mut self, sight: &Sight) -> Result<(), String> {
+    fn check_final(&mut self, sight: &WorldView) -> Result<(), String> {
         let client = &sight.world.client;
         for (place, master) in sight.world.masters.iter().enumerate() {
-            let Some(inside) = master.inside() else { return Err(format!("{place} is down")) };
+            let Some(inside) = master.running() else { return Err(format!("{place} is down")) };
             let leads = inside.consensus.is_leader();
             inside.store.read(|state| {
                 // A follower may not have received the last entries yet.
@@ -51,7 +51,7 @@ impl Invariant for Acknowledged {
                     }
                 }
                 for (id, known) in &client.apps {
-                    let Known::Surely(wanted) = known else { continue };
+                    let ExpectedApp::Confirmed(wanted) = known else { continue };
                     let app = state.apps.get(id).map(|record| &record.app);
                     let found = app.map(|app| (app.instances, app.cmd.clone()));
                     if found != *wanted {

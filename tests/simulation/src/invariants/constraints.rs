@@ -1,20 +1,20 @@
 //! Every task placement satisfies its app's constraints.
 
-use super::{Invariant, Looked, Sight};
+use super::{CheckedIndexes, Invariant, WorldView};
 use crate::client::Kind;
 use bramble_core::model::State;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
-pub struct Constraints(Looked);
+pub struct Constraints(CheckedIndexes);
 
 impl Invariant for Constraints {
     fn name(&self) -> &'static str {
         "constraints hold"
     }
 
-    fn look(&mut self, sight: &Sight) -> Result<(), String> {
-        self.0.each_new(sight, hold)
+    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
+        self.0.check_changed(sight, hold)
     }
 }
 

@@ -1,7 +1,7 @@
 //! After the last fault, the cluster converges: there is one leader and one state, every app is at
 //! its desired count, and every agent runs exactly its assigned tasks and has no unsent statuses.
 
-use super::Sight;
+use super::WorldView;
 use crate::client::Kind;
 use bramble_core::model::{Goal, State, TaskState};
 
@@ -9,10 +9,10 @@ use bramble_core::model::{Goal, State, TaskState};
 const LAG_MAX: u64 = 10;
 
 /// Describes the first thing that has not converged, if any.
-pub fn unsettled(sight: &Sight) -> Option<String> {
+pub fn not_converged(sight: &WorldView) -> Option<String> {
     let mut insides = Vec::new();
     for (place, master) in sight.world.masters.iter().enumerate() {
-        match master.inside() {
+        match master.running() {
             Some(inside) => insides.push(inside),
             None => return Some(format!("master {place} is down")),
         }
@@ -62,11 +62,11 @@ fn apps(state: &State) -> Option<String> {
     None
 }
 
-fn agents(sight: &Sight, state: &State) -> Option<String> {
+fn agents(sight: &WorldView, state: &State) -> Option<String> {
     for node in &sight.world.agents {
         let name = &node.record.name;
         let Some(reconciling) = node.reconciling() else { return Some(format!("{name} is down")) };
-        let living = node.machine.living();
+        let living = node.machine.running_containers();
         let failing = |app: &str| Kind::of(app) == Some(Kind::Failing);
         for (id, process) in &living {
             let known = state.tasks_on(&node.record.id).any(|(_, task)| task.id == *id);

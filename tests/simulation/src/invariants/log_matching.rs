@@ -1,38 +1,38 @@
 //! Log matching and state machine safety (Raft, section 5.3). An entry that one master has
 //! committed is identical on every master, and two logs that share an entry are identical up to it.
 
-use super::{Invariant, Sight};
+use super::{Invariant, WorldView};
 use crate::trace::digest;
-use bramble_master::consensus::simulated::Platter;
+use bramble_master::consensus::simulated::FakeDisk;
 use std::collections::BTreeMap;
 
 /// Number of checks between two comparisons of whole logs.
-const LOOKS: u32 = 25;
+const FULL_CHECK_EVERY: u32 = 25;
 
 /// The leader that wrote an entry, and a digest of its bytes.
-type Short = ((u64, u64), u64);
+type EntryDigest = ((u64, u64), u64);
 
 #[derive(Default)]
 pub struct LogMatching {
     /// Digests of committed entries, by index.
     committed: BTreeMap<u64, u64>,
     /// For each incarnation of a master: the index up to which committed entries were checked.
-    looked: BTreeMap<(usize, u64), u64>,
+    checked_index: BTreeMap<(usize, u64), u64>,
     authors: BTreeMap<u64, (u64, u64)>,
-    looks: u32,
+    check_count: u32,
 }
 
 impl LogMatching {
-    fn committed(&mut self, sight: &Sight) -> Result<(), String> {
+    fn committed(&mut self, sight: &WorldView) -> Result<(), String> {
         for (place, master) in sight.world.masters.iter().enumerate() {
-            let Some(inside) = master.inside() else { continue };
+            let Some(inside) = master.running() else { continue };
             let applied = inside.store.read(|state| state.applied_index);
-            let life = sight.world.nodes[place].life;
-            let from = self.looked.entry((place, life)).or_default();
+            let life = sight.world.nodes[place].incarnation;
+            let from = self.checked_index.entry((place, life)).or_default();
             if *from >= applied {
                 continue;
             }
-            for (index, bytes) in master.platter.raw_entries_after(*from) {
+            for (index, bytes) in master.disk.raw_entries_after(*from) {
                 if index > applied {
                     break;
                 }
@@ -50,19 +50,19 @@ impl LogMatching {
     }
 
     /// The whole log of a master, as digests.
-    fn log(&mut self, platter: &Platter) -> BTreeMap<u64, Short> {
+    fn log(&mut self, platter: &FakeDisk) -> BTreeMap<u64, EntryDigest> {
         let entries = platter.raw_entries_after(0).into_iter();
         let short = entries.map(|(index, bytes)| {
             let sum = digest(&bytes);
-            let author = self.authors.entry(sum).or_insert_with(|| Platter::author(index, bytes));
+            let author = self.authors.entry(sum).or_insert_with(|| FakeDisk::author(index, bytes));
             (index, (*author, sum))
         });
         short.collect()
     }
 
-    fn matching(&mut self, sight: &Sight) -> Result<(), String> {
+    fn matching(&mut self, sight: &WorldView) -> Result<(), String> {
         let masters = &sight.world.masters;
-        let logs: Vec<_> = masters.iter().map(|master| self.log(&master.platter)).collect();
+        let logs: Vec<_> = masters.iter().map(|master| self.log(&master.disk)).collect();
         for (a, one) in logs.iter().enumerate() {
             for (b, other) in logs.iter().enumerate().skip(a + 1) {
                 let mut agreed = false;
@@ -86,13 +86,17 @@ impl Invariant for LogMatching {
         "log matching"
     }
 
-    fn look(&mut self, sight: &Sight) -> Result<(), String> {
+    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
         self.committed(sight)?;
-        self.looks += 1;
-        if self.looks.is_multiple_of(LOOKS) { self.matching(sight) } else { Ok(()) }
+        self.check_count += 1;
+        if self.check_count.is_multiple_of(FULL_CHECK_EVERY) {
+            self.matching(sight)
+        } else {
+            Ok(())
+        }
     }
 
-    fn at_the_end(&mut self, sight: &Sight) -> Result<(), String> {
+    fn check_final(&mut self, sight: &WorldView) -> Result<(), String> {
         self.committed(sight)?;
         self.matching(sight)
     }

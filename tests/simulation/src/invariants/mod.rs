@@ -8,34 +8,34 @@ mod no_overcommit;
 mod one_agent;
 mod one_leader;
 
-pub use converges::unsettled;
+pub use converges::not_converged;
 
 use crate::world::World;
 use bramble_core::model::State;
 use std::collections::BTreeMap;
 
 /// The read-only view that an invariant checks.
-pub struct Sight<'a> {
+pub struct WorldView<'a> {
     pub world: &'a World,
 }
 
 /// For each incarnation of a master: the last index that was checked.
 #[derive(Default)]
-pub(crate) struct Looked(BTreeMap<(usize, u64), u64>);
+pub(crate) struct CheckedIndexes(BTreeMap<(usize, u64), u64>);
 
-impl Looked {
+impl CheckedIndexes {
     /// Checks the state of each master that has changed since the last check.
     ///
     /// # Errors
     /// Returns the first error from the callback.
-    fn each_new(
+    fn check_changed(
         &mut self,
-        sight: &Sight,
+        sight: &WorldView,
         look: impl Fn(&State) -> Result<(), String>,
     ) -> Result<(), String> {
         for (place, master) in sight.world.masters.iter().enumerate() {
-            let Some(inside) = master.inside() else { continue };
-            let looked = self.0.entry((place, sight.world.nodes[place].life)).or_default();
+            let Some(inside) = master.running() else { continue };
+            let looked = self.0.entry((place, sight.world.nodes[place].incarnation)).or_default();
             inside.store.read(|state| {
                 if state.applied_index == *looked {
                     return Ok(());
@@ -55,14 +55,14 @@ pub trait Invariant {
     ///
     /// # Errors
     /// The invariant is violated.
-    fn look(&mut self, sight: &Sight) -> Result<(), String>;
+    fn check(&mut self, sight: &WorldView) -> Result<(), String>;
 
     /// Checks the invariant at the end, after the cluster has converged.
     ///
     /// # Errors
     /// The invariant is violated.
-    fn at_the_end(&mut self, sight: &Sight) -> Result<(), String> {
-        self.look(sight)
+    fn check_final(&mut self, sight: &WorldView) -> Result<(), String> {
+        self.check(sight)
     }
 }
 

@@ -1,17 +1,17 @@
 //! No agent is overcommitted, either in any master's state or by the agent's own accounting.
 
-use super::{Invariant, Looked, Sight};
+use super::{CheckedIndexes, Invariant, WorldView};
 
 #[derive(Default)]
-pub struct NoOvercommit(Looked);
+pub struct NoOvercommit(CheckedIndexes);
 
 impl Invariant for NoOvercommit {
     fn name(&self) -> &'static str {
         "no overcommit"
     }
 
-    fn look(&mut self, sight: &Sight) -> Result<(), String> {
-        self.0.each_new(sight, |state| {
+    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
+        self.0.check_changed(sight, |state| {
             for agent in state.agents.values() {
                 let used = state.used_on(&agent.id).resources;
                 if !agent.total.holds(&used) {

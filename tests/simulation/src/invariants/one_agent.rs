@@ -1,6 +1,6 @@
 //! No task runs on two agents, and apps that must run only once never run twice.
 
-use super::{Invariant, Sight};
+use super::{Invariant, WorldView};
 use crate::client::Kind;
 use bramble_core::model::TaskId;
 use std::collections::BTreeMap;
@@ -12,11 +12,11 @@ impl Invariant for OneAgent {
         "no task on two agents"
     }
 
-    fn look(&mut self, sight: &Sight) -> Result<(), String> {
+    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
         let mut places: BTreeMap<TaskId, usize> = BTreeMap::new();
         let mut once: BTreeMap<String, TaskId> = BTreeMap::new();
         for (agent, node) in sight.world.agents.iter().enumerate() {
-            for (id, process) in node.machine.living() {
+            for (id, process) in node.machine.running_containers() {
                 if let Some(other) = places.insert(id.clone(), agent) {
                     return Err(format!("task {id} runs on agents {other} and {agent}"));
                 }

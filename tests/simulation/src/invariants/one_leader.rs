@@ -8,7 +8,7 @@
 //! A restarted leader may resume its term, because its own vote, confirmed by a quorum, is on its
 //! disk, as is every entry that it has sent.
 
-use super::{Invariant, Sight};
+use super::{Invariant, WorldView};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The leaders of each term number. Node indexes have the same order as Raft IDs.
@@ -20,11 +20,11 @@ impl Invariant for OneLeader {
         "one leader per term"
     }
 
-    fn look(&mut self, sight: &Sight) -> Result<(), String> {
+    fn check(&mut self, sight: &WorldView) -> Result<(), String> {
         for (place, master) in sight.world.masters.iter().enumerate() {
-            let Some(inside) = master.inside() else { continue };
+            let Some(inside) = master.running() else { continue };
             let seen = inside.consensus.leadership().borrow().clone();
-            if !seen.here {
+            if !seen.is_leader {
                 continue;
             }
             let led = self.0.entry(seen.term).or_default();

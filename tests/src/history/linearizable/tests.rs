@@ -6,11 +6,11 @@ fn operation(kind: Kind, invoked: u64, end: End) -> Operation {
 }
 
 fn write(value: Value, from: u64, to: u64) -> Operation {
-    operation(Kind::Write(value), from, End::Answered(to))
+    operation(Kind::Write(value), from, End::Completed(to))
 }
 
 fn read(value: Value, from: u64, to: u64) -> Operation {
-    operation(Kind::Read(value), from, End::Answered(to))
+    operation(Kind::Read(value), from, End::Completed(to))
 }
 
 fn unknown(value: Value, from: u64) -> Operation {
@@ -45,8 +45,8 @@ fn histories_known_to_be_right_and_wrong() {
 }
 
 /// Try every order of the operations, with and without those of unknown outcome.
-fn by_trying_all(history: &[Operation], value: Value, left: &mut Vec<usize>) -> bool {
-    let must = |number: &usize| matches!(history[*number].end, End::Answered(_));
+fn brute_force(history: &[Operation], value: Value, left: &mut Vec<usize>) -> bool {
+    let must = |number: &usize| matches!(history[*number].end, End::Completed(_));
     if !left.iter().any(must) {
         return true;
     }
@@ -55,7 +55,7 @@ fn by_trying_all(history: &[Operation], value: Value, left: &mut Vec<usize>) -> 
         let chosen = history[number];
         // A request that completed before this one began must come first.
         let too_early =
-            left.iter().any(|n| history[*n].answered().is_some_and(|at| at < chosen.invoked));
+            left.iter().any(|n| history[*n].completed_at().is_some_and(|at| at < chosen.invoked));
         let after = match chosen.kind {
             Kind::Write(written) => written,
             Kind::Read(read) if read == value => value,
@@ -65,7 +65,7 @@ fn by_trying_all(history: &[Operation], value: Value, left: &mut Vec<usize>) -> 
             continue;
         }
         left.remove(at);
-        let found = by_trying_all(history, after, left);
+        let found = brute_force(history, after, left);
         left.insert(at, number);
         if found {
             return true;
@@ -87,7 +87,7 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
             let end = match (is_write, luck) {
                 (true, 0..3) => End::Unknown,
                 (true, 3) => End::Refused,
-                _ => End::Answered(from + long),
+                _ => End::Completed(from + long),
             };
             operation(kind, from, end)
         })
@@ -105,7 +105,7 @@ fn right_history() -> impl Strategy<Value = Vec<Operation>> {
         for (number, (is_write, before, after, luck)) in all.into_iter().enumerate() {
             // Effects are 3 apart, so that half a dozen requests overlap.
             let moment = 100 + 3 * number as u64;
-            let end = End::Answered(moment + after);
+            let end = End::Completed(moment + after);
             let (kind, end) = match (is_write, luck) {
                 (true, 0) => {
                     // No response arrives, but half of these writes take effect.
@@ -130,7 +130,7 @@ proptest! {
     #[test]
     fn it_judges_as_trying_every_order_does(history in any_history()) {
         let mut left: Vec<usize> = (0..history.len()).collect();
-        let expected = by_trying_all(&history, 0, &mut left);
+        let expected = brute_force(&history, 0, &mut left);
         prop_assert_eq!(check(&history, 0).is_ok(), expected, "{:?}", check(&history, 0));
     }
 
@@ -141,7 +141,7 @@ proptest! {
 
     #[test]
     fn a_stale_read_is_found_in_any_of_them(history in right_history()) {
-        let last = history.iter().filter_map(Operation::answered).max().unwrap_or(1);
+        let last = history.iter().filter_map(Operation::completed_at).max().unwrap_or(1);
         let mut history = history;
         history.push(write(1_000_000, last + 1, last + 2));
         history.push(read(0, last + 3, last + 4));

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 /// Starts a fake leader that reads each request head and responds with `words`. It keeps the
 /// connection open if `stays` is set, and closes it otherwise.
-async fn leader_that_says(node: &Node, words: &'static str, stays: bool) -> mpsc::Receiver<String> {
+async fn fake_leader(node: &Node, words: &'static str, stays: bool) -> mpsc::Receiver<String> {
     let (way, mut relayed) = mpsc::channel::<Relayed>(8);
     let (heard, hears) = mpsc::channel(8);
     node.wire.join("doomed", &way);
@@ -35,10 +35,10 @@ async fn leader_that_says(node: &Node, words: &'static str, stays: bool) -> mpsc
 }
 
 #[tokio::test]
-async fn a_write_whose_leader_vanishes_is_told_so_and_not_repeated() {
+async fn a_write_that_loses_its_leader_fails_without_a_retry() {
     let node = follower("node").await;
-    let mut heard = leader_that_says(&node, "", false).await;
-    let answer = node.ask("POST", "/v2/apps", APP).await;
+    let mut heard = fake_leader(&node, "", false).await;
+    let answer = node.request("POST", "/v2/apps", APP).await;
     assert_eq!(answer.status, 502, "{}", answer.text);
     assert!(answer.text.contains("The change may have been applied"), "{}", answer.text);
     assert!(heard.recv().await.unwrap().starts_with("POST /v2/apps HTTP/1.1\r\n"));
@@ -46,9 +46,9 @@ async fn a_write_whose_leader_vanishes_is_told_so_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn a_read_whose_leader_vanishes_is_asked_again() {
+async fn a_read_that_loses_its_leader_is_retried() {
     let Pair { leader: _leader, follower: node } = Pair::start().await;
-    let mut heard = leader_that_says(&node, "", false).await;
+    let mut heard = fake_leader(&node, "", false).await;
     let asking = node.get("/v2/apps");
     let answer = tokio::join!(asking, async {
         heard.recv().await.unwrap();
@@ -59,16 +59,16 @@ async fn a_read_whose_leader_vanishes_is_asked_again() {
 }
 
 #[tokio::test]
-async fn a_link_that_stays_silent_is_left_once_another_leads() {
+async fn a_silent_connection_is_abandoned_when_the_leader_changes() {
     let Pair { leader: _leader, follower: node } = Pair::start().await;
-    let mut heard = leader_that_says(&node, "", true).await;
+    let mut heard = fake_leader(&node, "", true).await;
     let (read, ()) = tokio::join!(node.get("/v2/apps"), async {
         heard.recv().await.unwrap();
         node.wire.set(at("leader"));
     });
     assert_eq!(read.status, 200);
     node.wire.set(at("doomed"));
-    let (write, ()) = tokio::join!(node.ask("POST", "/v2/apps", APP), async {
+    let (write, ()) = tokio::join!(node.request("POST", "/v2/apps", APP), async {
         heard.recv().await.unwrap();
         node.wire.set(at("leader"));
     });
@@ -76,10 +76,10 @@ async fn a_link_that_stays_silent_is_left_once_another_leads() {
 }
 
 #[tokio::test]
-async fn an_answer_that_breaks_off_breaks_for_the_client_too() {
+async fn a_truncated_response_is_an_error_for_the_client() {
     let node = follower("node").await;
     let words = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 100\r\n\r\nhalf";
-    let _heard = leader_that_says(&node, words, false).await;
+    let _heard = fake_leader(&node, words, false).await;
     let mut client = node.tcp().await;
     let answer = client.open("GET", "/v2/apps", &[], "").await;
     assert_eq!(answer.status(), 200);

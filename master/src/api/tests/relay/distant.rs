@@ -4,7 +4,7 @@
 use super::{APP, JSON, Pair, at, follower};
 use crate::api::testing::agent::Agents;
 use crate::api::testing::{Node, Setup, state};
-use crate::masters::Lead;
+use crate::masters::LeaderRoute;
 use bramble_core::model::{NodeId, State};
 use std::sync::Arc;
 
@@ -29,31 +29,31 @@ async fn agent_with(masters: &[&str], agents: Agents) -> Node {
         ..Setup::default()
     };
     let node = Node::set_up(setup).await;
-    node.wire.set(Lead::Masters(masters.iter().map(|name| NodeId::new(*name)).collect()));
+    node.wire.set(LeaderRoute::Masters(masters.iter().map(|name| NodeId::new(*name)).collect()));
     node
 }
 
 #[tokio::test]
-async fn any_master_will_do() {
+async fn requests_are_forwarded_to_any_reachable_master() {
     let Pair { leader, follower: other } = Pair::start().await;
     // The first master is down. The second is a follower and forwards the request.
     let node = agent(&["gone", "other", "leader"]).await;
     node.wire.join("other", &other.relay);
     node.wire.join("leader", &leader.relay);
-    let made = node.unix().await.ask("POST", "/v2/apps", &[JSON], APP).await;
+    let made = node.unix().await.request("POST", "/v2/apps", &[JSON], APP).await;
     assert_eq!(made.status, 201, "{}", made.text);
     let via: Vec<&str> =
         made.headers.get_all("x-marathon-via").iter().map(|v| v.to_str().unwrap()).collect();
     let expected = [&other, &node].map(|n| format!("1.1 {}:{}", n.name, n.http.port()));
     assert_eq!(via, expected);
     assert_eq!(node.get("/v2/apps/a").await.json()["app"]["id"], "/a");
-    let token = node.unix().await.ask("GET", "/v1/bramble/token", &[], "").await;
+    let token = node.unix().await.request("GET", "/v1/bramble/token", &[], "").await;
     assert_eq!(token.status, 200, "its own socket is as good as theirs");
     assert_eq!(node.get("/ping").await.header("x-marathon-via"), "");
 }
 
 #[tokio::test]
-async fn what_a_master_says_of_a_missing_leader_is_passed_on() {
+async fn a_leaderless_masters_response_is_relayed() {
     let master = follower("master").await;
     master.edit(|all| state::add_app(all, "/a", 1));
     let node = agent(&["master"]).await;
@@ -61,12 +61,12 @@ async fn what_a_master_says_of_a_missing_leader_is_passed_on() {
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     assert_eq!(list.json()["apps"][0]["id"], "/a");
-    let refused = node.ask("POST", "/v2/apps", APP).await;
+    let refused = node.request("POST", "/v2/apps", APP).await;
     assert_eq!(refused.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
 }
 
 #[tokio::test]
-async fn a_master_without_a_leader_leaves_a_task_to_its_own_node() {
+async fn without_a_leader_a_node_serves_the_logs_of_its_own_tasks() {
     let master = follower("master").await;
     master.edit(|all| {
         state::add_app(all, "/mine", 1);
@@ -80,7 +80,7 @@ async fn a_master_without_a_leader_leaves_a_task_to_its_own_node() {
 }
 
 #[tokio::test]
-async fn alone_it_tells_of_its_own_tasks_only() {
+async fn a_disconnected_node_lists_only_its_own_tasks() {
     let node = agent(&["gone"]).await;
     for path in ["/v2/tasks", "/v2/apps/mine/tasks"] {
         let tasks = node.get(path).await;
@@ -91,16 +91,16 @@ async fn alone_it_tells_of_its_own_tasks_only() {
     }
     let rows = [("GET", "/v2/apps"), ("POST", "/v2/apps"), ("GET", "/v2/apps/other/tasks")];
     for (method, path) in rows {
-        let refused = node.ask(method, path, if method == "POST" { APP } else { "" }).await;
+        let refused = node.request(method, path, if method == "POST" { APP } else { "" }).await;
         assert_eq!((refused.status, refused.header("retry-after")), (503, "1"), "{method} {path}");
         assert!(refused.text.contains("masters"), "{}", refused.text);
     }
     let text = [("Accept", "text/plain")];
-    assert_eq!(node.tcp().await.ask("GET", "/v2/tasks", &text, "").await.status, 503);
+    assert_eq!(node.tcp().await.request("GET", "/v2/tasks", &text, "").await.status, 503);
     assert_eq!(node.get("/ping").await.text, "pong");
     // This node never serves requests that other nodes forward.
     let other = follower("other").await;
     other.wire.join("agent", &node.relay);
     other.wire.set(at("agent"));
-    assert_eq!(other.ask("POST", "/v2/apps", APP).await.status, 503);
+    assert_eq!(other.request("POST", "/v2/apps", APP).await.status, 503);
 }

@@ -2,9 +2,9 @@
 //! leadership.
 
 use super::{APP, Pair, follower};
-use crate::api::limits::LEADER_TIME_MAX;
+use crate::api::limits::LEADER_TIMEOUT;
 use crate::api::testing::{Node, state};
-use crate::masters::Lead;
+use crate::masters::LeaderRoute;
 use crate::proof::ReadError;
 use bramble_net::Dismissal;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
         assert_eq!(list.header("warning"), "110 - \"no leader: recent changes may be missing\"");
         assert_eq!(list.header("x-marathon-leader"), "");
     }
-    assert!(begun.elapsed() < LEADER_TIME_MAX * 25, "only the first ones wait");
-    let refused = node.ask("POST", "/v2/apps", APP).await;
+    assert!(begun.elapsed() < LEADER_TIMEOUT * 25, "only the first ones wait");
+    let refused = node.request("POST", "/v2/apps", APP).await;
     assert_eq!((refused.status, refused.header("retry-after")), (503, "1"));
     assert_eq!(refused.text, r#"{"message":"no leader: 1 of 3 masters answers"}"#);
     assert!(node.memory.commands.lock().unwrap().is_empty());
@@ -34,11 +34,11 @@ async fn reads_are_marked_stale_and_writes_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_removed_node_asks_nobody_and_says_that_nothing_was_done() {
+async fn a_removed_node_does_not_forward_and_reports_no_changes() {
     let Pair { leader, follower } = Pair::start().await;
     follower.edit(|all| state::add_app(all, "/a", 1));
     follower.verdict.send_replace(Some(Dismissal::Removed));
-    let refused = follower.ask("POST", "/v2/apps", APP).await;
+    let refused = follower.request("POST", "/v2/apps", APP).await;
     assert_eq!(refused.status, 503, "{}", refused.text);
     for word in ["no changes were made", "removed from the cluster", "`bramble reset-identity`"] {
         assert!(refused.text.contains(word), "{word:?}: {}", refused.text);
@@ -49,7 +49,7 @@ async fn a_removed_node_asks_nobody_and_says_that_nothing_was_done() {
     assert!(list.header("warning").contains("removed from the cluster"), "{list:?}");
     // Once the cluster accepts the node again, everything works as before.
     follower.verdict.send_replace(None);
-    assert_eq!(follower.ask("POST", "/v2/apps", APP).await.status, 201);
+    assert_eq!(follower.request("POST", "/v2/apps", APP).await.status, 201);
 }
 
 #[tokio::test]
@@ -57,33 +57,33 @@ async fn a_write_during_an_election_is_slow_and_succeeds() {
     let node = Arc::new(follower("candidate").await);
     let asking = {
         let node = node.clone();
-        tokio::spawn(async move { node.ask("POST", "/v2/apps", APP).await })
+        tokio::spawn(async move { node.request("POST", "/v2/apps", APP).await })
     };
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!asking.is_finished());
-    node.wire.set(Lead::Here { term: 2 });
+    node.wire.set(LeaderRoute::Local { term: 2 });
     assert_eq!(asking.await.unwrap().status, 201);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, ""));
 }
 
 #[tokio::test]
-async fn a_leader_that_lost_its_quorum_answers_nothing_as_fresh() {
+async fn a_leader_without_a_quorum_marks_reads_stale() {
     let node = Node::start().await;
     node.edit(|all| state::add_app(all, "/a", 1));
     *node.wire.closed.lock().unwrap() = Some(ReadError::NoQuorum);
     let list = node.get("/v2/apps").await;
     assert_eq!((list.status, list.header("x-bramble-stale")), (200, "true"));
     // A 404 is also derived from the state, so it needs a quorum too.
-    let missing = node.ask("DELETE", "/v2/apps/x/tasks", "").await;
+    let missing = node.request("DELETE", "/v2/apps/x/tasks", "").await;
     assert_eq!(missing.status, 503, "{}", missing.text);
     *node.wire.closed.lock().unwrap() = None;
-    assert_eq!(node.ask("DELETE", "/v2/apps/x/tasks", "").await.status, 404);
+    assert_eq!(node.request("DELETE", "/v2/apps/x/tasks", "").await.status, 404);
     assert_eq!(node.get("/v2/apps").await.header("x-bramble-stale"), "");
 }
 
 #[tokio::test]
-async fn a_leader_that_cannot_know_sends_the_question_back() {
+async fn a_follower_serves_the_read_when_the_leader_has_no_quorum() {
     let Pair { leader, follower } = Pair::start().await;
     follower.edit(|all| state::add_app(all, "/here", 1));
     *leader.wire.closed.lock().unwrap() = Some(ReadError::NoQuorum);
@@ -93,12 +93,12 @@ async fn a_leader_that_cannot_know_sends_the_question_back() {
 }
 
 #[tokio::test]
-async fn only_reads_of_what_is_replicated_pass_the_gate() {
+async fn only_reads_of_replicated_state_confirm_leadership() {
     let node = Node::start().await;
     for path in ["/ping", "/metrics", "/config", "/v2/plugins"] {
         assert_eq!(node.get(path).await.status, 200);
     }
-    assert_eq!(node.ask("POST", "/v2/apps", APP).await.status, 201);
+    assert_eq!(node.request("POST", "/v2/apps", APP).await.status, 201);
     assert_eq!(node.wire.reads.load(Ordering::SeqCst), 0);
     for path in ["/v2/apps", "/v2/apps/a", "/v2/deployments", "/v1/bramble/status"] {
         assert_eq!(node.get(path).await.status, 200);

@@ -8,7 +8,7 @@ mod streaming;
 
 use crate::api::testing::agent::Agents;
 use crate::api::testing::{Node, Setup};
-use crate::masters::Lead;
+use crate::masters::LeaderRoute;
 use bramble_core::model::NodeId;
 
 const APP: &str = r#"{"id":"a","cmd":"sleep 1"}"#;
@@ -29,7 +29,7 @@ impl Pair {
         let leader = Node::set_up(Setup { agents, name: Some("leader"), ..Setup::default() }).await;
         let follower = follower("follower").await;
         follower.wire.join("leader", &leader.relay);
-        follower.wire.set(Lead::At(NodeId::new("leader")));
+        follower.wire.set(LeaderRoute::Remote(NodeId::new("leader")));
         Pair { leader, follower }
     }
 }
@@ -39,6 +39,6 @@ async fn follower(name: &'static str) -> Node {
     Node::set_up(Setup { follows: true, name: Some(name), ..Setup::default() }).await
 }
 
-fn at(name: &str) -> Lead {
-    Lead::At(NodeId::new(name))
+fn at(name: &str) -> LeaderRoute {
+    LeaderRoute::Remote(NodeId::new(name))
 }

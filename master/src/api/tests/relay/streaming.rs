@@ -24,12 +24,12 @@ async fn pair() -> Pair {
 }
 
 #[tokio::test]
-async fn an_archive_passes_whole_or_is_known_to_be_cut() {
+async fn an_archive_arrives_complete_or_is_detected_as_truncated() {
     let Pair { leader, follower } = pair().await;
     let piece = Bytes::from(vec![b'x'; 1 << 20]);
     let pieces = std::iter::repeat_n(piece, 32).map(Ok::<_, String>);
     let body = Body::from_stream(futures_util::stream::iter(pieces));
-    let answer = follower.tcp().await.ask("POST", "/v1/bramble/images", &[], body).await;
+    let answer = follower.tcp().await.request("POST", "/v1/bramble/images", &[], body).await;
     let last = answer.text.lines().last().unwrap();
     assert!(matches!(serde_json::from_str(last).unwrap(), LoadLine::Done(_)), "{}", answer.text);
     assert_eq!(leader.agents.upload().await, Upload::Begun);
@@ -40,18 +40,18 @@ async fn an_archive_passes_whole_or_is_known_to_be_cut() {
     client.write_all(begin.as_bytes()).await.unwrap();
     assert_eq!(leader.agents.upload().await, Upload::Begun);
     drop(client);
-    assert_eq!(leader.agents.upload().await, Upload::Cut);
+    assert_eq!(leader.agents.upload().await, Upload::Aborted);
 }
 
 #[tokio::test]
-async fn a_bad_archive_is_refused_while_it_still_comes() {
+async fn a_bad_archive_is_rejected_during_the_upload() {
     let Pair { follower, leader } = pair().await;
     let rest = Bytes::from(vec![b'x'; 1 << 20]);
     let pieces = std::iter::once(Bytes::from_static(b"bad"))
         .chain(std::iter::repeat_n(rest, 16))
         .map(Ok::<_, String>);
     let body = Body::from_stream(futures_util::stream::iter(pieces));
-    let answer = follower.tcp().await.ask("POST", "/v1/bramble/images", &[], body).await;
+    let answer = follower.tcp().await.request("POST", "/v1/bramble/images", &[], body).await;
     assert_eq!(answer.text.trim_end(), r#"{"failed":"not an archive"}"#);
     drop(leader);
 }
@@ -99,7 +99,7 @@ async fn events_arrive_as_they_happen_and_name_the_client() {
 }
 
 #[tokio::test]
-async fn a_command_is_spoken_to_through_both_nodes() {
+async fn exec_is_relayed_through_both_nodes() {
     let Pair { leader, follower } = pair().await;
     let upgrade = [("Connection", "Upgrade"), ("Upgrade", EXEC_UPGRADE)];
     for mut client in [follower.tcp().await, follower.unix().await] {
@@ -119,7 +119,8 @@ async fn a_command_is_spoken_to_through_both_nodes() {
         let end: Option<ExecOutput> = read_frame(&mut stream).await.unwrap();
         assert_eq!(end, None);
     }
-    let refused = follower.tcp().await.ask("POST", "/v1/bramble/tasks/a/exec?arg=x", &[], "").await;
+    let refused =
+        follower.tcp().await.request("POST", "/v1/bramble/tasks/a/exec?arg=x", &[], "").await;
     assert_eq!((refused.status, refused.header("upgrade")), (426, EXEC_UPGRADE));
     drop(leader);
 }

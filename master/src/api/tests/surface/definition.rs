@@ -5,17 +5,17 @@ use serde_json::json;
 
 /// Creates `/x` with these fields and reads it back.
 pub(super) fn made(name: &'static str, fields: Value) -> Line {
-    line(name, "GET /v2/apps/x", 200).after("POST /v2/apps", whole(fields))
+    line(name, "GET /v2/apps/x", 200).after("POST /v2/apps", full_definition(fields))
 }
 
 /// Expects `/x` with these fields to be rejected with an error that contains `path`.
 pub(super) fn refused(name: &'static str, fields: Value, path: &'static str) -> Line {
-    let refused = line(name, "POST /v2/apps", 422).body(whole(fields));
+    let refused = line(name, "POST /v2/apps", 422).body(full_definition(fields));
     refused.part(path)
 }
 
 /// Adds `id`, and a command unless the fields include a command or a container.
-fn whole(fields: Value) -> Value {
+fn full_definition(fields: Value) -> Value {
     let mut body = json!({ "id": "/x" });
     let fields = fields.as_object().unwrap();
     let own = ["cmd", "args", "container"].iter().any(|key| fields.contains_key(*key));

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use std::io::Read;
 
 #[tokio::test]
-async fn every_answer_has_the_headers() {
+async fn every_response_has_the_common_headers() {
     let asks = [
         ("GET /v2/apps", 200),
         ("HEAD /v2/apps", 200),
@@ -30,7 +30,7 @@ async fn every_answer_has_the_headers() {
 }
 
 #[tokio::test]
-async fn head_answers_as_get_without_the_body() {
+async fn head_responds_like_get_without_the_body() {
     let paths = [
         "/v2/apps",
         "/v2/apps/web",
@@ -122,7 +122,7 @@ async fn codes_of_wrong_types() {
 }
 
 #[tokio::test]
-async fn pages_of_an_allowed_origin_may_read() {
+async fn allowed_origins_may_read() {
     let some =
         || Setup { allow_origins: vec!["http://a".into(), "http://b".into()], ..Setup::default() };
     table_on(
@@ -151,7 +151,7 @@ async fn pages_of_an_allowed_origin_may_read() {
     .await;
 }
 
-async fn packed(node: &Node, path: &str, headers: &[(&str, &str)]) -> (http::HeaderMap, Bytes) {
+async fn get_raw(node: &Node, path: &str, headers: &[(&str, &str)]) -> (http::HeaderMap, Bytes) {
     let mut client = node.tcp().await;
     let answer = client.open("GET", path, headers, "").await;
     let (parts, body) = answer.into_parts();
@@ -159,13 +159,13 @@ async fn packed(node: &Node, path: &str, headers: &[(&str, &str)]) -> (http::Hea
 }
 
 #[tokio::test]
-async fn answers_are_compressed_when_asked_and_large() {
+async fn large_responses_are_compressed_on_request() {
     let node = Node::start().await;
     node.edit(seed);
     let gzip = ("Accept-Encoding", "deflate, gzip");
     let plain = node.get("/v2/apps").await;
     assert_eq!((plain.header("content-encoding"), plain.header("vary")), ("", "Accept-Encoding"));
-    let (headers, bytes) = packed(&node, "/v2/apps", &[gzip]).await;
+    let (headers, bytes) = get_raw(&node, "/v2/apps", &[gzip]).await;
     assert_eq!(headers["content-encoding"], "gzip");
     assert_eq!(headers["content-length"].to_str().unwrap(), bytes.len().to_string());
     assert!(bytes.len() * 2 < plain.text.len(), "{} of {}", bytes.len(), plain.text.len());
@@ -178,7 +178,7 @@ async fn answers_are_compressed_when_asked_and_large() {
         ("/v2/apps", vec![("Accept-Encoding", "gzip;q=0")]),
         ("/v2/apps", vec![("Accept-Encoding", "br")]),
     ] {
-        let (answered, _) = packed(&node, path, &headers).await;
+        let (answered, _) = get_raw(&node, path, &headers).await;
         assert!(!answered.contains_key("content-encoding"), "{path} {headers:?}");
     }
     let stream = [gzip, ("Accept", "text/event-stream")];

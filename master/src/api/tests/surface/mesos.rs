@@ -4,7 +4,7 @@ use super::*;
 use serde_json::json;
 
 #[tokio::test]
-async fn a_mesos_master_is_seen() {
+async fn mesos_master_endpoints_are_served() {
     table([
         line("the state", "GET /master/state.json", 200)
             .is("/leader_info/hostname", "127.0.0.1")
@@ -31,7 +31,7 @@ async fn a_mesos_master_is_seen() {
 }
 
 #[tokio::test]
-async fn masters_have_their_names() {
+async fn mesos_dns_resolves_the_masters() {
     let found = |name: &str| json!([{ "host": format!("{name}."), "ip": "127.0.0.1" }]);
     table([
         line("masters", "GET /mesos_dns/v1/hosts/master.mesos", 200).is("", found("master.mesos")),

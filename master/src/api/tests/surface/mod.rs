@@ -15,7 +15,7 @@ mod system;
 mod tasks;
 mod typed;
 
-use crate::api::testing::client::Answer;
+use crate::api::testing::client::TestResponse;
 use crate::api::testing::{Node, Setup, state};
 use bramble_core::model::*;
 use serde_json::Value;
@@ -28,10 +28,10 @@ struct Line {
     headers: Vec<(&'static str, &'static str)>,
     body: String,
     status: u16,
-    wants: Vec<Want>,
+    wants: Vec<Expectation>,
 }
 
-enum Want {
+enum Expectation {
     /// The value at a JSON pointer.
     Is(&'static str, Value),
     Has(&'static str),
@@ -74,23 +74,23 @@ impl Line {
     }
 
     fn is(self, pointer: &'static str, value: impl Into<Value>) -> Self {
-        self.want(Want::Is(pointer, value.into()))
+        self.want(Expectation::Is(pointer, value.into()))
     }
 
     fn has(self, pointer: &'static str) -> Self {
-        self.want(Want::Has(pointer))
+        self.want(Expectation::Has(pointer))
     }
 
     fn lacks(self, pointer: &'static str) -> Self {
-        self.want(Want::Lacks(pointer))
+        self.want(Expectation::Lacks(pointer))
     }
 
     fn keys(self, pointer: &'static str, keys: &'static str) -> Self {
-        self.want(Want::Keys(pointer, keys))
+        self.want(Expectation::Keys(pointer, keys))
     }
 
     fn text(self, text: impl Into<String>) -> Self {
-        self.want(Want::Text(text.into()))
+        self.want(Expectation::Text(text.into()))
     }
 
     /// The whole body is `{"message":..}`.
@@ -99,11 +99,11 @@ impl Line {
     }
 
     fn part(self, part: &'static str) -> Self {
-        self.want(Want::Part(part))
+        self.want(Expectation::Part(part))
     }
 
     fn header(self, name: &'static str, value: impl Into<String>) -> Self {
-        self.want(Want::Header(name, value.into()))
+        self.want(Expectation::Header(name, value.into()))
     }
 
     /// Expects the body and header of a newly started deployment.
@@ -111,7 +111,7 @@ impl Line {
         self.keys("", "deploymentId version").header("marathon-deployment-id", UUID)
     }
 
-    fn want(mut self, want: Want) -> Self {
+    fn want(mut self, want: Expectation) -> Self {
         self.wants.push(want);
         self
     }
@@ -142,25 +142,25 @@ async fn table_on(setup: impl Fn() -> Setup, lines: impl IntoIterator<Item = Lin
             told(format!("status {} instead of {}", answer.status, line.status));
             continue;
         }
-        line.wants.iter().filter_map(|want| want.missed(&answer)).for_each(&mut told);
+        line.wants.iter().filter_map(|want| want.mismatch(&answer)).for_each(&mut told);
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-async fn send(node: &Node, ask: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+async fn send(node: &Node, ask: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
     let (method, path) = ask.split_once(' ').unwrap();
     let mut all = headers.to_vec();
     if !body.is_empty() && !headers.iter().any(|(name, _)| *name == "Content-Type") {
         all.push(("Content-Type", "application/json"));
     }
-    node.tcp().await.ask(method, path, &all, body.to_string()).await
+    node.tcp().await.request(method, path, &all, body.to_string()).await
 }
 
-impl Want {
-    fn missed(&self, answer: &Answer) -> Option<String> {
+impl Expectation {
+    fn mismatch(&self, answer: &TestResponse) -> Option<String> {
         let json = || serde_json::from_str::<Value>(&answer.text).unwrap_or_default();
         match self {
-            Want::Is(pointer, want) => {
+            Expectation::Is(pointer, want) => {
                 let got = json().pointer(pointer).cloned();
                 let same = match (got.as_ref().and_then(Value::as_f64), want.as_f64()) {
                     (Some(got), Some(want)) => got == want,
@@ -168,13 +168,13 @@ impl Want {
                 };
                 (!same).then(|| format!("{pointer} is {got:?} instead of {want}"))
             }
-            Want::Has(pointer) => {
+            Expectation::Has(pointer) => {
                 json().pointer(pointer).is_none().then(|| format!("{pointer} is not there"))
             }
-            Want::Lacks(pointer) => {
+            Expectation::Lacks(pointer) => {
                 json().pointer(pointer).is_some().then(|| format!("{pointer} is there"))
             }
-            Want::Keys(pointer, want) => {
+            Expectation::Keys(pointer, want) => {
                 let json = json();
                 let found = json.pointer(pointer).and_then(Value::as_object);
                 let mut got: Vec<&str> =
@@ -184,11 +184,13 @@ impl Want {
                 want.sort_unstable();
                 (got != want).then(|| format!("{pointer} has the keys {got:?}, not {want:?}"))
             }
-            Want::Text(want) => (answer.text != *want).then(|| format!("the body is not {want}")),
-            Want::Part(part) => {
+            Expectation::Text(want) => {
+                (answer.text != *want).then(|| format!("the body is not {want}"))
+            }
+            Expectation::Part(part) => {
                 (!answer.text.contains(part)).then(|| format!("{part:?} is not in the body"))
             }
-            Want::Header(name, want) => {
+            Expectation::Header(name, want) => {
                 let got = answer.header(name);
                 let same = if want == UUID { got.len() == 36 } else { got == want };
                 (!same).then(|| format!("the header {name} is {got:?} instead of {want:?}"))

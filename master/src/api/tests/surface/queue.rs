@@ -41,7 +41,7 @@ async fn get_v2_queue() {
 }
 
 #[tokio::test]
-async fn reasons_stand_in_the_order_of_the_funnel() {
+async fn reject_reasons_are_in_marathons_order() {
     let node = Node::start().await;
     node.edit(seed);
     let queue = node.get("/v2/queue").await.json();

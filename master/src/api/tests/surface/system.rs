@@ -59,9 +59,9 @@ async fn v2_leader() {
     let leader = node.get("/v2/leader").await;
     assert_eq!(leader.text, format!(r#"{{"leader":"node1:{}"}}"#, node.http.port()));
     send(&node, "DELETE /v2/leader?restore=x", &[], "").await;
-    assert_eq!(node.abdicated.load(Ordering::Relaxed), 0);
+    assert_eq!(node.step_downs.load(Ordering::Relaxed), 0);
     send(&node, "DELETE /v2/leader", &[], "").await;
-    assert_eq!(node.abdicated.load(Ordering::Relaxed), 1);
+    assert_eq!(node.step_downs.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn v2_plugins_config_and_pages() {
 
 /// Every path and method in the help text exists, according to the router.
 #[tokio::test]
-async fn help_names_what_there_is() {
+async fn help_lists_only_existing_endpoints() {
     let node = Node::start().await;
     let help = node.get("/help").await.text;
     let mut named = 0;

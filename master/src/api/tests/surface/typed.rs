@@ -20,7 +20,7 @@ const OBJECTS: &str = "container delay docker env labels lastTaskFailure process
     unreachableStrategy upgradeStrategy versionInfo";
 
 /// Collects the values in a response that have the wrong type for their key.
-fn wrong(at: &str, value: &Value, found: &mut Vec<String>) {
+fn collect_type_errors(at: &str, value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
             for (key, value) in fields {
@@ -43,10 +43,10 @@ fn wrong(at: &str, value: &Value, found: &mut Vec<String>) {
                 if !good {
                     found.push(format!("{at} is {value}"));
                 }
-                wrong(&at, value, found);
+                collect_type_errors(&at, value, found);
             }
         }
-        Value::Array(all) => all.iter().for_each(|one| wrong(at, one, found)),
+        Value::Array(all) => all.iter().for_each(|one| collect_type_errors(at, one, found)),
         _ => {}
     }
 }
@@ -68,7 +68,7 @@ async fn every_key_has_its_type() {
     ] {
         let answer = node.get(path).await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text);
-        wrong(path, &answer.json(), &mut found);
+        collect_type_errors(path, &answer.json(), &mut found);
     }
     assert_eq!(found, [""; 0]);
 }

@@ -3,7 +3,7 @@
 use super::super::network::port;
 use super::super::read::{self, Errors, Object};
 use super::super::{count, cpus, env_value, fetch, mib, resource_limits, seconds};
-use super::moment;
+use super::fractional_seconds;
 use crate::rest::parse::container::linux_info;
 use bramble_core::model::{
     Endpoint, PodCheck, PodCommand, PodContainer, PodExec, PodHealthCheck, PodImage, PodProbe,
@@ -21,7 +21,7 @@ pub(super) fn container(errors: &mut Errors, path: &str, value: &Value) -> Optio
     let mounts = object.optional(errors, "volumeMounts", |e, p, v| read::list(e, p, v, mount));
     let artifacts = object.optional(errors, "artifacts", |e, p, v| read::list(e, p, v, fetch));
     let kill_grace_ms = object.optional(errors, "lifecycle", |e, p, v| {
-        Object::open(e, p, v)?.optional(e, "killGracePeriodSeconds", moment)
+        Object::open(e, p, v)?.optional(e, "killGracePeriodSeconds", fractional_seconds)
     });
     let exec = object.optional(errors, "exec", exec);
     let resource_limits = object.optional(errors, "resourceLimits", resource_limits);
@@ -78,7 +78,7 @@ fn command(errors: &mut Errors, path: &str, value: &Value) -> Option<PodCommand>
     let object = Object::open(errors, path, value)?;
     if object.has("shell") == object.has("argv") {
         let fix = "must have exactly one of shell, argv";
-        return errors.note(path, "error.path.missing", Some(fix.into()));
+        return errors.add(path, "error.path.missing", Some(fix.into()));
     }
     let shell = object.optional(errors, "shell", read::text).map(PodCommand::Shell);
     let argv = object.optional(errors, "argv", read::texts).map(PodCommand::Argv);
@@ -90,7 +90,7 @@ fn endpoint(errors: &mut Errors, path: &str, value: &Value) -> Option<Endpoint> 
     let name = object.required(errors, "name", read::text);
     let protocols = object.optional(errors, "protocol", |e, p, v| {
         const WORDS: [(&str, bool); 2] = [("tcp", false), ("udp", true)];
-        read::list(e, p, v, |e, p, v| read::word(e, p, v, &WORDS))
+        read::list(e, p, v, |e, p, v| read::one_of(e, p, v, &WORDS))
     });
     let protocols = protocols.unwrap_or_default();
     Some(Endpoint {
@@ -109,7 +109,7 @@ fn endpoint(errors: &mut Errors, path: &str, value: &Value) -> Option<Endpoint> 
 
 fn image(errors: &mut Errors, path: &str, value: &Value) -> Option<PodImage> {
     let object = Object::open(errors, path, value)?;
-    object.optional(errors, "kind", |e, p, v| read::word(e, p, v, &[("DOCKER", ())]));
+    object.optional(errors, "kind", |e, p, v| read::one_of(e, p, v, &[("DOCKER", ())]));
     let id = object.required(errors, "id", read::text);
     let force_pull = object.optional(errors, "forcePull", read::boolean);
     let pull_config_secret = object.optional(errors, "pullConfig", |e, p, v| {
@@ -131,7 +131,9 @@ fn health_check(errors: &mut Errors, path: &str, value: &Value) -> Option<PodHea
     let object = Object::open(errors, path, value)?;
     let failures = object.optional(errors, "maxConsecutiveFailures", count);
     Some(PodHealthCheck {
-        grace_ms: object.optional(errors, "gracePeriodSeconds", moment).unwrap_or(300_000),
+        grace_ms: object
+            .optional(errors, "gracePeriodSeconds", fractional_seconds)
+            .unwrap_or(300_000),
         interval_ms: object.optional(errors, "intervalSeconds", seconds).unwrap_or(60_000),
         timeout_ms: object.optional(errors, "timeoutSeconds", seconds).unwrap_or(20_000),
         delay_ms: object.optional(errors, "delaySeconds", seconds).unwrap_or(15_000),
@@ -155,7 +157,7 @@ fn probe(errors: &mut Errors, path: &str, object: &Object<'_>) -> Option<PodProb
     let probes = ["exec", "http", "tcp"].into_iter().filter(|key| object.has(key)).count();
     if probes != 1 {
         let fix = "must have exactly one of exec, http, tcp";
-        return errors.note(path, "error.path.missing", Some(fix.into()));
+        return errors.add(path, "error.path.missing", Some(fix.into()));
     }
     let exec = object.optional(errors, "exec", |e, p, v| {
         let command = Object::open(e, p, v)?.required(e, "command", command)?;
@@ -170,7 +172,7 @@ fn probe(errors: &mut Errors, path: &str, object: &Object<'_>) -> Option<PodProb
         let endpoint = object.required(e, "endpoint", read::text);
         let path = object.optional(e, "path", read::text);
         let https = object.optional(e, "scheme", |e, p, v| {
-            read::word(e, p, v, &[("HTTP", false), ("HTTPS", true)])
+            read::one_of(e, p, v, &[("HTTP", false), ("HTTPS", true)])
         });
         Some(PodProbe::Http { endpoint: endpoint?, path, https: https.unwrap_or(false) })
     });

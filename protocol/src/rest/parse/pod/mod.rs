@@ -55,7 +55,7 @@ pub(super) fn pod(errors: &mut Errors, path: &str, value: &Value) -> Option<PodU
 
 fn scaling(errors: &mut Errors, path: &str, value: &Value, common: &mut AppUpdate) -> Option<()> {
     let object = Object::open(errors, path, value)?;
-    object.optional(errors, "kind", |e, p, v| read::word(e, p, v, &[("fixed", ())]));
+    object.optional(errors, "kind", |e, p, v| read::one_of(e, p, v, &[("fixed", ())]));
     common.instances = object.field(errors, "instances", count);
     Some(())
 }
@@ -77,16 +77,16 @@ fn scheduling(
 
 fn backoff(errors: &mut Errors, path: &str, value: &Value, common: &mut AppUpdate) -> Option<()> {
     let object = Object::open(errors, path, value)?;
-    common.backoff_initial_ms = object.field(errors, "backoff", moment);
+    common.backoff_initial_ms = object.field(errors, "backoff", fractional_seconds);
     common.backoff_factor_ppm = object
         .field(errors, "backoffFactor", |e, p, v| read::decimal(e, p, v, PPM, (1, FACTOR_MAX)));
-    common.backoff_max_ms = object.field(errors, "maxLaunchDelay", moment);
+    common.backoff_max_ms = object.field(errors, "maxLaunchDelay", fractional_seconds);
     Some(())
 }
 
 /// Reads fractional seconds and returns milliseconds. Pods allow fractions; apps allow only whole
 /// seconds.
-fn moment(errors: &mut Errors, path: &str, value: &Value) -> Option<u64> {
+fn fractional_seconds(errors: &mut Errors, path: &str, value: &Value) -> Option<u64> {
     read::decimal(errors, path, value, MILLI, (0, INT_MAX))
 }
 
@@ -107,7 +107,7 @@ fn constraint(errors: &mut Errors, path: &str, value: &Value) -> Option<Constrai
     let field = object.required(errors, "fieldName", read::text);
     let operator = object.required(errors, "operator", |e, p, v| {
         let upper = Value::String(read::text(e, p, v)?.to_uppercase());
-        read::word(e, p, &upper, &OPERATORS)
+        read::one_of(e, p, &upper, &OPERATORS)
     });
     let value = object.optional(errors, "value", read::text);
     Some(Constraint { field: field?, operator: operator?, value })
@@ -119,7 +119,7 @@ fn volume(errors: &mut Errors, path: &str, value: &Value) -> Option<PodVolume> {
     let kinds = ["host", "persistent", "secret"].into_iter().filter(|key| object.has(key));
     if kinds.count() > 1 {
         let fix = "must have at most one of host, persistent, secret";
-        return errors.note(path, "error.maxLength", Some(fix.into()));
+        return errors.add(path, "error.maxLength", Some(fix.into()));
     }
     let host = object.optional(errors, "host", read::text).map(VolumeSource::Host);
     let secret = object.optional(errors, "secret", read::text).map(VolumeSource::Secret);
