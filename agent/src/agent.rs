@@ -2,6 +2,7 @@
 
 use crate::clock::{self, ClockError};
 use crate::config::AgentConfig;
+use crate::driver::ContainerDriver;
 use crate::fetch::{Fetcher, OpenError};
 use crate::gateway::{Gateway, HostState};
 use crate::hardware::{Claims, Hardware, HardwareWatcher};
@@ -9,7 +10,6 @@ use crate::host_monitor::HostMonitor;
 use crate::images::{ImageError, Images, ImagesConfig};
 use crate::inventory::{self, ATTRIBUTE_NO_MEMORY_CGROUP, InventoryError};
 use crate::ledger::{DAMAGED_DIR, Ledger, LedgerError};
-use crate::machine::ContainerDriver;
 use crate::network::{Network, NetworkConfig, NetworkError};
 use crate::offers::Withheld;
 use crate::peers::PeerServer;

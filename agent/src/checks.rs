@@ -4,9 +4,9 @@
 //! probe and `prober` schedules probes. A check never stops its task; it only returns that the task
 //! should be killed.
 
-mod answer;
 mod probe;
 mod prober;
+mod response;
 mod target;
 
 use crate::clock::uptime_ms;

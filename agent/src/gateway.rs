@@ -4,7 +4,7 @@
 //! The gateway outlives the agent. A new agent finds it through its socket. A gateway that runs a
 //! different binary is replaced and hands over its sockets.
 
-mod kept;
+mod cache;
 
 use crate::config::{AgentConfig, DnsAccess};
 use crate::network::{PortMaps, Transport};
@@ -20,7 +20,7 @@ use bramble_protocol::gateway::{
 };
 use bramble_protocol::message::{CertificateUpdate, ServiceUpdate, ServiceUpdateAssembler};
 use bramble_protocol::secret::Secret;
-use kept::GatewayCache;
+use cache::GatewayCache;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io;

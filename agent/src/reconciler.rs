@@ -5,47 +5,47 @@
 //! assignment sets come in through [`ReconcilerHandle`], reports go out through the [`Outbox`].
 
 mod adopt;
-mod alone;
-mod book;
+mod assignment_diff;
+mod concurrency;
 mod devices;
-mod ending;
-mod follow;
-mod gates;
-mod given_up;
+mod disconnected;
+mod driver;
 mod handle;
+mod local_tasks;
 mod outbox;
-mod performer;
 mod pod;
+mod released_volumes;
 mod stateful;
 mod takeover;
 mod task_runner;
-mod tell;
+mod task_table;
+mod terminal_status;
 mod watching;
 
-pub use book::Allocated;
+pub use assignment_diff::{AssignmentDiff, diff_assignments};
 pub use devices::UNPLUGGED;
-pub use ending::TerminalStatus;
-pub use follow::{AssignmentDiff, diff_assignments};
+pub use driver::{Container, ContainerExit, Driver, Progress, RecoveredTask};
 pub use handle::{ReconcilerHandle, TaskStates};
+pub use local_tasks::LocalTask;
 pub use outbox::{Outbox, key_of};
-pub use performer::{Container, ContainerExit, Driver, Progress, RecoveredTask};
 pub use pod::{Pod, PodExits, PodPart, TaskContainers, assemble, member, owners};
-pub use tell::LocalTask;
+pub use task_table::Allocated;
+pub use terminal_status::TerminalStatus;
 
 use crate::ledger::{Change, Contents, Ledger, LedgerError, StopReason};
-use alone::Connectivity;
-use book::{Report, StatusUpdate, TaskTable};
 use bramble_core::converge::{Action, DesiredTask, ObservedState, converge};
 use bramble_core::model::{
     Assignment, ContainerStatus, ProbeReport, SizeReport, TaskId, TaskState, Time, VolumeId,
 };
 use bramble_net::SealError;
 use bramble_protocol::message::{AssignmentSet, StatusKey};
-use gates::ConcurrencyLimits;
-use given_up::ReleasedVolumes;
+use concurrency::ConcurrencyLimits;
+use disconnected::Connectivity;
+use released_volumes::ReleasedVolumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use task_runner::{Origin, StopRequest, TaskControls, TaskRunner, running_update};
+use task_table::{Report, StatusUpdate, TaskTable};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -475,7 +475,7 @@ impl<P: Driver> Reconciler<P> {
         let ran = self.task_table.facts.get(&id).is_some_and(|facts| facts.ran);
         let fresh = matches!(origin, Origin::Fresh);
         let assignment =
-            if ran && fresh { alone::without_downloads(assignment) } else { assignment };
+            if ran && fresh { disconnected::without_downloads(assignment) } else { assignment };
         let (orders, heard) = watch::channel(None);
         let (assign, assigned) = watch::channel(Arc::clone(&assignment));
         let life = TaskRunner {

@@ -4,11 +4,11 @@
 //! Owns the connection but no state that must outlive it: a new session resends everything
 //! unacknowledged. Reconnects while no master is reachable, without blocking the rest of the agent.
 
-mod doubters;
-mod reach;
+mod address;
+mod messages;
+mod rejections;
 #[cfg(feature = "simulation")]
 pub mod simulated;
-mod speak;
 
 use crate::gateway::Gateway;
 use crate::hardware::Hardware;
@@ -18,10 +18,10 @@ use crate::streams::Streams;
 use bramble_core::model::{AdvertisedAddress, Agent, NodeId};
 use bramble_net::{Alpn, Directory, Dismissal, Endpoint, EndpointError, FrameError, Link};
 use bramble_protocol::message::{AssignmentSet, NodeObservation};
-use doubters::RejectingMasters;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rand::Rng;
+use rejections::RejectingMasters;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -224,7 +224,7 @@ async fn session(
             _ => error,
         }
     };
-    let mut agent = speak::with_hardware(&speaker.agent, &speaker.hardware.borrow());
+    let mut agent = messages::with_hardware(&speaker.agent, &speaker.hardware.borrow());
     let own = agent.id.clone();
     let near = || -> Vec<Vec<SocketAddr>> {
         let others =
@@ -232,11 +232,11 @@ async fn session(
         others.map(|other| other.addresses).collect()
     };
     let advertised = speaker.advertised.as_deref();
-    agent.reach = reach::reach(advertised, &near(), &speaker.reach.borrow());
+    agent.reach = address::reach(advertised, &near(), &speaker.reach.borrow());
     speaker.reach.send_replace(agent.reach.clone());
     let opened = connection.0.open_bi().await.map_err(SessionError::Open);
     let (mut send, mut receive) = opened.map_err(told)?;
-    let greeted = speak::handshake(
+    let greeted = messages::handshake(
         &agent,
         (endpoint.incarnation(), speaker.gateway.routes_services()),
         &mut send,
@@ -251,11 +251,11 @@ async fn session(
     let SessionContext { agent: bare, reconciling, directory, streams, hardware, withheld, .. } =
         speaker;
     let (images, endpoint) = (streams.images.exchange(), Some(endpoint));
-    let look = |known: &AdvertisedAddress| reach::reach(advertised, &near(), known);
-    let reach = Some(&look as speak::DetectAddress<'_>);
+    let look = |known: &AdvertisedAddress| address::reach(advertised, &near(), known);
+    let reach = Some(&look as messages::DetectAddress<'_>);
     speaker.gateway.begin_session();
     let gateway = Some(&speaker.gateway);
-    let heard = speak::MessageContext {
+    let heard = messages::MessageContext {
         reconciling,
         directory,
         images,
@@ -268,7 +268,7 @@ async fn session(
     };
     let mut serving = JoinSet::new();
     let ended = tokio::select! {
-        ended = speak::exchange_messages(&agent, heard, send, receive) => ended,
+        ended = messages::exchange_messages(&agent, heard, send, receive) => ended,
         lost = serve_streams(&connection.0, streams, &mut serving) => Err(SessionError::Lost(lost)),
         () = wait_for_silence(&connection.0) => Err(SessionError::Silent),
         leader = directory.next_leader(link.peer.as_ref().map(|peer| &peer.node_id)) => {

@@ -190,7 +190,7 @@ async fn refuse(
 ) -> Result<(), StreamError> {
     let reply = match error {
         crate::runtime::RuntimeError::NoTask(_) => StreamReply::NotFound(error.to_string()),
-        error => StreamReply::Failed(crate::machine::chain(error)),
+        error => StreamReply::Failed(crate::driver::chain(error)),
     };
     Ok(write_frame(send, &reply).await?)
 }

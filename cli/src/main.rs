@@ -5,6 +5,7 @@
 
 mod client;
 mod cluster;
+mod commands;
 mod config;
 mod help;
 mod node;
@@ -12,18 +13,17 @@ mod output;
 mod priority;
 mod signals;
 mod table;
-mod verbs;
 
 use anyhow::{Context, Result};
 use bramble_core::model::NodeRole;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use commands::{ClientCommand, GlobalArgs};
 use config::NodeArgs;
 use output::{note, print, print_json};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use verbs::{ClientCommand, GlobalArgs};
 
 /// `cross/build.sh` passes the version with its commit.
 const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
@@ -238,7 +238,7 @@ fn run(cli: Cli) -> Result<u8> {
                 .with_context(|| format!("failed to write man pages to {}", directory.display()))?;
             Ok(0)
         }
-        Command::Client(verb) => client(verbs::run(&common, verb)),
+        Command::Client(verb) => client(commands::run(&common, verb)),
     }
 }
 

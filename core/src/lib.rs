@@ -6,31 +6,31 @@
 //! replay a whole cluster from one seed. Stored types contain no floats, `usize` or hash maps,
 //! because replicas with different word sizes must agree.
 
-pub mod alone;
-pub mod attention;
+pub mod alerts;
 pub mod autopilot;
 pub mod command;
 pub mod converge;
 pub mod deploy;
+pub mod disconnected;
 pub mod docker;
 pub mod event;
 pub mod health;
 pub mod jobs;
 pub mod labels;
 pub mod level;
-pub mod machine;
 mod missing;
 pub mod model;
 pub mod pattern;
-pub mod place;
 mod readiness;
 mod resizing;
 pub mod scaling;
+pub mod scheduler;
 mod secret_users;
 pub mod services;
-pub mod slip;
+pub mod state_machine;
 pub mod taskenv;
 pub mod text;
+pub mod typo;
 pub mod validate;
 
-pub use model::lease;
+pub use model::tasks::lease;

@@ -4,7 +4,7 @@ use crate::model::{
     AgentId, App, AppId, AppRecord, Goal, Instance, InstanceId, State, TaskPlace, TaskState,
     Unresizable, Usage,
 };
-use crate::place;
+use crate::scheduler;
 use std::collections::BTreeMap;
 
 impl State {
@@ -51,7 +51,7 @@ impl State {
         }
         let agent = self.agents.get(&task.agent_id).filter(|agent| agent.reachable);
         let agent = agent.ok_or(Unresizable::AgentUnreachable)?;
-        if !place::accepts(app, &self.place_of(task), placed) {
+        if !scheduler::accepts(app, &self.place_of(task), placed) {
             return Err(Unresizable::Constraint);
         }
         let used = used.entry(&task.agent_id).or_insert_with(|| self.used_on(&task.agent_id));

@@ -324,7 +324,7 @@ fn disconnect_policy(app: &App) -> DisconnectPolicy {
         backoff: app.backoff,
         leased: app.is_single_instance(),
         irreplaceable: app.is_resident() && !app.is_singleton(),
-        stop_after_ms: crate::alone::on_partition(app).unwrap_or_default(),
+        stop_after_ms: crate::disconnected::on_partition(app).unwrap_or_default(),
         after_end: ExitPolicy::Again,
         fenced: app.id.is_job() && app.labels.contains_key(crate::model::LABEL_ON_PARTITION),
     }

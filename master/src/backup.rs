@@ -15,7 +15,7 @@ pub use restore::{Restored, restore};
 
 use crate::consensus::{Consensus, ConsensusError, StateSnapshot};
 use crate::membership::authority::{Authority, ClusterKeysError};
-use crate::membership::founding::BootstrapError;
+use crate::membership::bootstrap::BootstrapError;
 use crate::vault::{Vault, VaultError};
 use bramble_core::model::Time;
 use bramble_net::{AuthorityError, IdentityError, SealError, TokenError};

@@ -1,7 +1,7 @@
 //! Diagnostics about apps that the leader's control loops provide to the API. Never replicated.
 
 use bramble_core::model::{AgentId, AppId, Offer, Time};
-use bramble_core::place::{Reason, Unplaced};
+use bramble_core::scheduler::{Reason, Unplaced};
 use std::collections::BTreeMap;
 
 /// Filled by the loops; the API uses it as `Arc<dyn Findings>`.

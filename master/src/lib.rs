@@ -7,6 +7,7 @@
 
 pub mod acme;
 pub mod api;
+pub mod api_tls;
 pub mod artifacts;
 pub mod backup;
 pub mod callers;
@@ -17,13 +18,12 @@ pub mod dispatcher;
 pub mod events;
 pub mod findings;
 pub mod holders;
-pub mod last_answers;
 pub mod log_levels;
 pub mod masters;
 pub mod membership;
 pub mod normalize;
 pub mod offers;
-pub mod own_https;
+pub mod peer_contacts;
 pub mod peers;
 pub mod proof;
 pub mod propose;

@@ -3,14 +3,14 @@
 //!
 //! The trait has two implementations: [`PeerMasters`] on a master, and [`RemoteMasters`] on any other node.
 
-mod answer;
-mod distant;
-mod others;
+mod forwarded;
+mod peer_masters;
 mod pipe;
+mod remote;
 
-pub use answer::serve_forwarded;
-pub use distant::RemoteMasters;
-pub use others::{PeerMasters, Ping};
+pub use forwarded::serve_forwarded;
+pub use peer_masters::{PeerMasters, Ping};
+pub use remote::RemoteMasters;
 
 use bramble_core::model::NodeId;
 use std::future::Future;

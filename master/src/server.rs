@@ -3,6 +3,7 @@
 
 use crate::acme::{Acme, AcmeServer};
 use crate::api::{self, Api, ApiConfig, Listeners, LocalStateSource, ServeError};
+use crate::api_tls::ApiTls;
 use crate::backup::{AutomaticBackups, Backups};
 use crate::callers::Callers;
 use crate::consensus::{Consensus, ConsensusConfig, ConsensusError, Members};
@@ -13,16 +14,15 @@ use crate::log_levels::LogLevels;
 use crate::masters::{self, PeerMasters, Relayed};
 use crate::membership::administration::Administration;
 use crate::membership::admission::{Admission, Connected};
-use crate::membership::answering::PeerServer;
 use crate::membership::authority::Authority;
+use crate::membership::bootstrap::{BootstrapError, Keys};
 use crate::membership::certification::Certification;
-use crate::membership::founding::{BootstrapError, Keys};
 use crate::membership::links::MemberLinks;
+use crate::membership::peer_server::PeerServer;
 use crate::membership::provisional::Provisional;
 use crate::membership::revocation::Revocation;
 use crate::membership::roster::Roster;
 use crate::offers::OfferBook;
-use crate::own_https::ApiTls;
 use crate::peers::Peers;
 use crate::propose::{Propose, ProposeError};
 use crate::raft_members::Membership;

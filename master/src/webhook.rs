@@ -3,7 +3,7 @@
 
 use crate::offers::OfferBook;
 use crate::store::Store;
-use bramble_core::attention::{Alert, AlertKind, active_alerts};
+use bramble_core::alerts::{Alert, AlertKind, active_alerts};
 use bramble_net::{Trust, http_client};
 use bramble_protocol::native::AlertView;
 use reqwest::{Client, StatusCode};

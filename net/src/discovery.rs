@@ -3,12 +3,12 @@
 //! The results are only addresses to try; the handshake then proves which node is there. Discovery
 //! failures never stop a node: if multicast is unavailable, it logs one warning and finds no nodes.
 
-mod founding_candidates;
+mod bootstrap_candidates;
 
-pub use founding_candidates::{BootstrapCandidate, BootstrapCandidates};
+pub use bootstrap_candidates::{BootstrapCandidate, BootstrapCandidates};
 
-use super::certificate::{role_from_text, role_text};
-use super::own_addresses::AddressWatcher;
+use super::kernel::address_watcher::AddressWatcher;
+use super::pki::certificate::{role_from_text, role_text};
 use bramble_core::model::{NodeId, NodeRole};
 use mdns_sd::{
     DaemonEvent, Error, IP_CHECK_INTERVAL_IN_SECS_DEFAULT, IfKind, IfPredicate, Receiver,
@@ -316,7 +316,7 @@ async fn monitor_daemon(events: Receiver<DaemonEvent>, saying: watch::Sender<Opt
                 let (from, to) = (&change.original, &change.new_name);
                 tracing::info!(from, to, "changed the announced name because another node uses it");
             }
-            DaemonEvent::Announce(name, _) if founding_candidates::is_candidacy(&name) => {
+            DaemonEvent::Announce(name, _) if bootstrap_candidates::is_candidacy(&name) => {
                 saying.send_if_modified(|since| {
                     let first = since.is_none();
                     since.get_or_insert_with(Instant::now);

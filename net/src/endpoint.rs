@@ -3,11 +3,11 @@
 //! The endpoint checks the certificate chain and the role. Callers check in the Raft state whether
 //! the peer is still a member. A slow or hostile handshake never delays another one.
 
-mod belief;
+mod trust_store;
 
-use super::certificate::{CertificateError, Peer, peer_of};
 use super::dismissal::Dismissal;
-use super::identity::{Identity, IdentityError};
+use super::pki::certificate::{CertificateError, Peer, peer_of};
+use super::pki::identity::{Identity, IdentityError};
 use super::port::Port;
 use super::tls::{self, NodeTrustStore, SERVER_NAME, TlsError, Trust};
 use super::transport;

@@ -2,8 +2,8 @@
 //!
 //! The trust store is read at the first TLS handshake, so plain HTTP works on a host without one.
 
+use crate::pki::web_tls::AnyCertificate;
 use crate::resolver::resolve;
-use crate::web_tls::AnyCertificate;
 use reqwest::ClientBuilder;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use rustls::client::WebPkiServerVerifier;

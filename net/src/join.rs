@@ -4,12 +4,12 @@
 //! token. It then sends the secret, its public key, and a signature bound to this TLS session, so
 //! that the request cannot be replayed. The CA never sees a private key.
 
-use super::certificate::{CertificateError, cluster_id_of, peer_of};
 use super::endpoint::{Alpn, Endpoint, EndpointError, Link, peer_certificates};
 use super::frame::{FrameError, read_frame_within, write_frame};
-use super::identity::{NodeKey, node_id_of, verify_signature};
+use super::pki::certificate::{CertificateError, cluster_id_of, peer_of};
+use super::pki::identity::{NodeKey, node_id_of, verify_signature};
+use super::pki::token::{JoinToken, secret_digest};
 use super::tls::{TlsError, verify_issued};
-use super::token::{JoinToken, secret_digest};
 use bramble_core::level::LEVEL;
 use bramble_core::model::{Node, NodeRole, Time};
 use quinn::{ConnectionError, TransportErrorCode, VarInt};

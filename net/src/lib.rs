@@ -3,47 +3,34 @@
 //! This crate authenticates only keys and roles. Callers check in the Raft state whether a node is
 //! still a member.
 
-mod alive;
-mod authority;
-mod certificate;
+mod bootstrap_file;
 mod directory;
 mod discovery;
 mod dismissal;
 mod durable;
 mod echo;
 mod endpoint;
-mod firewall;
-mod flows;
 mod forward;
-mod forwarding;
-mod founding;
 mod frame;
 mod http_client;
-mod identity;
 mod join;
+mod keepalive;
+mod kernel;
 mod links;
 mod memory;
-mod nft;
-mod own_addresses;
+mod pki;
 mod port;
-mod ports_in_use;
 mod prepare_store;
 mod probe;
 mod reserve;
 mod resolver;
-mod seal;
 mod spare_copy;
 mod store_panic;
 mod tls;
-mod token;
 mod transport;
 mod watermark;
-mod web_authority;
-mod web_tls;
 
-pub use alive::keep_alive;
-pub use authority::{AuthorityError, ClusterCa};
-pub use certificate::{CertificateError, Peer, cluster_id_of, peer_of};
+pub use bootstrap_file::{BootstrapFile, BootstrapFileError};
 pub use directory::Directory;
 pub use discovery::{
     Announcement, AnnouncementGuard, BootstrapCandidate, BootstrapCandidates, Browse,
@@ -52,33 +39,35 @@ pub use discovery::{
 pub use dismissal::Dismissal;
 pub use durable::{DurableError, write_private};
 pub use endpoint::{Alpn, Endpoint, EndpointError, EndpointOptions, Link, issued_by};
-pub use firewall::{Firewall, Hook};
-pub use flows::{delete_flows, delete_udp_flows};
 pub use forward::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
-pub use forwarding::{enable_forwarding, restore_forwarding};
-pub use founding::{BootstrapFile, BootstrapFileError};
 pub use frame::{
     FrameError, read_chunked, read_frame, read_frame_within, write_chunked, write_frame,
 };
 pub use http_client::{Trust, certificate_valid_from, http_client};
-pub use identity::{Identity, IdentityError, NodeKey, node_id_of};
 pub use join::{
     Admit, AdmitFuture, Admitted, Candidate, JoinError, JoinResult, JoiningNode, Refusal, join,
     serve_join,
 };
+pub use keepalive::keep_alive;
+pub use kernel::conntrack::{delete_flows, delete_udp_flows};
+pub use kernel::firewall::{Firewall, Hook};
+pub use kernel::forwarding::{enable_forwarding, restore_forwarding};
+pub use kernel::nft::{NftError, has_table, nft, remove_table};
+pub use kernel::ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
 pub use links::{LinkError, Links, consume_end};
 pub use memory::trim_memory;
-pub use nft::{NftError, has_table, nft, remove_table};
+pub use pki::authority::{AuthorityError, ClusterCa};
+pub use pki::certificate::{CertificateError, Peer, cluster_id_of, peer_of};
+pub use pki::https_ca::{HttpsCa, HttpsCaError, certificate_of, certificate_pem, validity};
+pub use pki::identity::{Identity, IdentityError, NodeKey, node_id_of};
+pub use pki::seal::{SealError, SealingKey};
+pub use pki::token::{JoinToken, TokenError, short_ca};
+pub use pki::web_tls::{AnyCertificate, WebTlsError, certified_key, web_server, web_server_with};
 pub use port::Port;
-pub use ports_in_use::{check_socket_diagnostics, ports_in_use, ports_in_use_of};
 pub use prepare_store::{is_read_failure, prepare_store, remove_derived_files, set_aside};
 pub use probe::{NodeProbeResult, probe};
 pub use reserve::Reserve;
 pub use resolver::{ResolveError, connect, resolve, resolve_address, split_address};
-pub use seal::{SealError, SealingKey};
 pub use spare_copy::SpareCopy;
 pub use store_panic::{OpeningStore, restart_on_unreadable_store};
-pub use token::{JoinToken, TokenError, short_ca};
 pub use watermark::{WatermarkFile, record_checksum};
-pub use web_authority::{HttpsCa, HttpsCaError, certificate_of, certificate_pem, validity};
-pub use web_tls::{AnyCertificate, WebTlsError, certified_key, web_server, web_server_with};

@@ -117,8 +117,8 @@ async fn reports_port_closed(address: SocketAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authority::ClusterCa;
-    use crate::identity::{Identity, NodeKey};
+    use crate::pki::authority::ClusterCa;
+    use crate::pki::identity::{Identity, NodeKey};
     use bramble_core::model::NodeRole;
 
     fn side(ca: &ClusterCa) -> (Endpoint, NodeId) {

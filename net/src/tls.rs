@@ -4,8 +4,8 @@
 //! that certificate's key. Names and dates are not checked: the wall clock is never read here,
 //! because a Pi has none at boot and a cluster may be off for months.
 
-use super::certificate::peer_of;
-use super::identity::Identity;
+use super::pki::certificate::peer_of;
+use super::pki::identity::Identity;
 use bramble_core::model::NodeId;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

@@ -13,7 +13,7 @@ pub use why::*;
 
 use crate::message::OsSlots;
 use crate::usage::UsageReport;
-use bramble_core::attention::Alert;
+use bramble_core::alerts::Alert;
 use bramble_core::model::HostAlert;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! All nodes lose power, or change their addresses, at once.
 
 use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::verdict::assert_consistent;
+use crate::consistency::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{OBSERVATION_PERIOD, throughout};
 use std::time::Instant;

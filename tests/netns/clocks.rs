@@ -1,7 +1,7 @@
 //! Wall clocks that are decades wrong, and that jump.
 
 use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::verdict::assert_consistent;
+use crate::consistency::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,7 +1,7 @@
 //! Leaders that crash or are partitioned, in one or both directions, while clients write.
 
 use crate::cluster::{Cluster, REQUEST_TIMEOUT, sleep_app};
-use crate::verdict::assert_consistent;
+use crate::consistency::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use bramble_tests::throughout;
 use std::time::Duration;

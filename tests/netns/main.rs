@@ -3,27 +3,27 @@
 //! Each test has its own hosts in network namespaces, and the harness limits how many run at once.
 //! Durations are measured and printed; the asserted limits are generous.
 
-mod absence;
 mod blackout;
+mod bootstrap;
 mod clocks;
 mod cluster;
+mod consistency;
 mod corruption;
-mod cut_off;
+mod disconnected;
+mod dns;
 mod dropouts;
 mod format;
-mod forming;
-mod founding;
+mod formation;
 mod jobs;
 mod leaders;
 mod logins;
 mod membership;
-mod names;
-mod page;
-mod reach;
+mod outages;
+mod reachability;
 mod scaling;
 mod services;
 mod setup;
 mod stateful;
 mod traffic;
 mod upgrade;
-mod verdict;
+mod web_ui;

@@ -1,7 +1,7 @@
 //! A cluster of the previous release is upgraded node by node while clients use it.
 
 use crate::cluster::{Cluster, hosts, sleep_app};
-use crate::verdict::assert_consistent;
+use crate::consistency::assert_consistent;
 use bramble_tests::lab::can_set_up;
 use bramble_tests::{bramble, previous, say_skipped};
 use nix::sys::signal::Signal;

@@ -2,7 +2,7 @@
 //! executable take precedence over libc's, for all code that is linked into it.
 #![allow(unsafe_code, reason = "symbols of the C library are defined here")]
 
-use bramble_simulation::fate;
+use bramble_simulation::determinism;
 use libc::{c_int, c_long, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
 
 // SAFETY: the name and signature are those of getrandom(2) in the C library, and so is the
@@ -12,7 +12,7 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uin
     if length > 0 {
         // SAFETY: the caller passes a buffer of `length` bytes.
         let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
-        if fate::fill(bytes) {
+        if determinism::fill(bytes) {
             return ssize_t::try_from(length).unwrap_or(ssize_t::MAX);
         }
     }
@@ -34,7 +34,7 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
             | libc::CLOCK_BOOTTIME
     );
     if (wall || monotonic)
-        && let Some(reading) = fate::read(wall)
+        && let Some(reading) = determinism::read(wall)
     {
         let seconds = libc::time_t::try_from(reading.as_secs()).unwrap_or(libc::time_t::MAX);
         // SAFETY: the caller passes a place that may be written.

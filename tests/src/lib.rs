@@ -3,7 +3,6 @@
 //! Every node leaves nothing on the machine: when dropped, it stops, removes what it made, and
 //! prints what was still there. Tests always wait for something visible, with a time limit.
 
-mod answer;
 mod binary;
 mod doctor;
 pub mod history;
@@ -16,9 +15,9 @@ mod namespace;
 mod node;
 mod process;
 mod registry;
+mod response;
 mod wire;
 
-pub use answer::Response;
 pub use binary::{bramble, previous};
 pub use image::{BusyboxImage, host_architecture, sha256};
 pub use installed::Client;
@@ -27,6 +26,7 @@ pub use leftovers::Leftovers;
 pub use node::{Node, NodeBuilder};
 pub use process::{alive, cgroup_processes, children_named, is_zombie};
 pub use registry::{Protection, RunningRegistry, Server, has_registry_tools, skopeo_copy, succeed};
+pub use response::Response;
 pub use wire::{RequestError, request};
 
 use std::io::Write;

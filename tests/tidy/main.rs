@@ -211,13 +211,13 @@ fn kernel_features_are_covered_by_check_kernel() {
     let covered = [
         "agent/src/network/link.rs",
         "agent/src/network/publish/nft.rs",
-        "gateway/src/services/entrance.rs",
+        "gateway/src/services/service_listeners.rs",
         "gateway/src/services/ruleset.rs",
-        "net/src/flows.rs",
-        "net/src/forwarding.rs",
-        "net/src/nft.rs",
-        "net/src/own_addresses.rs",
-        "net/src/ports_in_use.rs",
+        "net/src/kernel/conntrack.rs",
+        "net/src/kernel/forwarding.rs",
+        "net/src/kernel/nft.rs",
+        "net/src/kernel/address_watcher.rs",
+        "net/src/kernel/ports_in_use.rs",
     ];
     let features = [" nft(", "SockProtocol::Netlink", "NETLINK_", "rtnetlink::", "netlink_sys::"];
     let unlisted = |path: &str| {

@@ -2,7 +2,7 @@
 
 use crate::apps::status;
 use crate::html::{Action, Field, Form, Text, UrlPart, add};
-use crate::{ClusterSnapshot, Request, View, instances, versions, waits};
+use crate::{ClusterSnapshot, Request, View, instances, pending, versions};
 use bramble_core::model::{AppId, AppRecord, Role};
 use bramble_core::services::{self, PortExposure, name_of};
 
@@ -12,7 +12,7 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>, id: &AppId) -> Opti
     if request.may(Role::Operate, id.as_str()) {
         html += &actions(seen, request, record);
     }
-    html += &waits::list(seen, request, record);
+    html += &pending::list(seen, request, record);
     html += &instances::table(seen, request, record);
     html += &addresses(seen, request, id);
     let part = UrlPart(id.as_str());

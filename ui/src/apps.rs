@@ -2,8 +2,7 @@
 
 use crate::html::{Action, TABLE_END, TableHead, Text, UrlPart, add, size};
 use crate::texts::Texts;
-use crate::{ClusterSnapshot, Request, View, pager, trouble};
-use bramble_core::attention;
+use crate::{ClusterSnapshot, Request, View, alerts, pager};
 use bramble_core::model::{AppId, AppRecord, Goal, Instance, Role, State, Task, TaskState};
 
 /// Characters of a label that are shown.
@@ -125,9 +124,9 @@ fn path(id: &str) -> String {
 pub fn status(seen: ClusterSnapshot<'_>, texts: &Texts, record: &AppRecord) -> String {
     let (state, id) = (seen.state, &record.app.id);
     // The reason a deployment is stuck is more useful than the status "deploying".
-    let concern = attention::app_alert(state, record, seen.now);
+    let concern = bramble_core::alerts::app_alert(state, record, seen.now);
     if let Some(concern) = concern.filter(|_| record.app.instances > 0) {
-        return trouble::describe(texts, concern).0;
+        return alerts::describe(texts, concern).0;
     }
     let counts = state.counts(id);
     let word = match () {

@@ -1,13 +1,13 @@
 //! Home page: a grid of which apps run on which nodes.
 
 use crate::html::{Text, UrlPart, add};
-use crate::machines::{by_name, meters};
-use crate::{ClusterSnapshot, Request, View, apps, pager, trouble};
+use crate::nodes::{by_name, meters};
+use crate::{ClusterSnapshot, Request, View, alerts, apps, pager};
 use bramble_core::model::{Agent, AppRecord};
 
 pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> View {
     let texts = request.texts;
-    let mut html = trouble::list(seen, request);
+    let mut html = alerts::list(seen, request);
     if seen.state.apps.is_empty() {
         add!(
             html,

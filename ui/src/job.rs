@@ -5,7 +5,7 @@ use crate::jobs::{command, next, outcome, run_now, status, trigger};
 use crate::texts::Texts;
 use crate::{ClusterSnapshot, Request, View};
 use bramble_core::model::{Cause, Instance, JobName, JobRecord, PastRun, Role, TaskState, Trigger};
-use bramble_core::place::run_pending_reason;
+use bramble_core::scheduler::run_pending_reason;
 use bramble_protocol::chronos::JobView;
 use serde_json::{Value, to_string, to_string_pretty, to_value};
 

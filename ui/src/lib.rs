@@ -4,6 +4,7 @@
 //! sends user actions to the API. Data that must be requested from agents is loaded separately, as
 //! [`parts`].
 
+mod alerts;
 mod app;
 mod apps;
 mod chart;
@@ -18,18 +19,17 @@ mod instances;
 mod job;
 mod job_graph;
 mod jobs;
-mod machine;
-mod machines;
+mod node;
+mod nodes;
 mod pager;
 pub mod parts;
+mod pending;
 mod secrets;
 mod settings;
 mod terminal;
 mod texts;
-mod trouble;
 mod versions;
 mod volumes;
-mod waits;
 
 pub use frame::{LoginForm, frame, login};
 pub use texts::{Language, Texts};
@@ -126,8 +126,8 @@ pub fn view(seen: ClusterSnapshot<'_>, request: Request<'_>) -> Option<View> {
         ("deployments", "") => Some(deployments::view(seen, request)),
         ("jobs", "") => Some(jobs::view(seen, request)),
         ("jobs", name) => job::view(seen, request, &JobName::new(name)),
-        ("machines", "") => Some(machines::view(seen, request)),
-        ("machines", id) => machine::view(seen, request, &AgentId::new(id)),
+        ("machines", "") => Some(nodes::view(seen, request)),
+        ("machines", id) => node::view(seen, request, &AgentId::new(id)),
         ("images", "") => Some(images::view(request)),
         ("volumes", "") => Some(volumes::view(request)),
         ("secrets", "") => Some(secrets::view(seen, request)),

@@ -3,7 +3,7 @@
 //! HTTP is implemented directly because a check needs only the first status line, and hyper's
 //! client hides the informational responses that Marathon's checks count.
 
-use super::answer;
+use super::response;
 use super::target::HttpTarget;
 use bramble_core::health::ProbeOutcome;
 use bramble_core::model::ProbeResponse;
@@ -48,7 +48,7 @@ pub(super) async fn tcp(address: SocketAddr) -> Outcome {
 /// Succeeds if a GET returns a status from 200 to 399. Redirects are not followed.
 pub(super) async fn http(target: &HttpTarget, ignore_1xx: bool) -> Outcome {
     let answer = send_request(target).await;
-    match answer.as_ref().map(|bytes| answer::first_status(bytes)) {
+    match answer.as_ref().map(|bytes| response::first_status(bytes)) {
         Ok(Some(200..=399)) => Outcome::success(),
         Ok(Some(100..=199)) if ignore_1xx => Outcome { probed: ProbeOutcome::Ignored, cause: None },
         Ok(Some(status)) => Outcome::failure(format!("received HTTP status {status}")),
@@ -59,7 +59,7 @@ pub(super) async fn http(target: &HttpTarget, ignore_1xx: bool) -> Outcome {
 
 /// Sends a GET and returns the parsed response, or `None` if there is no response.
 pub(super) async fn get_response(target: &HttpTarget) -> Option<ProbeResponse> {
-    answer::parse(&send_request(target).await.ok()?)
+    response::parse(&send_request(target).await.ok()?)
 }
 
 /// Returns the response bytes received, or an error message if there are none.

@@ -2,7 +2,7 @@
 //! log pipes and the terminal; must be called from a process with one thread.
 
 use super::error::ExecutorError;
-use super::neighbour::Network;
+use super::pod_network::Network;
 use super::rootfs;
 use super::secrets;
 use super::seed;

@@ -86,7 +86,7 @@ impl Fixture {
 
     async fn fetch(&self, wanted: Fetch) -> Result<(), String> {
         let fetched = self.fetcher.fetch(&[wanted], &self.sandbox(), &|_| {}).await;
-        fetched.map_err(|error| crate::machine::chain(&error))
+        fetched.map_err(|error| crate::driver::chain(&error))
     }
 
     fn read(&self, name: &str) -> String {

@@ -6,7 +6,7 @@
 
 mod exchange;
 mod feed;
-mod neighbours;
+mod peer_fetcher;
 mod pulls;
 mod source;
 
@@ -22,7 +22,7 @@ use bramble_oci::{
 };
 use bramble_protocol::message::{HELD_IMAGES_MAX, HeldImage, ImageSummary};
 use bramble_protocol::peer::PeerImage;
-use neighbours::{FetchAttempts, PeerFetcher};
+use peer_fetcher::{FetchAttempts, PeerFetcher};
 use pulls::Pulls;
 use std::collections::BTreeSet;
 use std::error::Error;

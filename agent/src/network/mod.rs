@@ -7,28 +7,28 @@
 
 mod address;
 mod bridge;
-mod free;
+mod drain;
 mod link;
 mod namespace;
+mod port_retry;
 mod publish;
 mod self_test;
-mod served;
 
 #[cfg(test)]
 mod tests;
 
 pub use address::{AddressError, Subnet};
 pub use bridge::BridgeError;
+pub use drain::drain_connections;
 pub use link::LinkError;
 pub use namespace::NamespaceError;
 pub use publish::{PortMaps, PublishError, Transport};
 pub use self_test::self_test;
-pub use served::drain_connections;
 
 use bramble_core::model::{HostAlert, PublishedPort, SubnetShare, TaskId};
 use bridge::{Bridge, subnet_is_acceptable};
-use free::retry_while_in_use;
 use namespace::Namespace;
+use port_retry::retry_while_in_use;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;

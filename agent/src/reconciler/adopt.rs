@@ -1,7 +1,7 @@
 //! Decides after a restart what to do with each task that an earlier agent process had.
 
-use super::ending::{TerminalStatus, executor_died, host_rebooted, terminal_status};
-use super::performer::RecoveredTask;
+use super::driver::RecoveredTask;
+use super::terminal_status::{TerminalStatus, executor_died, host_rebooted, terminal_status};
 use crate::ledger::{StopReason, TaskRecord};
 use bramble_core::model::{Assignment, TaskState};
 
@@ -82,7 +82,7 @@ fn recover_missing<C>(facts: Option<&TaskRecord>, boot_id: &str) -> Recovery<C> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reconciler::performer::ContainerExit;
+    use crate::reconciler::driver::ContainerExit;
     use crate::samples::assignment;
     use bramble_protocol::executor::ExitRecord;
 

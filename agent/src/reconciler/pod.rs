@@ -15,8 +15,8 @@ pub use assemble::{assemble, owners};
 pub(super) use status::{merge_container_statuses, pod_terminal_status};
 pub(super) use watching::PodWatch;
 
-use super::ending::TerminalStatus;
-use super::performer::{Container, ContainerExit};
+use super::driver::{Container, ContainerExit};
+use super::terminal_status::TerminalStatus;
 use bramble_core::model::{Assignment, HealthCheck, PodTask, TaskId, TaskSpec};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};

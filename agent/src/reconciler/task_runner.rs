@@ -7,11 +7,11 @@
 //! A runner does not decide whether its task should run: orders come from the reconciler, and
 //! everything that happens is reported to it.
 
-use super::book::StatusUpdate;
-use super::ending::{TerminalStatus, terminal_status};
-use super::gates::{ConcurrencyLimits, StartPermit};
-use super::performer::{Container, Driver};
+use super::concurrency::{ConcurrencyLimits, StartPermit};
+use super::driver::{Container, Driver};
 use super::pod::task_ids;
+use super::task_table::StatusUpdate;
+use super::terminal_status::{TerminalStatus, terminal_status};
 use super::watching::TaskMonitor;
 use super::{Event, TaskEvent};
 use crate::checks::InitialCheckState;

@@ -194,7 +194,7 @@ async fn adopting_many_created_containers_leaves_room_for_starts() {
     let machine: Arc<FakeHost> = Arc::default();
     machine.with(|state| state.hold_fetch = true);
     let mut agent = Agent::start(directory.path(), &machine, "boot").await;
-    let ids: Vec<String> = (0..=gates::STARTS_MAX).map(|n| format!("made{n}")).collect();
+    let ids: Vec<String> = (0..=concurrency::STARTS_MAX).map(|n| format!("made{n}")).collect();
     let mut tasks: Vec<Assignment> = ids.iter().map(|id| assignment(id, true)).collect();
     agent.assign(tasks.clone()).await;
     agent.leave().await;

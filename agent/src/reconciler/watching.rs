@@ -2,7 +2,7 @@
 //! containers.
 
 use super::TaskEvent;
-use super::performer::{Container, Driver};
+use super::driver::{Container, Driver};
 use super::pod::PodWatch;
 use crate::checks::{CheckEvent, Checks, InitialCheckState};
 use bramble_core::model::Assignment;

@@ -5,7 +5,7 @@ use super::devices;
 use super::files::OVERLAY_ROOT;
 use super::launch::{Host, Launch, LaunchImage};
 use super::limits;
-use super::view::{self, MountPlan, SANDBOX};
+use super::mounts::{self, MountPlan, SANDBOX};
 use bramble_core::docker::{self, DEFAULT_CAPABILITIES, ParameterError, Parameters, Ulimit};
 use bramble_core::model::{TaskCommand, TaskImage};
 use bramble_protocol::setting::turn_on;
@@ -109,8 +109,8 @@ pub fn oci_config(
         .into());
     }
     let MountPlan { mounts, seeds, host_devices } = match &launch.image {
-        Some(_) => view::of_image(launch, host, &parameters, task_dir, cgroup, privileged)?,
-        None => view::of_command(launch, host)?,
+        Some(_) => mounts::of_image(launch, host, &parameters, task_dir, cgroup, privileged)?,
+        None => mounts::of_command(launch, host)?,
     };
     let granted = capabilities(&parameters, privileged, launch, host)?;
     let confined = !privileged && !parameters.unconfined;
@@ -144,8 +144,8 @@ pub fn oci_config(
             "resources": resources(launch, host, &parameters, device_rules),
             "devices": devices,
             "sysctl": sysctls(launch, &parameters),
-            "maskedPaths": view::masked(privileged),
-            "readonlyPaths": view::read_only(privileged),
+            "maskedPaths": mounts::masked(privileged),
+            "readonlyPaths": mounts::read_only(privileged),
         },
     });
     let mut config = config;
@@ -319,7 +319,7 @@ fn annotations(launch: &Launch, parameters: &Parameters) -> Value {
 
 fn namespaces(launch: &Launch) -> Vec<Value> {
     let mut kinds = vec!["pid", "mount", "ipc", "uts", "cgroup"];
-    if view::own_network(launch) {
+    if mounts::own_network(launch) {
         kinds.push("network");
     }
     kinds.into_iter().map(|kind| json!({ "type": kind })).collect()
@@ -327,7 +327,7 @@ fn namespaces(launch: &Launch) -> Vec<Value> {
 
 fn sysctls(launch: &Launch, parameters: &Parameters) -> Value {
     let mut all = serde_json::Map::new();
-    if view::own_network(launch) {
+    if mounts::own_network(launch) {
         // As in Docker, any user may bind port 80 and use ping in a private network namespace.
         all.insert("net.ipv4.ip_unprivileged_port_start".into(), "0".into());
         all.insert("net.ipv4.ping_group_range".into(), "0 2147483647".into());

@@ -374,7 +374,7 @@ fn persistent_volumes_are_mounted_in_the_sandbox_and_through_host_volumes() {
             strings(&mount["options"]).contains(&"rw")
         };
         assert!(of("/mnt/mesos/sandbox/data") && !of("/var/lib/db"), "image {image}");
-        assert_eq!(crate::runtime::view::absent_volume(&launch, &Parameters::default()), None);
+        assert_eq!(crate::runtime::mounts::absent_volume(&launch, &Parameters::default()), None);
         // The task can write to its volumes, so a path inside one could be a symlink to anywhere.
         launch.assignment.spec.volumes[1] = shown("data/link");
         assert!(configure(&launch, &v1_host()).is_err());

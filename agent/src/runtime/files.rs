@@ -2,8 +2,8 @@
 //! the root of a command task. Owns their text; must never copy a host file that contains a secret.
 
 use super::launch::Launch;
+use super::mounts;
 use super::resolv_conf::ResolvConf;
-use super::view;
 use bramble_core::docker::{HOST_GATEWAY, Parameters};
 use std::fmt::Write as _;
 use std::fs;
@@ -39,7 +39,7 @@ pub fn write_names(launch: &Launch, parameters: &Parameters, dir: &Path) -> io::
     let hostname = parameters.hostname.as_deref().unwrap_or(&launch.hostname);
     // If a container may write to these files, they are on disk with its layer: the run directory
     // is in memory.
-    let place = if view::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
+    let place = if mounts::may_write_names(launch, parameters) { &launch.work_dir } else { dir };
     let texts = [hosts(launch, parameters, hostname), format!("{hostname}\n"), String::new()];
     for (name, text) in NAMES.iter().zip(texts) {
         write_readable(&place.join(name), &text)?;
@@ -48,7 +48,7 @@ pub fn write_names(launch: &Launch, parameters: &Parameters, dir: &Path) -> io::
         }
     }
     let servers = parameters.dns.iter().map(ToString::to_string).collect();
-    ResolvConf::new(view::own_network(launch), servers, parameters.dns_search.clone()).create(dir)
+    ResolvConf::new(mounts::own_network(launch), servers, parameters.dns_search.clone()).create(dir)
 }
 
 fn write_readable(path: &Path, text: &str) -> io::Result<()> {
@@ -60,7 +60,7 @@ fn write_readable(path: &Path, text: &str) -> io::Result<()> {
 
 fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     let own = || "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_string();
-    let mut text = match view::own_network(launch) {
+    let mut text = match mounts::own_network(launch) {
         true => own(),
         // On the host's network the container uses the host's names.
         false => fs::read_to_string("/etc/hosts").unwrap_or_else(|_| own()),
@@ -71,7 +71,7 @@ fn hosts(launch: &Launch, parameters: &Parameters, hostname: &str) -> String {
     let _infallible = writeln!(text, "127.0.1.1\t{hostname}");
     for (name, address) in &parameters.hosts {
         // On an own network, this address is known only once the container is connected.
-        let here = address == HOST_GATEWAY && !view::own_network(launch);
+        let here = address == HOST_GATEWAY && !mounts::own_network(launch);
         let address = if here { "127.0.0.1" } else { address };
         let _infallible = writeln!(text, "{address}\t{name}");
     }
@@ -91,7 +91,7 @@ pub fn make_command_root(dir: &Path, work_dir: &Path) -> io::Result<PathBuf> {
     for path in [&root, &etc] {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
     }
-    for path in view::host_roots() {
+    for path in mounts::host_roots() {
         if let (Ok(target), Some(name)) = (fs::read_link(&path), path.file_name()) {
             symlink(target, root.join(name))?;
         }

@@ -115,7 +115,7 @@ impl Host {
         Ok(Self {
             hierarchies,
             swap_accounting_v1,
-            visible: super::view::visible_on_host(),
+            visible: super::mounts::visible_on_host(),
             capability_bound: capability_bound(),
             apparmor_profile: super::apparmor::load_profile(),
         })

@@ -14,20 +14,20 @@ mod files;
 mod handle;
 pub mod launch;
 mod limits;
+mod mounts;
 pub mod process;
 mod resolv_conf;
 pub mod seccomp;
 mod start;
 mod systemd;
 mod usage;
-mod view;
 
 pub use error::RuntimeError;
 pub use exec::{ExecRequest, ExecSession, ExecStreams};
 pub use handle::{ExecutorExit, Phase, TaskHandle};
 pub use launch::{Host, Launch, LaunchDevice, LaunchImage, PodContext, SharedDirectory};
+pub use mounts::SANDBOX;
 pub use systemd::{executors_cgroup, stop_for_shutdown};
-pub use view::SANDBOX;
 
 use bramble_core::model::TaskSpec;
 use bramble_oci::DirectoryOwner;
@@ -155,7 +155,7 @@ impl Runtime {
             return Err(RuntimeError::Exists(task_id));
         }
         let shared = self.shared.clone();
-        let secrets = view::secrets(&launch)?;
+        let secrets = mounts::secrets(&launch)?;
         let prepare_dir = dir.clone();
         let prepared = run_blocking(move || shared.prepare(&launch, &prepare_dir)).await;
         let created = match prepared {
@@ -332,10 +332,10 @@ impl Shared {
         launch.allow_privileged &= self.config.allow_privileged;
         let configured = config::oci_config(&launch, &self.host, dir, &cgroup)?;
         if launch.image.is_some() {
-            view::make_volumes(&launch, &configured.parameters);
+            mounts::make_volumes(&launch, &configured.parameters);
         }
         limits::check_files(&configured.parameters.ulimits)?;
-        if let Some(path) = view::absent_volume(&launch, &configured.parameters) {
+        if let Some(path) = mounts::absent_volume(&launch, &configured.parameters) {
             return Err(config::ConfigError::VolumeAbsent { path }.into());
         }
         // A cgroup that was left over (after a crash, or frozen) would block the creation.

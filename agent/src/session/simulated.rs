@@ -1,6 +1,6 @@
 //! A session over any pair of byte streams, for the simulation.
 
-use super::{SessionError, speak};
+use super::{SessionError, messages};
 use crate::hardware::Hardware;
 use crate::images::Exchange;
 use crate::offers::Withheld;
@@ -25,13 +25,13 @@ pub async fn run_session(
     welcomed: impl FnOnce(),
 ) -> Result<(), SessionError> {
     // The simulation does not tell processes of one node apart.
-    speak::handshake(agent, (0, false), &mut send, &mut receive).await?;
+    messages::handshake(agent, (0, false), &mut send, &mut receive).await?;
     welcomed();
     reconciling.set_connected(true).await;
     // The simulation has no images.
     let images = Exchange::default();
     let (_, hardware) = watch::channel(Arc::<Hardware>::default());
-    let heard = speak::MessageContext {
+    let heard = messages::MessageContext {
         reconciling,
         directory,
         images: &images,
@@ -42,5 +42,5 @@ pub async fn run_session(
         gateway: None,
         reach: None,
     };
-    speak::exchange_messages(agent, heard, send, receive).await
+    messages::exchange_messages(agent, heard, send, receive).await
 }

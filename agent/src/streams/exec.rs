@@ -60,7 +60,7 @@ pub(super) async fn serve(
         }
         let last = match ended {
             Ok(code) => ExecOutput::Exited(code),
-            Err(error) => ExecOutput::Failed(crate::machine::chain(&error)),
+            Err(error) => ExecOutput::Failed(crate::driver::chain(&error)),
         };
         let _ = outputs.send(last).await;
     };

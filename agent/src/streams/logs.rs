@@ -67,7 +67,7 @@ async fn open(
     Ok(match opened.await? {
         None => Err(missing()),
         Some(Ok(reader)) => Ok(reader),
-        Some(Err(error)) => Err(StreamReply::Failed(crate::machine::chain(&error))),
+        Some(Err(error)) => Err(StreamReply::Failed(crate::driver::chain(&error))),
     })
 }
 

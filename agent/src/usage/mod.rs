@@ -1,9 +1,9 @@
 //! Measures the resource usage of this node and its tasks, and the traffic through its gateway.
 
 mod history;
-mod machine;
+mod host;
 
-pub use machine::measure as measure_machine;
+pub use host::measure as measure_machine;
 
 use crate::hardware::Hardware;
 use crate::reconciler::ReconcilerHandle;

@@ -1,7 +1,7 @@
 //! Starts and stops many containers concurrently. Timings are printed but not asserted.
 
 use crate::Case;
-use crate::ground::{Fixture, Outcome, expect, text};
+use crate::fixture::{Fixture, Outcome, expect, text};
 use std::time::Instant;
 
 pub const CASES: &[Case] = &[Case { name: "a_crowd_starts_and_leaves", run: crowd }];

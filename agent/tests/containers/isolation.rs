@@ -1,7 +1,7 @@
 //! What a container can see and do.
 
 use crate::Case;
-use crate::ground::{Fixture, Outcome, expect, text};
+use crate::fixture::{Fixture, Outcome, expect, text};
 use bramble_agent::runtime::{ExecRequest, ExecStreams, exec::read_all};
 use bramble_core::model::{TaskCommand, TaskNetwork, Volume, VolumeMode};
 use std::fs;

@@ -1,7 +1,7 @@
 //! Task start and exit, and what happens to a task when its executor or agent dies.
 
 use crate::Case;
-use crate::ground::{Fixture, Outcome, expect, text, until, wait_dead};
+use crate::fixture::{Fixture, Outcome, expect, text, until, wait_dead};
 use bramble_agent::runtime::{Adopted, ExecutorExit, Phase, RuntimeError, process};
 use bramble_core::model::TaskCommand;
 use std::time::Duration;

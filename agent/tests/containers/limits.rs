@@ -1,7 +1,7 @@
 //! Whether limits are enforced: memory, processes, CPU, log size.
 
 use crate::Case;
-use crate::ground::{Fixture, MIB, Outcome, expect, text, until};
+use crate::fixture::{Fixture, MIB, Outcome, expect, text, until};
 use bramble_core::model::TaskCommand;
 use std::fs;
 

@@ -3,13 +3,13 @@
 //! implements as much of libtest's command line as cargo and nextest need.
 
 mod crowd;
-mod ground;
+mod fixture;
 mod isolation;
 mod lifecycle;
 mod limits;
 mod pods;
 
-use ground::{Fixture, Outcome};
+use fixture::{Fixture, Outcome};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
         wanted.is_empty()
             || wanted.iter().any(|w| if exact { case.name == *w } else { case.name.contains(*w) })
     };
-    if !ground::is_usable() {
+    if !fixture::is_usable() {
         return skip();
     }
     let failed: Vec<&str> = cases().filter(chosen).filter(|c| !passes(c)).map(|c| c.name).collect();

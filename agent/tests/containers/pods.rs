@@ -2,7 +2,7 @@
 //! exits.
 
 use crate::Case;
-use crate::ground::{Fixture, Outcome, expect, text, wait_dead};
+use crate::fixture::{Fixture, Outcome, expect, text, wait_dead};
 use bramble_agent::runtime::{
     Adopted, ExecRequest, ExecStreams, Launch, Phase, RuntimeError, SharedDirectory, TaskHandle,
     exec::read_all, process,

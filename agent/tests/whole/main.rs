@@ -3,16 +3,16 @@
 //! This binary doubles as the executor, as in the container tests. It first moves into its own
 //! network namespace, so that its bridge and ports cannot conflict with other processes.
 
+mod fixture;
 mod leader;
-mod parts;
 mod pods;
 
 use bramble_agent::Agent;
 use bramble_core::model::{TaskState, TaskStatus};
 use bramble_net::{Directory, Endpoint, Links, read_frame};
 use bramble_protocol::message::{ExecOutput, LoadProgress, StreamRequest};
+use fixture::{Fixture, Outcome, bridge_task, command_task, text};
 use leader::{Leader, LeaderSession};
-use parts::{Fixture, Outcome, bridge_task, command_task, text};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     if chosen.is_empty() {
         return ExitCode::SUCCESS;
     }
-    if let Err(why) = parts::own_network() {
+    if let Err(why) = fixture::own_network() {
         eprintln!("*** SKIPPED: a whole agent cannot run here: {why} ***");
         let ci = std::env::var("CI").as_deref() == Ok("true");
         return if ci { ExitCode::FAILURE } else { ExitCode::SUCCESS };
@@ -127,18 +127,18 @@ async fn scenario(parts: &Fixture) -> Outcome {
     expect(command.ip.is_none() && web.ip.is_some(), format!("{command:?} {web:?}"))?;
     let before = logs_and_exec(&session, &command).await?;
     session.until_where("web", |status| status.healthy == Some(true)).await?;
-    parts::get("127.0.0.1:31080").await?;
+    fixture::get("127.0.0.1:31080").await?;
     session.acknowledge_all().await?;
     drop(session);
     serving.leave().await?;
 
-    parts::get("127.0.0.1:31080").await.map_err(|e| format!("without an agent: {e}"))?;
+    fixture::get("127.0.0.1:31080").await.map_err(|e| format!("without an agent: {e}"))?;
     let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.assign(None, tasks).await?;
     let after = logs_and_exec(&session, &command).await?;
     expect(before == after, format!("the same process keeps running: {before:?} {after:?}"))?;
-    parts::get("127.0.0.1:31080").await.map_err(|e| format!("adopted: {e}"))?;
+    fixture::get("127.0.0.1:31080").await.map_err(|e| format!("adopted: {e}"))?;
     expect(
         session.statuses.is_empty(),
         format!("nothing new is reported: {:?}", session.statuses),

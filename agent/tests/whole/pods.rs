@@ -1,7 +1,7 @@
 //! End-to-end pod tests: several containers with a shared network and shared directories.
 
+use crate::fixture::{self, Fixture, IMAGE, Outcome, command_task, text};
 use crate::leader::{Leader, LeaderSession};
-use crate::parts::{self, Fixture, IMAGE, Outcome, command_task, text};
 use crate::{RunningAgent, expect, load_image};
 use bramble_agent::runtime::process;
 use bramble_core::model::{
@@ -96,18 +96,18 @@ pub async fn scenario(parts: &Fixture) -> Outcome {
     let status = session.until_where("site", one_is_done).await?;
     expect(status.state == TaskState::Running && status.ip.is_some(), format!("{status:?}"))?;
     let before = inspect_containers(&session, &pod).await?;
-    parts::get("127.0.0.1:31081").await?;
+    fixture::get("127.0.0.1:31081").await?;
     session.acknowledge_all().await?;
     drop(session);
     serving.leave().await?;
 
-    parts::get("127.0.0.1:31081").await.map_err(|e| format!("without an agent: {e}"))?;
+    fixture::get("127.0.0.1:31081").await.map_err(|e| format!("without an agent: {e}"))?;
     let serving = RunningAgent::begin(parts, leader.at()?).await?;
     let mut session = leader.welcome().await?;
     session.assign(None, vec![pod.clone()]).await?;
     let after = inspect_containers(&session, &pod).await?;
     expect(before == after, format!("the same processes: {before:?} {after:?}"))?;
-    parts::get("127.0.0.1:31081").await.map_err(|e| format!("adopted: {e}"))?;
+    fixture::get("127.0.0.1:31081").await.map_err(|e| format!("adopted: {e}"))?;
     expect(
         session.statuses.is_empty(),
         format!("nothing new is reported: {:?}", session.statuses),

@@ -1,6 +1,6 @@
 //! Runs a node's agent: with a master, standalone, or only to stop its tasks.
 
-use super::place;
+use super::directories;
 use crate::config::{NodeConfig, short_name};
 use crate::output::print_best_effort;
 use anyhow::Result;
@@ -48,7 +48,7 @@ impl RunningAgent {
 
     /// Stop the agent. Apps continue, unless `bramble down` has asked to stop them too.
     pub async fn stop(self, config: &NodeConfig) {
-        let down = place::take_down_marker(&config.run_dir);
+        let down = directories::take_down_marker(&config.run_dir);
         if down && let Err(error) = self.handle.stop_all().await {
             tracing::error!(%error, "failed to stop some apps");
         }
@@ -125,7 +125,7 @@ pub fn is_container_link(name: &str) -> bool {
 /// # Errors
 /// An agent component fails to start.
 pub async fn stop_tasks(config: &NodeConfig) -> Result<usize> {
-    let directory = bramble_master::membership::founding::identity_dir(&config.data_dir);
+    let directory = bramble_master::membership::bootstrap::identity_dir(&config.data_dir);
     let Some(identity) = Identity::load(&directory)? else { return Ok(0) };
     Ok(Agent::stop_all(agent_config(config)?, &identity.key).await?)
 }

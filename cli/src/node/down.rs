@@ -1,7 +1,7 @@
 //! `bramble down`: stops this node's apps, whether or not bramble runs.
 
 use super::agent::stop_tasks;
-use super::place::{DataDirLock, try_claim, write_down_marker};
+use super::directories::{DataDirLock, try_claim, write_down_marker};
 use crate::config::NodeConfig;
 use crate::output::print;
 use anyhow::{Context, Result, bail};

@@ -1,12 +1,12 @@
 //! Obtains a node's identity: loads it from disk, joins with a token, or bootstraps a cluster.
 
-use super::finder::PeerFinder;
+use super::peer_finder::PeerFinder;
 use super::waiting::JoinProgress;
 use crate::config::NodeConfig;
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::NodeRole;
-use bramble_master::membership::founding::{self, Keys};
+use bramble_master::membership::bootstrap::{self, Keys};
 use bramble_net::{
     Identity, JoinError, JoinToken, JoiningNode, NodeKey, cluster_id_of, join, peer_of, short_ca,
     write_private,
@@ -33,7 +33,7 @@ pub async fn keys(
     finder: &PeerFinder,
     signals: &mut ShutdownSignals,
 ) -> Result<Keys> {
-    let directory = founding::identity_dir(&config.data_dir);
+    let directory = bootstrap::identity_dir(&config.data_dir);
     if let Some(known) = Identity::load(&directory)? {
         check_role(config, &known, role)?;
         if let Some(token) = &config.token {
@@ -113,7 +113,7 @@ pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Resu
 /// node as admitted.
 pub fn save_name(config: &NodeConfig, name: &str) -> Result<()> {
     if name != config.name {
-        let path = founding::identity_dir(&config.data_dir).join(NAME_FILE);
+        let path = bootstrap::identity_dir(&config.data_dir).join(NAME_FILE);
         write_private(&path, name.as_bytes()).context("failed to save the node name")?;
     }
     Ok(())
@@ -121,7 +121,7 @@ pub fn save_name(config: &NodeConfig, name: &str) -> Result<()> {
 
 /// The name that the cluster gave this node, if its user chose none.
 pub fn given_name(data_dir: &Path) -> Option<String> {
-    let path = founding::identity_dir(data_dir).join(NAME_FILE);
+    let path = bootstrap::identity_dir(data_dir).join(NAME_FILE);
     std::fs::read_to_string(path).ok().filter(|name| !name.is_empty())
 }
 

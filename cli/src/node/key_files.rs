@@ -1,6 +1,6 @@
 //! Keeps spare copies of the files that identify a node, and restores them if they are damaged.
 
-use bramble_master::membership::founding::{CA_FILE, TOKEN_FILE, identity_dir};
+use bramble_master::membership::bootstrap::{CA_FILE, TOKEN_FILE, identity_dir};
 use bramble_net::{ClusterCa, Identity, JoinToken, SpareCopy};
 use std::path::Path;
 

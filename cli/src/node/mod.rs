@@ -2,45 +2,45 @@
 
 mod agent;
 mod banner;
+mod bootstrap;
 mod check_kernel;
+mod directories;
 mod down;
-mod finder;
-mod founder;
 mod joining;
 mod key_files;
+mod local_state;
 mod log_levels;
 mod offline;
-mod own;
-mod place;
-mod renewal;
+mod peer_finder;
+mod reset_identity;
 mod uninstall;
 mod waiting;
 
 pub use check_kernel::run as check_kernel;
 pub use down::{run as down, stop_for_shutdown};
 pub use offline::{Restore, recover, restore};
-pub use renewal::{ResetArgs, run as reset_identity};
+pub use reset_identity::{ResetArgs, run as reset_identity};
 pub use uninstall::{UninstallOptions, run as uninstall};
 
 use crate::config::NodeConfig;
 use crate::signals::ShutdownSignals;
 use agent::RunningAgent;
 use anyhow::{Context, Result};
+use bootstrap::Bootstrapper;
 use bramble_agent::{AgentHandle, streams};
 use bramble_core::model::NodeRole;
 use bramble_master::api::{self, ApiConfig, LocalAccess};
 use bramble_master::artifacts::Artifacts;
 use bramble_master::masters::RemoteMasters;
-use bramble_master::membership::founding;
+use bramble_master::membership::bootstrap;
 use bramble_master::relay::{Relay, RelayConfig};
 use bramble_master::server::{Master, MasterConfig};
 use bramble_net::{
     Alpn, Announcement, Directory, Dismissal, Endpoint, EndpointOptions, Identity, Link, Links,
     NodeKey, Port,
 };
-use finder::PeerFinder;
-use founder::Bootstrapper;
 use log_levels::Levels;
+use peer_finder::PeerFinder;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -82,8 +82,8 @@ fn share_heap() {
 /// Run a node in `role` until it has to stop.
 pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) -> Result<u8> {
     let mut signals = ShutdownSignals::listen()?;
-    let _claim = place::claim(&config)?;
-    renewal::check(&config.data_dir)?;
+    let _claim = directories::claim(&config)?;
+    reset_identity::check(&config.data_dir)?;
     key_files::repair(&config.data_dir);
     // Ports first: if one is in use, that must be known before anything is written.
     let agents = Arc::new(OnceLock::new());
@@ -100,7 +100,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let quic = endpoint.local_addr().context("failed to read the cluster port")?;
     let directory = Arc::new(Directory::default());
     let seen_file = config.data_dir.join("masters-seen");
-    let founder = founder::prepare(&config, role)?;
+    let founder = bootstrap::prepare(&config, role)?;
     let cluster = founder.as_ref().and_then(Bootstrapper::cluster_id);
     let seed = config.join.as_deref();
     let finder = PeerFinder::start(seed, &seen_file, directory.clone(), cluster, quic).await?;
@@ -122,7 +122,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     key_files::save(&config.data_dir);
     let identity = keys.identity.clone();
     endpoint.set_identity(identity.clone())?;
-    endpoint.persist_in(&founding::identity_dir(&config.data_dir))?;
+    endpoint.persist_in(&bootstrap::identity_dir(&config.data_dir))?;
     let own = identity.key.node_id();
     let announcement = Announcement {
         cluster: keys.cluster_id.clone(),
@@ -134,7 +134,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
     let moves = links.clone();
     let following = tokio::spawn(async move { moves.close_stale_links().await });
-    let own_state = own::own_state(agents.clone(), own.agent(), config.name.clone());
+    let own_state = local_state::own_state(agents.clone(), own.agent(), config.name.clone());
     directory.record(&own, role, reachable(quic));
     // The component that serves the API takes the listeners.
     let mut door = Some((api, listeners));
@@ -186,18 +186,18 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
             own: own_state,
             levels,
             verdict: endpoint.dismissal(),
-            tls: own::https(agents.clone()),
+            tls: local_state::https(agents.clone()),
         })),
         _ => None,
     };
-    founder::consume(&config, &announcement.cluster);
+    bootstrap::consume(&config, &announcement.cluster);
     let announced = finder.announce(announcement).await;
     // On other operating systems, another mDNS responder announces the hostname.
     let page = match streams::runs_from_image() {
         true => finder.announce_web_ui(&config.name, http).await,
         false => None,
     };
-    founder::retire(standing);
+    bootstrap::retire(standing);
     crate::output::print_best_effort(&banner::up(&config, role, http, master.as_deref()));
 
     let failed = async {
@@ -208,7 +208,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     };
     let outvoted = async {
         match &master {
-            Some(master) => founder::superseded(master, &finder, &own).await,
+            Some(master) => bootstrap::superseded(master, &finder, &own).await,
             None => std::future::pending().await,
         }
     };
@@ -216,7 +216,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let ended = tokio::select! {
         () = signals.received() => Ok(()),
         reason = failed => Err(anyhow::anyhow!("the replicated log stopped: {reason}")),
-        () = cloned(&endpoint) => Err(renewal::mark_cloned(&config.data_dir)),
+        () = cloned(&endpoint) => Err(reset_identity::mark_cloned(&config.data_dir)),
         other = outvoted => {
             tracing::warn!(%other, "cluster already exists and no node has joined this node's bootstrap; \
                  restarting to join");
@@ -238,14 +238,14 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     }
     endpoint.close().await;
     if anew {
-        return Err(founder::reexec(&seen_file));
+        return Err(bootstrap::reexec(&seen_file));
     }
     ended.map(|()| 0)
 }
 
 /// This node's key; it is created at the first start.
 fn node_key(data_dir: &Path) -> Result<NodeKey> {
-    let directory = founding::identity_dir(data_dir);
+    let directory = bootstrap::identity_dir(data_dir);
     std::fs::create_dir_all(&directory)
         .with_context(|| format!("failed to create {}", directory.display()))?;
     Ok(NodeKey::load_or_create(&Identity::key_path(&directory))?)
@@ -330,7 +330,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         allow_origins: config.allow_origins.clone(),
         artifacts: artifacts(config)?,
         settings: config.settings.clone(),
-        measured: own::measured(agents, config.data_dir.clone(), config.sysfs.clone()),
+        measured: local_state::measured(agents, config.data_dir.clone(), config.sysfs.clone()),
     })
 }
 

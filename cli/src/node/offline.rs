@@ -1,17 +1,17 @@
 //! `bramble restore` and `bramble recover`, which modify the data of a stopped node.
 
+use super::directories::{self, DataDirLock};
 use super::down;
-use super::place::{self, DataDirLock};
 use crate::client::{Client, Target};
+use crate::commands::cluster::passphrase;
 use crate::config::NodeConfig;
 use crate::output::{print, print_json};
-use crate::verbs::passphrase;
 use anyhow::{Context, Result, bail, ensure};
 use bramble_core::model::{NodeId, Time};
 use bramble_master::backup::{self, AutomaticBackups, BACKUP_BYTES_MAX, is_sealed};
 use bramble_master::clock::WallClock;
 use bramble_master::consensus::{self, ConsensusConfig};
-use bramble_master::membership::founding::identity_dir;
+use bramble_master::membership::bootstrap::identity_dir;
 use bramble_net::{Identity, cluster_id_of};
 use bramble_protocol::timestamp;
 use http::StatusCode;
@@ -59,7 +59,7 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
             bail!("the backup belongs to a different cluster ({})", backup.cluster_id)
         }
         Some(identity) => claim_leaderless(&config, &identity.key.node_id()).await?,
-        None => (place::claim_data(data_dir)?, false),
+        None => (directories::claim_data(data_dir)?, false),
     };
     let (made_at, clock) = (timestamp::format(backup.made_at), WallClock::default().now());
     let restored = backup::restore(data_dir, &config.name, backup, clock).await;
@@ -177,7 +177,7 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
 /// without a leader is stopped here, while its apps continue; otherwise systemd could restart it
 /// before the data is changed.
 async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirLock, bool)> {
-    let claimed = place::claim_data(&config.data_dir);
+    let claimed = directories::claim_data(&config.data_dir);
     let (Err(_), Some(target)) = (&claimed, Target::socket(&config.run_dir)) else {
         return Ok((claimed?, false));
     };

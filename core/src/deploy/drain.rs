@@ -1,10 +1,10 @@
 //! The tasks left on a drained agent, and what each task waits for.
 
 use super::instance_sets::InstanceSets;
-use super::keep::held_by;
-use super::moving::plan_migration;
+use super::migration::plan_migration;
+use super::reconcile::held_by;
 use crate::model::{AgentId, App, AppId, DeploymentId, Goal, Instance, InstanceId, State, Task};
-use crate::place::Reason;
+use crate::scheduler::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A task that is still on the agent.

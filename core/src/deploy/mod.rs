@@ -3,16 +3,15 @@
 //! Everything is recomputed from the state on each pass, so notifications carry no data and a new
 //! leader needs no handover. Nothing here modifies the state.
 
-mod away;
 mod drain;
 mod expired;
 mod instance_sets;
-mod keep;
 mod layers;
-mod moving;
+mod migration;
 mod plan;
 mod progress;
 mod rebalance;
+mod reconcile;
 mod resize;
 mod restart;
 mod review;
@@ -20,12 +19,11 @@ mod scale;
 mod select;
 mod staged;
 mod stuck;
+mod unreachable;
 mod upgrade;
 
-pub use away::{next_unreachable_deadline, unreachable_commands};
 pub use drain::{DrainStatus, RemainingTask, remaining_tasks};
 pub use expired::{expired, next_expiry};
-pub use keep::reconcile;
 pub use layers::is_cyclic;
 pub use plan::{plan, plan_with_restarts};
 pub use progress::{Progress, Stage, VersionProgress, progress};
@@ -33,9 +31,11 @@ pub use rebalance::{
     REBALANCE_AFTER_MS, REBALANCE_FOR_MS, REBALANCE_MOVE_TIMEOUT_MS, REBALANCE_MOVES_MAX,
     REBALANCE_PAUSE_MS, end_rebalance, next_rebalance, rebalance,
 };
+pub use reconcile::reconcile;
 pub use review::{next_deadline, next_proven, roll_back_overdue};
 pub(crate) use review::{overdue, review};
 pub use stuck::{LAUNCH_TIMEOUT_MS, next_stuck, stuck};
+pub use unreachable::{next_unreachable_deadline, unreachable_commands};
 
 use crate::command::Command;
 use crate::missing::{addable_current, addable_stable};
@@ -165,7 +165,7 @@ fn reconcile_finished(
         if to_come.contains(id) {
             continue;
         }
-        commands.extend(to_commands(state, id, keep::maintain_count(state, id), ids));
+        commands.extend(to_commands(state, id, reconcile::maintain_count(state, id), ids));
     }
     commands
 }

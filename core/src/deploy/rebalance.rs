@@ -7,14 +7,14 @@
 
 use super::INSTANCES_PER_COMMAND_MAX;
 use super::instance_sets::{InstanceSets, count};
-use super::keep::held_by;
-use super::moving::allows_surge;
+use super::migration::allows_surge;
+use super::reconcile::held_by;
 use super::select::age_order;
 use crate::command::Command;
 use crate::model::{
     AgentId, App, Goal, Instance, LABEL_REBALANCE, PPM, Resources, State, Task, TaskId, Time,
 };
-use crate::place::CapacityPlan;
+use crate::scheduler::CapacityPlan;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 
 use super::instance_sets::InstanceSets;
 use crate::model::{App, Instance, InstanceId, KillSelection, Operator, State, TaskState};
-use crate::place::field_value;
+use crate::scheduler::field_value;
 use std::collections::BTreeMap;
 
 /// Choose `surplus` instances: those without a task first, then unreachable, staging, starting,

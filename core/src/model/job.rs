@@ -1,6 +1,6 @@
 //! Jobs (Chronos): commands that run to completion on a schedule, after other jobs or on demand.
 
-use super::lease::{LEASE_MARGIN_MS, LEASE_MS};
+use super::tasks::lease::{LEASE_MARGIN_MS, LEASE_MS};
 use super::{
     AgentId, App, AppId, BackoffStrategy, InstanceId, LABEL_ON_PARTITION, LaunchDelay, PPM, State,
     TaskId, Time, UnreachableStrategy,

@@ -2,14 +2,14 @@
 //! it serves DNS. No IO happens here.
 
 mod cidr;
+mod dns;
 mod http;
-mod names;
 mod ports;
-mod trial;
+mod traffic_split;
 
 pub use cidr::Cidr;
+pub use dns::{DnsRecords, SrvTarget, ZONE, fingerprint, label_of, name_of};
 pub use http::{AcmeChallenge, HttpRoute, HttpRoutes, HttpUser, RouteEntry};
-pub use names::{DnsRecords, SrvTarget, ZONE, fingerprint, label_of, name_of};
 pub use ports::{Balance, PortExposure, PortOptions, Vip};
 pub(crate) use ports::{can_be_woken, options};
 
@@ -21,7 +21,7 @@ use ports::PortOwners;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use trial::Versioned;
+use traffic_split::Versioned;
 
 /// The services of a cluster, and the addresses of its nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,7 +158,7 @@ pub fn services(
     for deployment in state.deployments.values() {
         for (id, rollout) in deployment.rollouts.iter().filter(|(_, rollout)| rollout.is_staged()) {
             if let (Some(tasks), Some(record)) = (backends.get_mut(id), state.apps.get(id)) {
-                trial::weigh(&record.app, rollout, tasks);
+                traffic_split::weigh(&record.app, rollout, tasks);
             }
         }
     }

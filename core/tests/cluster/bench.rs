@@ -6,9 +6,9 @@ use bramble_core::command::{AppChange, Command, Entry, Rejection};
 use bramble_core::deploy::{self, IdSource};
 use bramble_core::event::Event;
 use bramble_core::level::LEVEL;
-use bramble_core::machine::apply;
 use bramble_core::model::*;
-use bramble_core::place::{self, Policy};
+use bramble_core::scheduler::{self, Policy};
+use bramble_core::state_machine::apply;
 use proptest::prelude::ProptestConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -332,11 +332,11 @@ impl Bench {
     }
 
     /// Runs the scheduler once.
-    pub fn place(&mut self) -> place::Placement {
+    pub fn place(&mut self) -> scheduler::Placement {
         let demands = self.state.demands(Time(self.clock));
-        let offers = place::without_reserved(&self.state, self.offers());
-        let offers = place::enrich_offers(&self.state, offers, &demands);
-        let placement = place::place(&offers, &demands, &Policy { port_seed: self.clock });
+        let offers = scheduler::without_reserved(&self.state, self.offers());
+        let offers = scheduler::enrich_offers(&self.state, offers, &demands);
+        let placement = scheduler::place(&offers, &demands, &Policy { port_seed: self.clock });
         if !placement.decisions.is_empty() {
             let assignments = placement.decisions.clone();
             for event in self.must(Command::Assign { assignments }) {

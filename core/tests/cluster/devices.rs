@@ -6,7 +6,7 @@ use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::deploy::{self, DrainStatus};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
-use bramble_core::place::{Policy, Reason, forecast, place};
+use bramble_core::scheduler::{Policy, Reason, forecast, place};
 use bramble_core::taskenv;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};

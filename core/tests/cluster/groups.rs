@@ -3,8 +3,8 @@
 use crate::bench::{Bench, agent, app, cases};
 use bramble_core::command::{AppChange, Command, GroupChange, Rejection};
 use bramble_core::event::Event;
-use bramble_core::machine::preview;
 use bramble_core::model::*;
+use bramble_core::state_machine::preview;
 use proptest::prelude::*;
 
 fn bench() -> Bench {

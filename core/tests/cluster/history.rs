@@ -2,8 +2,8 @@
 
 use crate::bench::{Bench, agent, app, cases, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
-use bramble_core::machine::apply;
 use bramble_core::model::*;
+use bramble_core::state_machine::apply;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 

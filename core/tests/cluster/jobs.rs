@@ -1,7 +1,7 @@
 //! Tests of jobs: scheduling, run outcomes and dependencies.
 
 use crate::bench::{Bench, agent, app};
-use bramble_core::attention::{AlertKind, AlertSubject, active_alerts};
+use bramble_core::alerts::{AlertKind, AlertSubject, active_alerts};
 use bramble_core::command::{Command, Rejection, RunReport};
 use bramble_core::jobs;
 use bramble_core::model::*;
@@ -308,7 +308,7 @@ fn agents_without_job_support_get_no_runs() {
     let offers: Vec<Offer> =
         bench.offers().into_iter().map(|offer| Offer { knows_jobs: false, ..offer }).collect();
     let demands = bench.state.demands(Time(bench.clock));
-    let placement = bramble_core::place::place(&offers, &demands, &Default::default());
+    let placement = bramble_core::scheduler::place(&offers, &demands, &Default::default());
     assert!(placement.decisions.is_empty());
     assert!(placement.refused[0].per_agent[0].1[0].describe().contains("does not support jobs"));
 

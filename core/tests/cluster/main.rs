@@ -3,22 +3,22 @@
 
 mod agents;
 mod apps;
-mod away;
 mod bench;
-mod corners;
 mod devices;
 mod drain;
+mod edge_cases;
 mod groups;
 mod history;
 mod instances;
 mod jobs;
-mod placing;
 mod pods;
 mod rebalance;
 mod resident;
 mod resizing;
 mod rolling;
 mod scaling;
+mod scheduling;
 mod secrets;
 mod services;
 mod strategies;
+mod unreachable;

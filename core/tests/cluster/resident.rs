@@ -5,7 +5,7 @@ use crate::bench::{Bench, agent, app, node, resident};
 use bramble_core::command::{AppChange, Command, InstancePlacement, Rejection};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
-use bramble_core::place::Reason;
+use bramble_core::scheduler::Reason;
 use std::collections::BTreeSet;
 
 fn two_agents() -> Bench {

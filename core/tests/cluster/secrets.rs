@@ -4,7 +4,7 @@ use crate::bench::{Bench, agent, app};
 use bramble_core::command::{Command, InstancePlacement};
 use bramble_core::event::{Event, RefusedAssignment};
 use bramble_core::model::*;
-use bramble_core::place::{Reason, forecast};
+use bramble_core::scheduler::{Reason, forecast};
 use bramble_core::taskenv;
 
 fn sealed() -> Sealed {

@@ -1,13 +1,13 @@
 //! Service ports: every node load-balances connections on an app's port to its tasks, wherever they
 //! run.
 
-mod choice;
-mod entrance;
+mod balancer;
 mod http;
 mod plan;
-mod reach;
+mod reachability;
 mod relay;
 mod ruleset;
+mod service_listeners;
 mod wake;
 
 pub use ruleset::self_test;
@@ -18,10 +18,10 @@ use bramble_core::services::ServiceTable;
 use bramble_net::{delete_flows, ports_in_use_of, remove_table};
 use bramble_protocol::gateway::{NodeNetwork, Traffic};
 use bramble_protocol::secret::Secret;
-use entrance::ServiceListeners;
 use plan::{HostObservation, Plan};
-use reach::{UnreachableNodes, Watchlist};
+use reachability::{UnreachableNodes, Watchlist};
 use relay::{Relay, RoutingState};
+use service_listeners::ServiceListeners;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
@@ -76,7 +76,7 @@ impl Services {
         let (leaves, left) = watch::channel(false);
         let (mut keeping, known) = (JoinSet::new(), relay.clone());
         let entrance = ServiceListeners::new(run_dir);
-        keeping.spawn(reach::watch_nodes(watched, found));
+        keeping.spawn(reachability::watch_nodes(watched, found));
         let machines = PeerNodes { watchlist: wanted, unreachable: silent };
         let reports = Reports { occupied: told, applied_version: led, alert: raised };
         keeping.spawn(async move {

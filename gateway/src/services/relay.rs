@@ -1,9 +1,9 @@
 //! Userspace proxy for connections that nftables cannot route.
 
-use super::choice::Connections;
+use super::balancer::Connections;
 use super::http::{ClientInfo, HttpProxy};
 use super::plan::{Plan, PortKind, Target, Transport};
-use super::reach::UnreachableNodes;
+use super::reachability::UnreachableNodes;
 use super::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT, Waker};
 use bramble_core::services::{Cidr, PortExposure};
 use bramble_net::forward_tcp;

@@ -7,7 +7,8 @@
 
 use super::plan::{Plan, PortKind, ResolvedBackend, Target, Transport};
 use bramble_core::services::{Balance, PortExposure, PortOptions};
-use bramble_net::{NftError, nft};
+use bramble_net::NftError;
+use bramble_net::nft;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};

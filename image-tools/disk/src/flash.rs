@@ -1,6 +1,6 @@
 //! Writes an image to an SD card that is not in use, and reads it back to verify it.
 
-mod used;
+mod in_use;
 
 use super::board::Board;
 use super::configure::{Changes, change, change_at, check_complete, read, too_short};
@@ -8,6 +8,7 @@ use super::error::{DiskError, ErrorContext, failed_to};
 use super::mbr;
 use super::progress::Progress;
 use bramble_image_format::{NodeConfig, layout};
+use in_use::{BLOCK_DEVICES, refuse_file, reject_if_in_use};
 use nix::fcntl::{Flock, FlockArg};
 use sha2::{Digest, Sha256};
 use std::fs::{self, File, OpenOptions};
@@ -15,7 +16,6 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use used::{BLOCK_DEVICES, refuse_file, reject_if_in_use};
 
 /// Bytes written at a time: a card's erase block.
 const BLOCK: usize = 4 << 20;

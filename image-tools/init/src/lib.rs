@@ -5,7 +5,6 @@
 //! supervises bramble. It is small and has no async runtime, because it is the only process that
 //! must not fail. It makes no cluster decisions.
 
-mod alone;
 mod bramble;
 mod clock;
 mod console;
@@ -20,6 +19,7 @@ mod modules;
 mod net;
 mod node;
 mod power;
+mod self_update;
 mod service;
 mod settings;
 mod slots;

@@ -14,7 +14,7 @@ use super::slots::Slots;
 use super::status::{self, ClusterStatus, Status, StatusReporter};
 use super::sys::ShutdownMode;
 use super::watchdog::Watchdog;
-use super::{alone, bramble, identity, power};
+use super::{bramble, identity, power, self_update};
 use bramble_image_format::NodeConfig;
 use bramble_image_format::Slot;
 use bramble_image_format::config::{ConfigWarning, Role, Token};
@@ -238,12 +238,12 @@ impl Node {
         {
             return log(&error_chain(&error));
         }
-        let Some(agent) = agent.filter(|_| !alone::stays_drained()) else {
+        let Some(agent) = agent.filter(|_| !self_update::stays_drained()) else {
             return self.clear_self_update();
         };
         // Each iteration restarts the service until it succeeds.
-        if self.services.pid(alone::UNDRAIN_SERVICE).is_none() {
-            self.services.add(alone::undrain_service(agent));
+        if self.services.pid(self_update::UNDRAIN_SERVICE).is_none() {
+            self.services.add(self_update::undrain_service(agent));
         }
     }
 
@@ -260,12 +260,12 @@ impl Node {
 
     fn clear_self_update(&mut self) {
         self.self_confirm_slot = None;
-        alone::clear();
+        self_update::clear();
     }
 
     /// Handles the exit of a one-shot service.
     fn on_one_shot_exit(&mut self, name: &str, good: bool) {
-        if name == alone::UNDRAIN_SERVICE && good {
+        if name == self_update::UNDRAIN_SERVICE && good {
             self.clear_self_update();
         }
         if name.starts_with(bramble::LOAD) {

@@ -3,8 +3,8 @@
 use super::disks;
 use super::error::LabError;
 use super::interrupt::Interrupt;
+use super::lab_dir::LabDir;
 use super::machine::{self, PID_FILE, QEMU, command};
-use super::place::LabDir;
 use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_disk::tool::run;
 use clap::ValueEnum;

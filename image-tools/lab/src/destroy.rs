@@ -4,8 +4,8 @@
 use super::api::Api;
 use super::config::Machine;
 use super::error::LabError;
+use super::lab_dir::LabDir;
 use super::machine;
-use super::place::LabDir;
 use std::path::Path;
 
 /// The result of `destroy`.

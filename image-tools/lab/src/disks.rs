@@ -1,8 +1,8 @@
 //! VM disks: copy-on-write overlays on a shared base image.
 
 use super::error::LabError;
+use super::lab_dir::{LabDir, MachineFiles};
 use super::machine::command;
-use super::place::{LabDir, MachineFiles};
 use bramble_disk::configure::release;
 use bramble_disk::error::{ErrorContext, failed_to};
 use bramble_disk::format::QEMU_IMG;

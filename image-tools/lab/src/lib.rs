@@ -13,7 +13,6 @@
 
 mod accel;
 mod api;
-mod choice;
 pub mod command;
 mod config;
 mod destroy;
@@ -21,10 +20,11 @@ mod disks;
 mod error;
 mod interrupt;
 mod keys;
+mod lab_dir;
 mod machine;
 mod network;
-mod place;
 mod roles;
+mod selection;
 mod settings;
 mod ssh;
 mod status;

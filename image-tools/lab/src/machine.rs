@@ -6,7 +6,7 @@
 use super::accel::Accel;
 use super::config::Machine;
 use super::error::LabError;
-use super::place::{LabDir, MachineFiles};
+use super::lab_dir::{LabDir, MachineFiles};
 use bramble_disk::tool::{run, tool};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};

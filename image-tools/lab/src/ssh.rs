@@ -3,8 +3,8 @@
 use super::config::Machine;
 use super::error::LabError;
 use super::interrupt::Interrupt;
+use super::lab_dir::LabDir;
 use super::machine;
-use super::place::LabDir;
 use bramble_disk::error::{DiskError, ErrorContext, failed_to};
 use bramble_disk::progress::Progress;
 use bramble_disk::tool::{check, run, tool};

@@ -3,8 +3,8 @@
 use super::api::Api;
 use super::config::{Kind, Machine};
 use super::error::LabError;
+use super::lab_dir::LabDir;
 use super::machine;
-use super::place::LabDir;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -5,14 +5,14 @@
 //! they may have become masters that an existing cluster needs for quorum.
 
 use super::accel::{Accel, AccelMode};
-use super::choice::{check_addresses, choose, print_running, with_running_settings};
 use super::config::{self, Machine};
 use super::error::LabError;
 use super::interrupt::Interrupt;
 use super::keys::Keys;
+use super::lab_dir::{LabDir, LabLock};
 use super::machine::QEMU;
 use super::network::{IP, Network};
-use super::place::{LabDir, LabLock};
+use super::selection::{check_addresses, choose, print_running, with_running_settings};
 use super::ssh::{self, KEYGEN, SSH};
 use super::wait::{Waiting, wait};
 use super::{destroy, disks, machine, settings};

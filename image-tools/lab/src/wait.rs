@@ -4,7 +4,7 @@ use super::api::Api;
 use super::config::Machine;
 use super::error::LabError;
 use super::interrupt::Interrupt;
-use super::place::{LabDir, MachineFiles};
+use super::lab_dir::{LabDir, MachineFiles};
 use super::{machine, roles};
 use bramble_disk::progress::Progress;
 use std::fs;

@@ -4,7 +4,7 @@
 //! This module only makes the decision; `error` builds the response to a rejected request.
 
 use super::error::ApiError;
-use super::locals::LocalClient;
+use super::local_access::LocalClient;
 use http::header::{HOST, ORIGIN, UPGRADE};
 use http::{HeaderMap, Method};
 use nix::ifaddrs::getifaddrs;

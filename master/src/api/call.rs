@@ -1,14 +1,14 @@
 //! Per-request context for handlers, and the state shared by all requests.
 
 use super::access::Peer;
-use super::defaults::name_networks;
-use super::editing::EditLocks;
+use super::edit_locks::EditLocks;
 use super::limits::REQUESTS_MAX;
 use super::login::revocation::Access;
 use super::login::{Logins, Principal};
-use super::page::ViewCache;
-use super::query::Query;
+use super::marathon::defaults::name_networks;
 use super::relay::{ForwardTarget, LeaderlessSince};
+use super::transport::query::Query;
+use super::web_ui::ViewCache;
 use super::{Api, MeasureSource};
 use crate::artifacts::Artifacts;
 use crate::masters::LeaderRoute;

@@ -4,8 +4,8 @@ use super::Api;
 use super::call::Call;
 use super::error::ApiError;
 use super::limits::PROPOSE_TIMEOUT;
-use super::reply::{self, DEPLOYMENT_HEADER, Reply};
-use super::{admission, rights};
+use super::transport::reply::{self, DEPLOYMENT_HEADER, Reply};
+use super::{admission, authorization};
 use crate::events::group_of;
 use crate::propose::Committed;
 use bramble_core::command::{AppChange, Command, Requester};
@@ -38,7 +38,7 @@ async fn commit_for(
     command: Command,
     of_one_app: bool,
 ) -> Result<Committed, ApiError> {
-    rights::permit(call, &command)?;
+    authorization::permit(call, &command)?;
     call.api().store.read(|state| admission::check(state, &command))?;
     let requester = Requester {
         client_ip: call.client_ip(),

@@ -1,16 +1,17 @@
 //! Handles every request in this order: access, limits, endpoint, handler, common headers.
 
 use super::access;
-use super::editing::EditLocks;
+use super::edit_locks::EditLocks;
 use super::endpoint::{self, PathBehavior, ResponseFormat, RouteMatch};
 use super::error::ApiError;
 use super::limits::{REQUESTS_MAX, STREAMS_MAX, VIEWS_MAX};
 use super::login::revocation::{self, Access};
 use super::login::{self, Principal};
-use super::query::Query;
 use super::relay::{self, Forwarded, LeaderlessSince, Origin};
-use super::reply::{self, Reply};
-use super::{Api, ApiConfig, accept, compress, cors, page, rights};
+use super::transport::query::Query;
+use super::transport::reply::{self, Reply};
+use super::transport::{accept, compress, cors};
+use super::{Api, ApiConfig, authorization, web_ui};
 use crate::api::call::Call;
 use crate::api::call::Content;
 use crate::api::call::Counts;
@@ -92,11 +93,11 @@ async fn handle_request(
 async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply, ApiError> {
     // A request without an origin did not come through `listen`, so it gets no permissions.
     let origin = request.extensions().get::<Origin>().cloned().ok_or(ApiError::NoRoute)?;
-    if let Some(answer) = page::redirect_to_https(&shared, &origin, &request) {
+    if let Some(answer) = web_ui::redirect_to_https(&shared, &origin, &request) {
         return Ok(answer);
     }
     let Origin { peer, user, aim, .. } = origin;
-    let meant = page::strip_api_prefix(request.uri());
+    let meant = web_ui::strip_api_prefix(request.uri());
     let by_page = meant.is_some();
     if let Some(meant) = meant {
         *request.uri_mut() = meant;
@@ -120,7 +121,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
             }
             Err(error) if error.status() == StatusCode::UNAUTHORIZED => {
                 // Redirect browsers to the login form; other clients get the error.
-                return page::redirect_to_login(&request).ok_or(error);
+                return web_ui::redirect_to_login(&request).ok_or(error);
             }
             who => who?,
         },
@@ -132,7 +133,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
         if is_metronome { ApiError::NoMetronome } else { ApiError::NoRoute }
     })?;
     // Long-polling web UI requests must not use up the permits of ordinary requests.
-    let places = match page::is_long_poll(request.uri()) {
+    let places = match web_ui::is_long_poll(request.uri()) {
         true => &shared.views,
         false => &shared.requests,
     };
@@ -183,7 +184,7 @@ pub(crate) async fn serve_locally(
                 }
                 _ => call,
             };
-            let seen = rights::check(endpoint.requirement, target, call)?;
+            let seen = authorization::check(endpoint.requirement, target, call)?;
             let call = seen.as_ref().unwrap_or(call);
             if endpoint.form == ResponseFormat::Json {
                 accept::require_json_accepted(&call.headers)?;

@@ -3,10 +3,10 @@
 //! summaries in `docs/reference/openapi.json`.
 
 use super::endpoint::{Endpoint, PathBehavior, Requirement, Resource, ResponseFormat, ServedBy};
-use super::{
-    apps, artifacts, deployments, events, groups, jobs, logging, mesos, metrics, native, page,
-    pages, pods, queue, system, tasks,
+use super::marathon::{
+    apps, artifacts, deployments, events, groups, logging, mesos, pods, queue, system, tasks,
 };
+use super::{jobs, metrics, native, static_pages, web_ui};
 use http::Method;
 
 /// `path, answers[, special] { METHOD right[ form] => |call, at, content| answer, ... }`
@@ -36,35 +36,35 @@ macro_rules! resources {
 }
 
 resources! {
-    "/", Node { GET View Any => |_, _, _| Ok(pages::root()) }
-    "/ui/style.css", Node, Public { GET View Any => |_, _, _| page::file("style.css") }
-    "/ui/script.js", Node, Public { GET View Any => |_, _, _| page::file("script.js") }
-    "/ui/create.js", Node, Public { GET View Any => |_, _, _| page::file("create.js") }
-    "/ui/terminal.js", Node, Public { GET View Any => |_, _, _| page::file("terminal.js") }
-    "/ui/terminal.css", Node, Public { GET View Any => |_, _, _| page::file("terminal.css") }
-    "/ui/icon.svg", Node, Public { GET View Any => |_, _, _| page::file("icon.svg") }
+    "/", Node { GET View Any => |_, _, _| Ok(static_pages::root()) }
+    "/ui/style.css", Node, Public { GET View Any => |_, _, _| web_ui::file("style.css") }
+    "/ui/script.js", Node, Public { GET View Any => |_, _, _| web_ui::file("script.js") }
+    "/ui/create.js", Node, Public { GET View Any => |_, _, _| web_ui::file("create.js") }
+    "/ui/terminal.js", Node, Public { GET View Any => |_, _, _| web_ui::file("terminal.js") }
+    "/ui/terminal.css", Node, Public { GET View Any => |_, _, _| web_ui::file("terminal.css") }
+    "/ui/icon.svg", Node, Public { GET View Any => |_, _, _| web_ui::file("icon.svg") }
     "/ui/login", Leader, Public {
-        GET View Any => |call, _, _| page::login_form(call),
-        POST Own Any => |call, _, content| page::log_in(call, content.body).await,
+        GET View Any => |call, _, _| web_ui::login_form(call),
+        POST Own Any => |call, _, content| web_ui::log_in(call, content.body).await,
     }
     "/ui/first-user", Leader, Public {
-        POST Own Any => |call, _, content| page::first_user(call, content.body).await,
+        POST Own Any => |call, _, content| web_ui::first_user(call, content.body).await,
     }
-    "/ui/logout", Leader { POST Own Any => |call, _, _| page::log_out(call).await }
-    "/ui/part/images", Leader { GET ViewAll Any => |call, _, _| page::images(call).await }
-    "/ui/part/volumes", Leader { GET ViewAll Any => |call, _, _| page::volumes(call).await }
-    "/ui/part/masters", Leader { GET View Any => |call, _, _| page::masters(call) }
-    "/ui/part/join", Leader { GET Trusted Any => |call, _, _| page::join(call) }
+    "/ui/logout", Leader { POST Own Any => |call, _, _| web_ui::log_out(call).await }
+    "/ui/part/images", Leader { GET ViewAll Any => |call, _, _| web_ui::images(call).await }
+    "/ui/part/volumes", Leader { GET ViewAll Any => |call, _, _| web_ui::volumes(call).await }
+    "/ui/part/masters", Leader { GET View Any => |call, _, _| web_ui::masters(call) }
+    "/ui/part/join", Leader { GET Trusted Any => |call, _, _| web_ui::join(call) }
     "/ui/part/usage/apps/{app+}", Leader {
-        GET View Any => |call, at, _| page::usage_of_app(call, &at.app()).await,
+        GET View Any => |call, at, _| web_ui::usage_of_app(call, &at.app()).await,
     }
     "/ui/part/usage/machines/{agent+}", Leader {
-        GET View Any => |call, at, _| page::usage_of_node(call, at.text(0)).await,
+        GET View Any => |call, at, _| web_ui::usage_of_node(call, at.text(0)).await,
     }
-    "/ui/backup", Leader { POST Proven Any => |call, _, content| page::backup(call, content.body).await }
-    "/ui/{path*}", Leader { GET Own Any => |call, at, _| page::view(call, at.text(0)).await }
-    "/help", Node { GET View Any => |_, _, _| Ok(pages::help()) }
-    "/api-console", Node { GET View Any => |_, _, _| Ok(pages::help()) }
+    "/ui/backup", Leader { POST Proven Any => |call, _, content| web_ui::backup(call, content.body).await }
+    "/ui/{path*}", Leader { GET Own Any => |call, at, _| web_ui::view(call, at.text(0)).await }
+    "/help", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
+    "/api-console", Node { GET View Any => |_, _, _| Ok(static_pages::help()) }
     "/ping", Node { GET View Any => |call, _, _| Ok(system::ping(call)) }
     "/metrics", Node { GET ViewAll Any => |call, _, _| Ok(metrics::metrics(call, false).await) }
     "/metrics/prometheus", Node { GET ViewAll Any => |call, _, _| Ok(metrics::metrics(call, true).await) }
@@ -163,7 +163,7 @@ resources! {
         DELETE Operate => |call, _, _| events::unsubscribe(call).await,
     }
     "/v2/info", Leader { GET View => |call, _, _| system::info(call) }
-    "/v2/schemas/app", Leader { GET View => |_, _, _| Ok(pages::app_schema()) }
+    "/v2/schemas/app", Leader { GET View => |_, _, _| Ok(static_pages::app_schema()) }
     "/v2/leader", LeaderAlone {
         GET View => |call, _, _| system::leader(call),
         DELETE Admin => |call, _, _| system::step_down(call),

@@ -3,9 +3,9 @@
 //!
 //! Messages that start with an upper-case letter are Marathon's own, or follow its style.
 
-use super::locals::LocalClient;
+use super::local_access::LocalClient;
 use super::relay::NOT_LEADER_HEADER;
-use super::reply::{self, Reply};
+use super::transport::reply::{self, Reply};
 use crate::artifacts::ArtifactError;
 use crate::membership::administration::AdministrationError;
 use crate::propose::ProposeError;

@@ -1,10 +1,10 @@
 //! This node's metrics, as Dropwizard JSON with Marathon's names and as Prometheus text.
 
-use super::accept::TEXT;
 use super::call::Call;
-use super::reply::{self, Reply};
+use super::transport::accept::TEXT;
+use super::transport::reply::{self, Reply};
 use crate::masters::LeaderRoute;
-use bramble_core::attention::{AlertKind, active_alerts};
+use bramble_core::alerts::{AlertKind, active_alerts};
 use bramble_core::model::{AgentId, AppId, Occurrence, State, TaskState};
 use bramble_protocol::gateway::AppTraffic;
 use bramble_protocol::usage::UsageReport;

@@ -4,54 +4,35 @@
 //! It never applies a command itself, reaches agents only through [`OpenStream`] and other masters
 //! only through [`Masters`], and has no data that a restart would lose.
 
-mod accept;
 mod access;
 mod admission;
-mod apps;
-mod artifacts;
-mod body;
+mod authorization;
 mod call;
 mod change;
-mod compress;
-mod cors;
-mod defaults;
-mod deployments;
 mod dispatch;
-mod editing;
+mod edit_locks;
 mod endpoint;
 mod endpoints;
 mod error;
-mod events;
-mod groups;
 mod jobs;
 mod limits;
-mod listen;
-mod locals;
-mod logging;
+mod local_access;
 mod login;
-mod mesos;
+mod marathon;
 mod metrics;
 mod native;
 #[cfg(test)]
 mod openapi;
-mod page;
-mod pages;
-mod path;
-mod pods;
-mod query;
-mod queue;
 mod relay;
-mod reply;
-mod rights;
-mod selector;
-mod system;
-mod tasks;
+mod static_pages;
+mod transport;
 mod waiting;
+mod web_ui;
 
 pub use limits::RELAYED_WAITING_MAX;
-pub use listen::{BindError, Listeners, bind};
-pub use locals::LocalAccess;
+pub use local_access::LocalAccess;
 pub use relay::is_responsive;
+pub use transport::listen::{BindError, Listeners, bind};
 pub use waiting::while_waiting;
 
 use crate::artifacts::Artifacts;
@@ -225,7 +206,7 @@ pub async fn serve(
 ) -> Result<(), ServeError> {
     let tls = api.tls.clone();
     let router = dispatch::router(api, &config, listeners.http(), shutdown.clone());
-    listen::run(listeners, relayed, (router, tls), shutdown).await
+    transport::listen::run(listeners, relayed, (router, tls), shutdown).await
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Responds to requests with 503 while a node is waiting to join a cluster.
 
-use super::listen::Listeners;
+use super::transport::listen::Listeners;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

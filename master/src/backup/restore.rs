@@ -3,7 +3,7 @@
 
 use super::{Backup, BackupError};
 use crate::consensus::{ConsensusConfig, StateSnapshot, restore_snapshot};
-use crate::membership::founding::{Keys, identity_dir};
+use crate::membership::bootstrap::{Keys, identity_dir};
 use crate::vault::copy_for;
 use bramble_core::model::{Node, NodeId, NodeRole, Sealed, State, Time};
 use bramble_net::{ClusterCa, Identity, JoinToken, NodeKey};

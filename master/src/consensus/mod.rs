@@ -15,23 +15,22 @@
 //! that the process can be restarted. A full or read-only disk is noticed before that; then only
 //! proposals fail, until there is space again.
 
-mod abdicate;
+mod batch_limit;
 mod blocking;
 mod disk;
 mod election_timing;
 mod engine;
 mod error;
-mod fresh;
 mod lock;
 mod log_store;
 mod members;
 mod network;
 mod offline;
-mod portion;
 mod pre_vote;
 mod profile;
 mod proof;
 mod proposer;
+mod read_gate;
 mod record;
 mod rejoin;
 #[cfg(feature = "simulation")]
@@ -39,6 +38,7 @@ pub mod simulated;
 mod snapshot;
 mod space;
 mod state_machine;
+mod step_down;
 mod stores;
 mod supervise;
 mod types;
@@ -47,7 +47,6 @@ mod watermark;
 #[cfg(test)]
 mod tests;
 
-pub use abdicate::StepDownError;
 pub use error::ConsensusError;
 pub use lock::LockError;
 pub use members::Members;
@@ -57,6 +56,7 @@ pub use network::{
 pub use offline::{Recovery, StateSnapshot, is_log_lost, recover, restore_snapshot};
 pub use profile::Profile;
 pub use snapshot::{Octets, SnapshotError};
+pub use step_down::StepDownError;
 pub use supervise::Leadership;
 pub use types::{Batch, Outcomes, Peer, Proposal, RaftId, TypeConfig, raft_id};
 
@@ -67,10 +67,10 @@ use bramble_core::command::{Command, Requester};
 use bramble_core::model::NodeId;
 use bramble_net::Reserve;
 use engine::{Engine, EngineParts};
-use fresh::HeartbeatRounds;
 use lock::DirLock;
 use pre_vote::ElectionState;
 use proposer::Proposer;
+use read_gate::HeartbeatRounds;
 use rejoin::WatchedLink;
 use space::DiskSpace;
 use state_machine::Apply;
@@ -172,7 +172,7 @@ impl Consensus {
         config: ConsensusConfig,
         peers: Arc<dyn PeerLink>,
     ) -> Result<(Arc<Self>, Arc<Store>), ConsensusError> {
-        Self::open_with(config, peers, bramble_core::machine::apply).await
+        Self::open_with(config, peers, bramble_core::state_machine::apply).await
     }
 
     async fn open_with(
@@ -257,7 +257,7 @@ impl Consensus {
     /// This master is not the leader, or Raft did not step down.
     pub async fn step_down(&self) -> Result<(), StepDownError> {
         let raft = self.raft().map_err(|_| StepDownError::NotLeader)?;
-        abdicate::step_down(&raft, self.id).await
+        step_down::step_down(&raft, self.id).await
     }
 
     /// Subscribes to leadership changes.

@@ -3,7 +3,7 @@
 //! Peers are identified by their keys; the link finds and authenticates them. The link keeps its
 //! connections open, because openraft creates a new client for every vote and every leader check.
 
-use super::portion::BatchLimit;
+use super::batch_limit::BatchLimit;
 use super::snapshot::Octets;
 use super::types::{LogId, Peer, Raft, RaftId, SnapshotMeta, TypeConfig, Vote};
 use bramble_core::model::NodeId;

@@ -16,8 +16,8 @@ use super::stores::{self, LOG_DIR, SNAPSHOTS_DIR, Stores, io_error};
 use super::types::{LogId, Peer, RaftId, StorageError, StoredMembership, Vote, raft_id};
 use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
-use bramble_core::machine;
 use bramble_core::model::{AgentId, Node, NodeId, NodeRole, NodeTombstone, State, Time};
+use bramble_core::state_machine;
 use bramble_net::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, Membership, RaftLogReader};
@@ -118,7 +118,7 @@ pub async fn recover(config: &ConsensusConfig, clock: Time) -> Result<Recovery, 
         return Err(ConsensusError::Empty { dir: dir.clone() });
     }
     let _lock = DirLock::acquire(dir)?;
-    let Stores { disk, snapshots, mut machine, .. } = stores::open(config, machine::apply)?;
+    let Stores { disk, snapshots, mut machine, .. } = stores::open(config, state_machine::apply)?;
     if disk.watermark().is_recovering() {
         return Err(ConsensusError::LogLost);
     }
@@ -203,7 +203,7 @@ fn remove_other_masters(state: &mut State, keep: &NodeId, index: u64) -> Vec<(No
         let agent_id: AgentId = node.agent();
         let command = Command::SetReachable { agent_id, reachable: false };
         // The command is only rejected for a master-only node, which has no agent to mark.
-        let _ = machine::apply(
+        let _ = state_machine::apply(
             state,
             &command::Entry { index, now: state.now, command: command.into(), requester: None },
         );

@@ -2,7 +2,7 @@
 
 use crate::findings::{AppDiagnostics, QueueEntry};
 use bramble_core::model::{AppId, Offer, Time};
-use bramble_core::place::Placement;
+use bramble_core::scheduler::Placement;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 

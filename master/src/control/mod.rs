@@ -10,12 +10,12 @@ mod jobs;
 mod level;
 mod load;
 mod metric;
-mod placer;
+mod scheduler;
 
 pub use findings::LoopDiagnostics;
 
-use crate::last_answers::PeerContacts;
 use crate::offers::OfferBook;
+use crate::peer_contacts::PeerContacts;
 use crate::propose::Propose;
 use crate::raft_members::Membership;
 use crate::store::Store;
@@ -54,7 +54,7 @@ const RETRY_MS: u64 = 500;
 pub async fn run(control: Control, stop: CancellationToken) {
     tokio::join!(
         deployer::run(&control, &stop),
-        placer::run(&control, &stop),
+        scheduler::run(&control, &stop),
         autopilot::run(&control, &stop),
         level::run(&control, &stop),
         autoscale::run(&control, &stop),

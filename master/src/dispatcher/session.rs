@@ -3,7 +3,7 @@
 
 use super::agent_link::AgentLink;
 use super::assignments::SentAssignments;
-use super::listening::listen;
+use super::inbound::listen;
 use super::{DispatchError, Dispatcher, lease};
 use bramble_core::command::Command;
 use bramble_core::model::{Agent, AgentId, NodeId, NodeRole, State, TaskId, VolumeId};

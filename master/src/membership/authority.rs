@@ -3,7 +3,7 @@
 //! Both are in the replicated state, encrypted with the data key. The bootstrap node copies them
 //! there from its disk when it first becomes the leader; after that, its files are only a copy.
 
-use crate::membership::founding::BootstrapKeys;
+use crate::membership::bootstrap::BootstrapKeys;
 use crate::peers::Peers;
 use crate::propose::{Propose, ProposeError};
 use crate::store::Store;

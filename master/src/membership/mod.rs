@@ -5,11 +5,11 @@
 
 pub mod administration;
 pub mod admission;
-pub mod answering;
 pub mod authority;
+pub mod bootstrap;
 pub mod certification;
-pub mod founding;
 pub mod links;
+pub mod peer_server;
 pub mod provisional;
 pub mod revocation;
 pub mod roster;

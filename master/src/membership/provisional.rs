@@ -6,7 +6,7 @@
 //! marker is removed before the first other node is admitted, never after, because an admitted node
 //! must be able to find its cluster again.
 
-use crate::membership::founding::{BootstrapError, CA_FILE, TOKEN_FILE, identity_dir};
+use crate::membership::bootstrap::{BootstrapError, CA_FILE, TOKEN_FILE, identity_dir};
 use crate::store::Store;
 use bramble_core::model::State;
 use bramble_net::{
@@ -205,7 +205,7 @@ fn sync_directory_of(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::founding::Keys;
+    use crate::membership::bootstrap::Keys;
     use bramble_core::model::NodeRole;
 
     struct Fixture {

@@ -1,7 +1,7 @@
 //! The list of masters for users, as this master sees them. Read only.
 
 use crate::consensus::Leadership;
-use crate::last_answers::PeerContacts;
+use crate::peer_contacts::PeerContacts;
 use crate::raft_members::Membership;
 use bramble_core::autopilot::RaftRole;
 use bramble_core::model::{Node, NodeId, NodeRole, State};

@@ -1,6 +1,6 @@
 //! The valid fields of a job, and suggestions for unknown ones.
 
-use bramble_core::slip::closest_match;
+use bramble_core::typo::closest_match;
 use bramble_protocol::rest::error::FieldError;
 use serde_json::{Map, Value};
 

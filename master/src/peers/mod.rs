@@ -13,7 +13,7 @@ use message::{RequestEnvelope, ResponseEnvelope};
 
 use crate::callers::Callers;
 use crate::consensus::{PeerError, PeerFuture, PeerLink, RaftReply, RaftRequest};
-use crate::last_answers::PeerContacts;
+use crate::peer_contacts::PeerContacts;
 use crate::store::Store;
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_net::{Alpn, Dismissal, LinkError, Links};

@@ -6,29 +6,29 @@
 
 mod amounts;
 mod app;
+mod apply_option;
 mod compose;
-mod directories;
 mod error;
 mod extends;
 mod health;
 mod ids;
-mod long;
+mod long_syntax;
 mod mentions;
 mod notes;
 mod options;
 mod parameters;
 mod ports;
-mod reach;
 mod routes;
 mod run;
 mod service;
+mod service_names;
 mod service_ports;
-mod take;
 mod traefik;
 mod variables;
-mod weigh;
+mod volumes;
 mod words;
 mod yaml;
+mod yaml_limits;
 
 pub use error::TranslateError;
 pub use service_ports::{clashes, service_ports};
@@ -153,8 +153,8 @@ fn plain(text: &str) -> Result<&str, TranslateError> {
 
 /// The last step for all apps together.
 fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Translation {
-    reach::connect(&mut drafts, &mut notes);
-    directories::note_volume_problems(&drafts, &mut notes);
+    service_names::connect(&mut drafts, &mut notes);
+    volumes::note_volume_problems(&drafts, &mut notes);
     drafts.iter_mut().for_each(AppDraft::add_routes);
     let apps = drafts.iter().map(AppDraft::json).collect();
     for draft in drafts {

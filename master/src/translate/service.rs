@@ -5,7 +5,7 @@ use crate::translate::app::{AppDraft, id};
 use crate::translate::compose::ComposeFile;
 use crate::translate::error::TranslateError;
 use crate::translate::health;
-use crate::translate::long::{pairs, text};
+use crate::translate::long_syntax::{pairs, text};
 use crate::translate::notes::Topic;
 use crate::translate::options::{Handling, handling};
 use crate::translate::words;

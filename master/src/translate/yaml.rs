@@ -1,7 +1,7 @@
 //! Parses YAML into a tree that preserves scalar text and line numbers.
 
 use crate::translate::error::TranslateError;
-use crate::translate::weigh;
+use crate::translate::yaml_limits;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, ScanError, YamlData};
 use std::collections::BTreeSet;
 
@@ -79,7 +79,7 @@ impl Node {
 
 /// Read the first document of a text.
 pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
-    weigh::check(text)?;
+    yaml_limits::check(text)?;
     let documents = MarkedYaml::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
     let lines: Vec<&str> = text.lines().collect();
     let first = documents.into_iter().next();

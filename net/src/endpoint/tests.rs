@@ -1,7 +1,7 @@
 use super::*;
-use crate::authority::ClusterCa;
 use crate::frame::{read_frame, write_frame};
-use crate::identity::NodeKey;
+use crate::pki::authority::ClusterCa;
+use crate::pki::identity::NodeKey;
 use bramble_core::model::NodeRole;
 use std::net::Ipv4Addr;
 use tokio::net::UdpSocket;

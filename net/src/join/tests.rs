@@ -1,6 +1,6 @@
 use super::*;
-use crate::authority::ClusterCa;
-use crate::identity::Identity;
+use crate::pki::authority::ClusterCa;
+use crate::pki::identity::Identity;
 use std::sync::Mutex;
 
 /// Admits hosts that know the secret, and records all requests.

@@ -1,6 +1,6 @@
 use super::*;
-use crate::authority::ClusterCa;
-use crate::identity::{Identity, NodeKey};
+use crate::pki::authority::ClusterCa;
+use crate::pki::identity::{Identity, NodeKey};
 use bramble_core::model::NodeRole;
 use std::net::Ipv4Addr;
 

@@ -7,7 +7,7 @@ use bramble_core::model::{App, Time};
 use serde::Serialize;
 
 /// Marathon's reasons, in its order; a summary always lists them all.
-pub const REASONS: [&str; 10] = bramble_core::place::Reason::FUNNEL;
+pub const REASONS: [&str; 10] = bramble_core::scheduler::Reason::FUNNEL;
 
 /// One waiting app, as plain values.
 #[derive(Clone, Debug)]

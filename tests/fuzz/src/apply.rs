@@ -5,7 +5,7 @@ use crate::bench::{Bench, agent, health_check};
 use crate::choices::Choices;
 use crate::normalize::{normalize, resolve_id};
 use bramble_core::command::{AppChange, Command, GroupChange, Placed};
-use bramble_core::machine;
+use bramble_core::state_machine;
 use bramble_core::model::*;
 use bramble_protocol::codec;
 use bramble_protocol::rest::parse;
@@ -42,7 +42,7 @@ pub fn apply(data: &[u8]) {
         if at % 16 == 8 {
             replayed = restored(&replayed);
         }
-        let _ = machine::apply(&mut replayed, entry);
+        let _ = state_machine::apply(&mut replayed, entry);
     }
     assert!(replayed == bench.state, "the same entries give another state");
 }
@@ -82,7 +82,7 @@ fn commands(bench: &mut Bench, choices: &mut Choices<'_>) -> Vec<Command> {
             let group = group(choices);
             let groups = choices.some(3, |choices| group_change(choices));
             let apps = choices.some(3, |choices| app_change(choices));
-            let _ = machine::preview(state, &groups, &apps);
+            let _ = state_machine::preview(state, &groups, &apps);
             let replaces = choices.flag().then(|| deployment(state, choices));
             let force = choices.flag();
             Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces }

@@ -1,7 +1,7 @@
 //! A simulated agent: the real reconciler and session code, with an in-memory ledger and a
 //! simulated host. Only the connection loop is reimplemented, because there is no QUIC here.
 
-use crate::machine::SimulatedHost;
+use crate::host::SimulatedHost;
 use crate::net::{Net, NodeIndex, Packet};
 use crate::planted::{self, Planted};
 use crate::port::Port;

@@ -18,10 +18,10 @@
 
 mod agent;
 mod client;
-pub mod fate;
+pub mod determinism;
 mod faults;
+mod host;
 mod invariants;
-mod machine;
 mod master;
 mod net;
 mod planted;

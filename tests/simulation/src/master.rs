@@ -13,7 +13,7 @@ use bramble_master::consensus::{
 };
 use bramble_master::control::{self, Control};
 use bramble_master::dispatcher::Dispatcher;
-use bramble_master::last_answers::PeerContacts;
+use bramble_master::peer_contacts::PeerContacts;
 use bramble_master::propose::{Propose, ProposeError};
 use bramble_master::store::Store;
 use bramble_master::vault::Vault;

@@ -4,8 +4,8 @@
 use bramble_agent::reconciler::ReconcilerHandle;
 use bramble_core::command::{Command, Entry, Rejection, Requester};
 use bramble_core::event::Event;
-use bramble_core::machine;
 use bramble_core::model::State;
+use bramble_core::state_machine;
 use bramble_master::consensus::simulated::ApplyEntry;
 use bramble_master::offers::OfferBook;
 use bramble_master::propose::{Committed, Propose, ProposeFuture};
@@ -82,21 +82,21 @@ impl Planted {
 pub fn apply(planted: Option<Planted>) -> ApplyEntry {
     match planted {
         Some(Planted::StaleOffer) => apply_trusting,
-        _ => machine::apply,
+        _ => state_machine::apply,
     }
 }
 
 /// Validates placements as if every agent were ten times as large.
 fn apply_trusting(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
     if !matches!(*entry.command, Command::Assign { .. }) {
-        return machine::apply(state, entry);
+        return state_machine::apply(state, entry);
     }
     let agents = state.agents.clone();
     for agent in state.agents.values_mut() {
         agent.total.cpus_milli *= 10;
         agent.total.mem_bytes *= 10;
     }
-    let result = machine::apply(state, entry);
+    let result = state_machine::apply(state, entry);
     state.agents = agents;
     result
 }

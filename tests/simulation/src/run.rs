@@ -1,12 +1,13 @@
 //! A single run: injects faults, then heals them and waits for the cluster to converge.
 
+use crate::client::ExpectedApp;
+use crate::determinism;
 use crate::faults::Faults;
 use crate::invariants::{self, WorldView};
 use crate::net::Net;
 use crate::planted::Planted;
 use crate::trace::Trace;
 use crate::world::{MASTERS, NODES, TICK, World};
-use crate::{client::ExpectedApp, fate};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::time::Duration;
@@ -46,8 +47,8 @@ pub fn run(seed: u64, planted: Option<Planted>, printed: bool) -> Result<Outcome
         tempfile::tempdir()
     };
     let scratch = scratch.map_err(|e| format!("failed to create the snapshot directory: {e}"))?;
-    fate::begin(seed);
-    fate::set_now(Duration::ZERO);
+    determinism::begin(seed);
+    determinism::set_now(Duration::ZERO);
     let mut dice = StdRng::seed_from_u64(seed);
     let mut branch = || StdRng::seed_from_u64(dice.random());
     let net = Net::new(seed, NODES + 1, Trace::new(printed));

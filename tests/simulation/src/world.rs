@@ -2,7 +2,7 @@
 
 use crate::agent::AgentNode;
 use crate::client::Client;
-use crate::fate;
+use crate::determinism;
 use crate::faults::Fault;
 use crate::master::MasterNode;
 use crate::net::{LinkQuality, Net, NodeIndex};
@@ -149,14 +149,14 @@ impl World {
     /// Runs all nodes for one tick.
     pub fn tick(&mut self) {
         self.now += TICK;
-        fate::set_now(self.now);
+        determinism::set_now(self.now);
         self.net.deliver(self.now);
         self.client.act(self.now);
         // The order varies from tick to tick.
         let first = self.rng.random_range(0..NODES);
         for place in (0..NODES).map(|turn| (first + turn) % NODES) {
             let node = &self.nodes[place];
-            fate::set_wall_offset(node.wall_offset_ms);
+            determinism::set_wall_offset(node.wall_offset_ms);
             if let Some(runtime) = &node.runtime {
                 let end = self.now - node.began;
                 runtime.block_on(async { tokio::time::sleep_until(node.epoch + end).await });

@@ -2,14 +2,14 @@
 //!
 //! This module injects the faults; the tests check how bramble reacts.
 
-mod places;
 mod register;
+mod slots;
 mod switch;
 
 use crate::{Node, NodeBuilder, has_tools};
 use nix::sys::signal::Signal;
-use places::HostSlots;
 pub use register::{Clients, INITIAL};
+use slots::HostSlots;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use switch::Switch;

@@ -4,7 +4,8 @@
 
 use super::{PortMaps, PublishError, Transport};
 use crate::network::address::Subnet;
-use bramble_net::{has_table, nft, remove_table};
+use bramble_net::nft;
+use bramble_net::{has_table, remove_table};
 use std::fmt::Write;
 use std::fs;
 use std::net::Ipv4Addr;

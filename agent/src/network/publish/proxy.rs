@@ -2,7 +2,7 @@
 //! five times slower than the kernel, and the ports work only while the agent runs.
 
 use super::{PortMaps, PublishError, Transport};
-use crate::network::free::retry_while_in_use;
+use crate::network::port_retry::retry_while_in_use;
 use bramble_net::{WildcardUdpSocket, forward_tcp, forward_udp, listen_at};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,7 @@
 //! Builds pods again from the containers that an earlier agent process left.
 
 use super::{Pod, PodExits, PodPart, TaskContainers, is_success};
-use crate::reconciler::performer::{Container, ContainerExit, RecoveredTask};
+use crate::reconciler::driver::{Container, ContainerExit, RecoveredTask};
 use bramble_core::model::{Assignment, TaskId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Pure functions that compute the reported status of a pod and its containers.
 
 use super::PodExits;
-use crate::reconciler::ending::{LEASE_EXPIRED, TerminalStatus, terminal_status};
-use crate::reconciler::performer::ContainerExit;
+use crate::reconciler::driver::ContainerExit;
+use crate::reconciler::terminal_status::{LEASE_EXPIRED, TerminalStatus, terminal_status};
 use bramble_core::model::{ContainerStatus, PodTask, TaskSpec, TaskState};
 
 /// Message for a pod whose containers have all ended with success.

@@ -1,9 +1,9 @@
 //! Pods on a fake host: what happens when one container exits or fails, and after an agent restart.
 
 use crate::ledger::WENT_DOWN;
-use crate::reconciler::ending::TerminalStatus;
+use crate::reconciler::driver::ContainerExit;
 use crate::reconciler::fake::{Agent, FakeHost, exited};
-use crate::reconciler::performer::ContainerExit;
+use crate::reconciler::terminal_status::TerminalStatus;
 use crate::reconciler::{UNHEALTHY, key_of};
 use crate::samples::{check, image, pod};
 use TaskState::{Failed, Finished, Killed, Running, Staging, Starting};

@@ -3,7 +3,7 @@
 use super::{PodExits, member, status};
 use crate::checks::{CheckEvent, Checks, InitialCheckState};
 use crate::reconciler::TaskEvent;
-use crate::reconciler::performer::Driver;
+use crate::reconciler::driver::Driver;
 use bramble_core::model::{Assignment, ContainerStatus, ProbeReport, TaskState};
 use futures_util::future::select_all;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::body::{self, ResponseBody};
 use super::pool::RequestBody;
 use super::{ClientInfo, HttpProxy, headers, pages};
-use crate::services::choice::ConnectionGuard;
+use crate::services::balancer::ConnectionGuard;
 use crate::services::plan::{ResolvedBackend, Target};
 use crate::services::wake::{CONNECT_RETRY_DELAY, LISTEN_TIMEOUT};
 use bramble_core::services::HttpRoute;

@@ -1,22 +1,23 @@
 //! HTTP reverse proxy on ports 80 and 443. Routes each request to a task of the app whose labels
 //! match its host and path.
 
+mod basic_auth;
 mod body;
 mod forward;
 mod headers;
+mod keep_alive;
 mod pages;
 mod pool;
-mod resting;
 mod route;
 mod tls;
 mod traffic;
-mod users;
 
-use super::choice::Connections;
+use super::balancer::Connections;
 use super::plan::Plan;
-use super::reach::UnreachableNodes;
+use super::reachability::UnreachableNodes;
 use super::relay::RoutingState;
 use super::wake::Waker;
+use basic_auth::BasicAuth;
 use body::ResponseBody;
 use bramble_core::model::AppId;
 use bramble_net::trim_memory;
@@ -43,7 +44,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use traffic::{CompletedRequest, Counters};
-use users::BasicAuth;
 
 /// How long a client may take to send the request headers.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -196,7 +196,8 @@ impl HttpProxy {
         match first == HTTP2_PREFACE {
             true => Box::pin(self.serve_http2(stream, visit)).await,
             false => {
-                resting::serve(stream, |stream, first| self.serve_http1(stream, first, visit)).await
+                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, visit))
+                    .await
             }
         }
     }
@@ -208,7 +209,8 @@ impl HttpProxy {
         match stream.get_ref().1.alpn_protocol() {
             Some(b"h2") => Box::pin(self.serve_http2(stream, visit)).await,
             _ => {
-                resting::serve(stream, |stream, first| self.serve_http1(stream, first, visit)).await
+                keep_alive::serve(stream, |stream, first| self.serve_http1(stream, first, visit))
+                    .await
             }
         }
     }
@@ -230,7 +232,7 @@ impl HttpProxy {
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_buf_size(HEAD_BYTES_MAX);
-        resting::serve_until_idle(stream, first, &builder, answer).await
+        keep_alive::serve_until_idle(stream, first, &builder, answer).await
     }
 
     async fn serve_http2<S>(self: Arc<Self>, stream: S, visit: ClientInfo)

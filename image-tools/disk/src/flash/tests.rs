@@ -1,6 +1,6 @@
 //! Flashing tests. SD cards are regular files, and the host's disks are in a fake sysfs.
 
-use super::used::in_use_reason;
+use super::in_use::in_use_reason;
 use super::*;
 use crate::configure::read;
 use crate::fat::{Content, Volume};

@@ -1,9 +1,9 @@
 //! Handles the requests on PID 1's socket.
 
 use super::Node;
-use crate::alone;
 use crate::console::{error_chain, log};
 use crate::control::PendingRequest;
+use crate::self_update;
 use crate::slots::SlotError;
 use crate::sys::{self, ShutdownMode};
 use crate::update;
@@ -26,7 +26,7 @@ impl Node {
             Request::Try { alone, drained } => match self.slots.try_spare() {
                 Ok(how) => {
                     if alone {
-                        alone::record(self.slots.running().other(), drained);
+                        self_update::record(self.slots.running().other(), drained);
                     }
                     self.down = Some(how);
                     Reply::Done

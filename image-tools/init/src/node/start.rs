@@ -12,7 +12,7 @@ use crate::settings::Settings;
 use crate::slots::Slots;
 use crate::status::StatusReporter;
 use crate::watchdog::Watchdog;
-use crate::{alone, bramble, clock, control, data, entropy, identity, ssh, sys, tree};
+use crate::{bramble, clock, control, data, entropy, identity, self_update, ssh, sys, tree};
 use bramble_image_format::Slot;
 use bramble_image_format::boot::argument;
 use bramble_image_format::config::Token;
@@ -100,7 +100,7 @@ impl Node {
             reporter: StatusReporter::new(),
             cluster_poll: ClusterPoll::default(),
             runs,
-            self_confirm_slot: alone::pending_slot(),
+            self_confirm_slot: self_update::pending_slot(),
             loading: None,
             failed_loads: 0,
             staging: Arc::default(),

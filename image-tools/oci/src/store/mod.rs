@@ -16,16 +16,16 @@
 //! open removes. Layers that no image needs any more stay until [`Store::sweep`]: containers may
 //! use them.
 
-mod bench;
+mod async_session;
+mod gc;
 mod implied;
 mod index;
 mod links;
 mod partial;
 mod parts;
 mod session;
-mod tidy;
 
-pub(crate) use bench::{AsyncSession, Stopped, blocking};
+pub(crate) use async_session::{AsyncSession, Stopped, blocking};
 pub use implied::DirectoryOwner;
 pub use index::{Image, Layer};
 pub(crate) use partial::Partial;

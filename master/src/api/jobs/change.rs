@@ -2,9 +2,10 @@
 
 use super::{as_chronos, find};
 use crate::api::call::Call;
+use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::{body, change};
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use crate::normalize::job::{Dialect, JobRequest, job, with_arguments};
 use axum::body::Body;
 use bramble_core::command::Command;

@@ -1,9 +1,9 @@
 //! Renders the job dependency graph as text.
 
 use super::{activity, is_listed};
-use crate::api::accept::TEXT;
 use crate::api::call::Call;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::accept::TEXT;
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{JobName, State, Trigger};
 use bramble_protocol::chronos::status;
 use http::StatusCode;

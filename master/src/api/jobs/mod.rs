@@ -18,7 +18,7 @@ pub(super) use stats::{percentile, stat};
 
 use super::call::Call;
 use super::error::ApiError;
-use super::reply::{self, Reply};
+use super::transport::reply::{self, Reply};
 use bramble_core::model::{Instance, JobName, JobRecord, State, TaskState, Trigger};
 use bramble_protocol::rest::error::FieldError;
 use http::StatusCode;

@@ -2,9 +2,10 @@
 
 use super::{change, count_runs, stage};
 use crate::api::call::Call;
+use crate::api::change as log;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::{body, change as log};
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use crate::normalize::job::checked;
 use crate::normalize::job_fields::unknown;
 use crate::propose::Committed;
@@ -15,7 +16,7 @@ use bramble_core::model::{
     App, Instance, InstanceId, Job, JobName, JobRecord, Offer, Owner, PastRun, RunCounts, State,
     Time, Trigger,
 };
-use bramble_core::place::run_pending_reason;
+use bramble_core::scheduler::run_pending_reason;
 use bramble_protocol::chronos::schedule;
 use bramble_protocol::native::{JobDetails, JobSummary, RunStarted, RunView};
 use bramble_protocol::rest::error::FieldError;

@@ -2,9 +2,10 @@
 
 use super::as_chronos;
 use crate::api::call::Call;
+use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::{body, change};
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::{Command, RunReport};
 use bramble_core::model::{InstanceId, JobName, TaskId};

@@ -3,7 +3,7 @@
 use super::{as_chronos, find, is_listed};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{Instance, JobRecord, Outcome, PastRun, Time};
 use http::StatusCode;
 use serde_json::{Value, json};

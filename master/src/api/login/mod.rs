@@ -4,10 +4,10 @@
 //! to the master to which it forwards the request.
 
 mod credentials;
-pub(crate) mod first;
 mod passwords;
 pub(crate) mod revocation;
-mod tries;
+pub(crate) mod setup_code;
+mod throttle;
 
 pub(crate) use credentials::{SESSION_COOKIE, cookie, token_hash};
 pub(crate) use passwords::{hash, new_token};
@@ -16,8 +16,8 @@ use super::access::{self, Peer};
 use super::call::{Content, Shared};
 use super::endpoint::RouteMatch;
 use super::error::ApiError;
-use super::query::Query;
-use super::reply::Reply;
+use super::transport::query::Query;
+use super::transport::reply::Reply;
 use super::{endpoint, relay};
 use crate::api::call::Call;
 use crate::store::Store;
@@ -32,7 +32,7 @@ use http_body_util::BodyExt;
 use passwords::Passwords;
 use std::net::IpAddr;
 use std::sync::Arc;
-use tries::LoginThrottle;
+use throttle::LoginThrottle;
 
 /// The endpoint at which masters identify a client.
 const WHOAMI_PATH: &str = "/v1/bramble/whoami";

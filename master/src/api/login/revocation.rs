@@ -4,7 +4,7 @@ use super::credentials::Credentials;
 use super::{Login, Principal, verify_on_master};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::Reply;
+use crate::api::transport::reply::Reply;
 use axum::body::{Body, HttpBody};
 use bramble_core::model::{Permissions, State, Time, role_at};
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Agents: their total and free resources, and their user-defined settings.
 
-use crate::api::body;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::tasks::active;
+use crate::api::marathon::tasks::active;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{

@@ -5,7 +5,7 @@ use super::{open, stream_permit};
 use crate::api::call::{Call, Shared};
 use crate::api::error::ApiError;
 use crate::api::limits::RELAY_BYTES;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::model::{AgentId, AppId, State, TaskId};
 use bramble_protocol::lines::LinePrefixer;

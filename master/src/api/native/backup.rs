@@ -2,7 +2,7 @@
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use crate::backup;
 use bramble_protocol::secret::Secret;
 use http::StatusCode;

@@ -2,7 +2,7 @@
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_protocol::native::HostCertificates;
 use http::StatusCode;
 

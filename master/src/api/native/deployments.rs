@@ -4,7 +4,7 @@
 use crate::api::call::Call;
 use crate::api::change::{self, Started};
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::command::Command;
 use bramble_core::deploy::{Progress, Stage, VersionProgress, progress};
 use bramble_core::model::{Deployment, DeploymentId, RollbackReason, State};

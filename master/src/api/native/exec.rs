@@ -1,12 +1,12 @@
 //! A command inside a running task: an HTTP upgrade whose bytes are relayed unchanged.
 
-use super::name::find;
+use super::task_lookup::find;
 use super::{open, stream_permit};
+use crate::api::authorization;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::limits::LINGER_TIMEOUT;
-use crate::api::reply::{self, Reply};
-use crate::api::rights;
+use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::EXEC_UPGRADE;
@@ -72,7 +72,7 @@ pub(super) async fn begin(
     }
     let permit = stream_permit(&call.shared)?;
     let found = call.api().store.read(|state| find(state, name))?;
-    rights::permit_task(call, &found.task_id)?;
+    authorization::permit_task(call, &found.task_id)?;
     if !found.running {
         return Err(ApiError::NotRunning(found.task_id.to_string()));
     }

@@ -4,9 +4,9 @@
 //! result.
 
 use crate::api::call::Call;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{AgentId, App, State};
-use bramble_core::place::{Forecast, INSTANCES_CONSIDERED_MAX, Reason, forecast};
+use bramble_core::scheduler::{Forecast, INSTANCES_CONSIDERED_MAX, Reason, forecast};
 use bramble_protocol::native::{ForecastView, ObstacleView, PlacementView, ReasonView};
 use http::StatusCode;
 

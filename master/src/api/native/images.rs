@@ -4,12 +4,12 @@
 //! is read, so the slowest agent limits the speed.
 
 use super::{open, query_agent, stream_permit};
-use crate::api::body;
 use crate::api::call::{Call, Shared};
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::limits::{AGENT_CONNECT_TIMEOUT, AGENT_POLL_INTERVAL, LOAD_LINES_BUFFERED_MAX};
-use crate::api::reply::{self, Reply};
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::command::Command;

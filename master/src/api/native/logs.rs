@@ -1,11 +1,11 @@
 //! Logs of a task, relayed from its agent without delay.
 
-use super::name::find;
+use super::task_lookup::find;
 use super::{open, stream_permit};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::limits::RELAY_BYTES;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use axum::body::Body;
 use bramble_core::model::TaskId;

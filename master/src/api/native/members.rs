@@ -4,7 +4,7 @@ use super::agents::LiveAgents;
 use crate::api::call::Call;
 use crate::api::change::with_propose_timeout;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use crate::membership::administration::Administration;
 use bramble_core::model::AgentId;
 use bramble_protocol::native::{MasterView, Token};

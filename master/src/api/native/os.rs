@@ -7,7 +7,7 @@ use super::agents::find;
 use super::{images, query_agent};
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use crate::streams::StreamError;
 use axum::body::Body;
 use bramble_core::model::{AgentId, NodeRole, State};

@@ -1,12 +1,12 @@
 //! Stores, lists and removes secrets. Responses never contain a value.
 
-use crate::api::accept::has_json_content_type;
-use crate::api::body;
+use crate::api::authorization;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::rights;
+use crate::api::transport::accept::has_json_content_type;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::model::{SecretRecord, State, secret_name};
@@ -29,7 +29,7 @@ pub(in crate::api) fn list(call: &Call) -> Result<Reply, ApiError> {
 /// `PUT secrets/{name}`: the body is the value, or `{"value": "..."}` if the content type is JSON.
 pub(in crate::api) async fn put(call: &Call, name: &str, body: Body) -> Result<Reply, ApiError> {
     let name = checked(name)?;
-    rights::permit_secret(call, name)?;
+    authorization::permit_secret(call, name)?;
     let bytes = body::read(&call.headers, body).await?;
     let value =
         Secret::new(if has_json_content_type(&call.headers) { of_json(&bytes)? } else { bytes });
@@ -71,7 +71,7 @@ fn cross_signed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
 /// wait.
 pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let name = checked(name)?;
-    rights::permit_secret(call, name)?;
+    authorization::permit_secret(call, name)?;
     let view = call.api().store.read(|state| Some(view(state, name, state.secrets.get(name)?)));
     let view = view.ok_or_else(|| ApiError::SecretUnknown(name.into()))?;
     if name == HTTPS_CA_SECRET && !call.query.flag("force", false) {

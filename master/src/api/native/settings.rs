@@ -1,9 +1,10 @@
 //! The settings of the whole cluster.
 
 use crate::api::call::Call;
+use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::{body, change};
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use axum::body::Body;
 use bramble_core::command::Command;
 use bramble_core::labels::duration_ms;

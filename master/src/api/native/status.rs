@@ -2,9 +2,9 @@
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
-use crate::api::tasks::active;
-use bramble_core::attention::active_alerts;
+use crate::api::marathon::tasks::active;
+use crate::api::transport::reply::{self, Reply};
+use bramble_core::alerts::active_alerts;
 use bramble_core::model::{NodeId, State};
 use bramble_protocol::native::{AlertView, LocalNode, Status, Token};
 use http::StatusCode;

@@ -5,7 +5,7 @@ use super::exec::begin;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::limits::LINGER_TIMEOUT;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use crate::streams::AgentStream;
 use bramble_net::{read_frame, write_frame};
 use bramble_protocol::message::{ExecInput, ExecOutput};

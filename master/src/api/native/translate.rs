@@ -1,9 +1,9 @@
 //! Translates a `docker run` command or a Compose file into an app or group definition.
 
-use crate::api::body;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
 use crate::translate::{Translation, clashes, compose, looks_like_run, run_line};
 use axum::body::Body;
 use bramble_core::services;

@@ -3,7 +3,7 @@
 use super::query_agent;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::model::{AgentId, AppId};
 use bramble_protocol::message::StreamRequest;
 use bramble_protocol::native::NodeUsageView;

@@ -1,12 +1,12 @@
 //! Users of the API, and their tokens.
 
-use crate::api::body;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
 use crate::api::login::{self, Authentication, Principal};
-use crate::api::reply::{self, Reply};
-use crate::own_https::authority;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
+use crate::api_tls::authority;
 use axum::body::Body;
 use bramble_core::command::{Command, UserChange};
 use bramble_core::level;
@@ -139,7 +139,7 @@ pub(in crate::api) async fn put_administrator(
 
 /// `POST first-user`: returns the setup code for creating the first user in the web UI.
 pub(in crate::api) async fn first_user_code(call: &Call) -> Result<Reply, ApiError> {
-    let code = login::first::code(call).await?;
+    let code = login::setup_code::code(call).await?;
     Ok(reply::json(StatusCode::OK, &FirstUser { code }))
 }
 

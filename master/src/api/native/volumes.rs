@@ -4,7 +4,7 @@ use super::query_agent;
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::command::{Command, Rejection};
 use bramble_core::model::{AgentId, Reservation, State, VolumeId};
 use bramble_protocol::message::{StreamRequest, VolumeSummary};

@@ -3,7 +3,7 @@
 use crate::api::call::Call;
 use crate::api::change;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::command::Command;
 use bramble_core::labels::policy;
 use bramble_core::model::{AppId, DeploymentId};

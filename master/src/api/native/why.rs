@@ -3,15 +3,15 @@
 use super::forecast::view;
 use crate::api::call::Call;
 use crate::api::error::ApiError;
-use crate::api::reply::{self, Reply};
+use crate::api::transport::reply::{self, Reply};
 use bramble_core::labels::policy;
 use bramble_core::model::HostAlertKind;
 use bramble_core::model::{
     AgentId, App, AppId, AppRecord, AuditEntry, AuditRecord, Offer, RollbackRecord, State, Task,
     TaskExit, TaskState, Time, Toleration, Unresizable,
 };
-use bramble_core::place::forecast_pending;
 use bramble_core::scaling::has_manual_override;
+use bramble_core::scheduler::forecast_pending;
 use bramble_core::services::{self, PortExposure};
 use bramble_protocol::native::{
     AvoidedView, PortConflictView, RollbackTargetView, RolledBackView, TaskExitView, Why,

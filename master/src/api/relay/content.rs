@@ -1,10 +1,10 @@
 //! Buffers the body of a request so that it can be resent when possible.
 
-use crate::api::body;
 use crate::api::call::Content;
 use crate::api::endpoint::{PathBehavior, RouteMatch};
 use crate::api::error::ApiError;
 use crate::api::limits::RESENT_BYTES_MAX;
+use crate::api::transport::body;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use http::HeaderMap;

@@ -11,7 +11,7 @@ use crate::api::call::Call;
 use crate::api::error::ApiError;
 use crate::api::limits::{CONNECT_TIMEOUT, LOST_LEADER_GRACE};
 use crate::api::login::Principal;
-use crate::api::reply::Reply;
+use crate::api::transport::reply::Reply;
 use crate::masters::BoxPipe;
 use axum::body::{Body, HttpBody};
 use bramble_core::model::NodeId;

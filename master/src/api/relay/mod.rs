@@ -13,11 +13,11 @@
 //! nodes.
 
 mod content;
-mod cut_off;
 mod forward;
 mod head;
 mod probe;
 mod splice;
+mod stale_state;
 
 pub use probe::is_responsive;
 
@@ -25,13 +25,13 @@ pub(crate) use head::{
     ForwardTarget, NOT_LEADER_HEADER, Origin, UNCHECKED, origin, strip_internal_headers,
 };
 
-use super::accept::{self, JSON, TEXT};
 use super::call::{Call, Content};
 use super::dispatch;
 use super::endpoint::{PathBehavior, RouteMatch, ServedBy};
 use super::error::ApiError;
 use super::limits::{LEADER_RETRY_DELAY, LEADER_TIMEOUT};
-use super::reply::Reply;
+use super::transport::accept::{self, JSON, TEXT};
+use super::transport::reply::Reply;
 use crate::masters::LeaderRoute;
 use crate::propose::ProposeError;
 use bramble_core::model::State;
@@ -234,7 +234,7 @@ async fn serve_without_leader(
         None => State::default(),
     };
     let known = match api.knows_cluster() {
-        true => cut_off::merge_local_tasks(api.store.read(State::clone), own),
+        true => stale_state::merge_local_tasks(api.store.read(State::clone), own),
         false => own,
     };
     let mut answer =

@@ -2,14 +2,14 @@
 
 pub(crate) mod agent;
 pub(crate) mod client;
+pub(crate) mod fake_masters;
 mod members;
 pub(crate) mod state;
-pub(crate) mod wire;
 
 // All of this file is for tests; the attribute also tells that to the tidy test, which otherwise
 // lets only consensus apply commands.
 #[cfg(test)]
-use bramble_core::machine;
+use bramble_core::state_machine;
 
 use super::limits::RELAYED_WAITING_MAX;
 use super::{Api, ApiConfig, Listeners, LocalStateSource, bind, serve};
@@ -26,6 +26,7 @@ use bramble_core::command::{Command, Entry, Requester};
 use bramble_core::model::{AppId, NodeId, State};
 use bramble_net::{Dismissal, NodeKey};
 use client::{Client, TestResponse};
+use fake_masters::FakeMasters;
 use members::MembershipFixture;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,7 +37,6 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Sender};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
-use wire::FakeMasters;
 
 /// Applies every command at once.
 pub(crate) struct MemoryLog {
@@ -69,7 +69,7 @@ impl Propose for MemoryLog {
                     command: command.into(),
                     requester: requester.map(Into::into),
                 };
-                match machine::apply(state, &entry) {
+                match state_machine::apply(state, &entry) {
                     Ok(events) => {
                         (Ok(Committed { index: entry.index, events: events.clone() }), events)
                     }

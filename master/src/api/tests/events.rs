@@ -245,7 +245,7 @@ async fn callbacks_are_subscribed_and_listed() {
         assert_eq!(answer.status, 422, "{bad}");
         assert!(answer.json()["message"].as_str().unwrap().contains("callbackUrl"), "{bad}");
     }
-    for number in 0..bramble_core::machine::CALLBACKS_MAX {
+    for number in 0..bramble_core::state_machine::CALLBACKS_MAX {
         let answer =
             node.request("POST", &format!("{path}?callbackUrl=http://x/{number}"), "").await;
         assert_eq!(answer.status, 200);

@@ -4,7 +4,7 @@ use crate::api::testing::{Node, state};
 use crate::findings::QueueEntry;
 use crate::propose::ProposeError;
 use bramble_core::model::*;
-use bramble_core::place::{Reason, Unplaced};
+use bramble_core::scheduler::{Reason, Unplaced};
 use bramble_protocol::codec;
 use bramble_protocol::secret::SECRET_BYTES_MAX;
 use serde_json::json;

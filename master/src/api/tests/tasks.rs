@@ -4,7 +4,7 @@ use crate::api::testing::Node;
 use crate::api::testing::state;
 use bramble_core::command::Command;
 use bramble_core::model::*;
-use bramble_core::place::{Reason, Unplaced};
+use bramble_core::scheduler::{Reason, Unplaced};
 use serde_json::json;
 
 async fn two_apps() -> Node {

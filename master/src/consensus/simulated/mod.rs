@@ -4,11 +4,11 @@
 //! Replacements are found by directory, on the thread that registered them, so that opening a voter
 //! is the same call in the simulation and in production; a program that registers none uses none.
 
+mod fake_disk;
 mod pairs;
-mod platter;
 
+pub use fake_disk::FakeDisk;
 pub(super) use pairs::Pairs;
-pub use platter::FakeDisk;
 
 use super::{Consensus, ConsensusConfig, ConsensusError, PeerLink};
 use crate::store::Store;

@@ -1,9 +1,9 @@
 //! Tests of request forwarding, with in-process nodes that are connected by in-memory pipes.
 
-mod broken;
-mod distant;
+mod agent_only;
+mod forwarding;
+mod leader_loss;
 mod leaderless;
-mod passing;
 mod streaming;
 
 use crate::api::testing::agent::Agents;

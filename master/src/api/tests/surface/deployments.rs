@@ -64,7 +64,7 @@ async fn too_many_deployments_are_a_403() {
     node.edit(seed);
     node.edit(|all| {
         let one = all.deployments.values().next().unwrap().clone();
-        for number in 1..bramble_core::machine::DEPLOYMENTS_MAX {
+        for number in 1..bramble_core::state_machine::DEPLOYMENTS_MAX {
             let id = DeploymentId::new(format!("d{number}"));
             all.deployments.insert(id.clone(), Deployment { id, ..(*one).clone() }.into());
         }

@@ -4,9 +4,9 @@
 //! mismatches in its table.
 
 mod apps;
-mod corners;
 mod definition;
 mod deployments;
+mod edge_cases;
 mod forms;
 mod groups;
 mod mesos;

@@ -1,0 +1,166 @@
+//! Disconnected operation. While no master is reachable, the reconciler restarts exited tasks and
+//! stops tasks whose apps must not run without a master. `core::alone` defines the rules; this
+//! module applies them.
+//!
+//! A restarted task keeps its ID: an unacknowledged terminal status is withdrawn, and the next
+//! report says that the task is starting. If a master did receive the terminal status, it unassigns
+//! the task, which stops it.
+
+use super::task_runner::{Origin, StopRequest};
+use super::{Driver, Reconciler};
+use crate::ledger::StopReason;
+use bramble_core::converge::ObservedState;
+use bramble_core::disconnected::{self, ExitedTask};
+use bramble_core::model::{Assignment, LaunchDelay, TaskId, TaskState};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Maximum interval between checks, so that a host that was suspended catches up on overdue
+/// actions.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The agent's connection to the masters, and what depends on it.
+pub(super) struct Connectivity {
+    /// When the last session with a leader ended; `None` while there is one.
+    disconnected_at_ms: Option<u64>,
+    /// Backoff before each failing task is restarted locally.
+    delays: BTreeMap<TaskId, LaunchDelay>,
+    /// Time until which tasks that need a lease may run; 0 = none yet.
+    pub(super) lease: watch::Sender<u64>,
+}
+
+impl Connectivity {
+    /// A new agent has no session yet.
+    pub(super) fn new() -> Self {
+        let without_ms = Some(crate::clock::uptime_ms());
+        Self {
+            disconnected_at_ms: without_ms,
+            delays: BTreeMap::new(),
+            lease: watch::Sender::new(0),
+        }
+    }
+
+    pub(super) fn forget(&mut self, id: &TaskId) {
+        self.delays.remove(id);
+    }
+}
+
+impl<P: Driver> Reconciler<P> {
+    /// A session with a leader began or ended.
+    pub(super) fn set_connected(&mut self, led: bool) {
+        let without_ms = &mut self.connectivity.disconnected_at_ms;
+        match led {
+            true => *without_ms = None,
+            false => drop(without_ms.get_or_insert_with(crate::clock::uptime_ms)),
+        }
+    }
+
+    /// Tasks that need a lease may run until this time.
+    pub(super) fn renew(&self, until_ms: u64) {
+        self.connectivity.lease.send_if_modified(|held| {
+            let later = *held < until_ms;
+            *held = until_ms.max(*held);
+            later
+        });
+    }
+
+    /// Sets how long a task that has just ended waits before it is started again here.
+    pub(super) fn update_backoff(&mut self, id: &TaskId) {
+        let (Some(task), Some(facts)) =
+            (self.task_table.assignments.get(id), self.task_table.facts.get(id))
+        else {
+            return;
+        };
+        let delay = self.connectivity.delays.entry(id.clone()).or_default();
+        let (strategy, now) = (&task.spec.alone.backoff, crate::clock::uptime_ms());
+        *delay = disconnected::delay_after(*delay, facts.state, strategy, now);
+    }
+
+    /// Time until [`Reconciler::reconcile_disconnected`] has to be called again.
+    pub(super) fn next_disconnected_check(&self) -> Option<Duration> {
+        let without_ms = self.connectivity.disconnected_at_ms.filter(|_| !self.down)?;
+        let tasks = self.roster.snapshot();
+        let due = tasks.iter().filter_map(|(id, seen)| self.due(id, *seen, without_ms)).min()?;
+        let left = due.saturating_sub(crate::clock::uptime_ms());
+        Some(Duration::from_millis(left).min(POLL_INTERVAL))
+    }
+
+    /// Starts and stops the tasks that are due.
+    pub(super) fn reconcile_disconnected(&mut self) {
+        let Some(without_ms) = self.connectivity.disconnected_at_ms.filter(|_| !self.down) else {
+            return;
+        };
+        let now = crate::clock::uptime_ms();
+        for (id, seen) in self.roster.snapshot() {
+            if self.due(&id, seen, without_ms).is_none_or(|at| at > now) {
+                continue;
+            }
+            match seen {
+                ObservedState::Ended => self.restart(&id),
+                _ => {
+                    let grace_ms =
+                        self.task_table.assignments.get(&id).map_or(0, |a| a.spec.kill_grace_ms);
+                    self.stop(&id, StopRequest { grace_ms, reason: Some(StopReason::CutOff) });
+                }
+            }
+        }
+    }
+
+    /// The time at which a task is to be started or stopped.
+    fn due(&self, id: &TaskId, seen: ObservedState, without_ms: u64) -> Option<u64> {
+        let task = self.task_table.assignments.get(id)?;
+        let policy = &task.spec.alone;
+        match seen {
+            ObservedState::Starting | ObservedState::Running => {
+                disconnected::stop_at(policy, without_ms)
+            }
+            ObservedState::Stopping => None,
+            // Its container is still being removed, and a new one has the same name.
+            ObservedState::Ended if self.leaving.contains(id) || self.volume_is_busy(task) => None,
+            ObservedState::Ended => {
+                disconnected::restart_at(policy, &self.ended(id, task), without_ms)
+            }
+        }
+    }
+
+    fn ended(&self, id: &TaskId, task: &Assignment) -> ExitedTask {
+        let facts = self.task_table.facts.get(id);
+        let reason = facts.and_then(|facts| facts.stop_reason.as_ref());
+        ExitedTask {
+            wanted: task.run,
+            acknowledged: !self.task_table.has_unacknowledged_exit(id),
+            went_down: reason == Some(&StopReason::WentDown),
+            cut_off: reason == Some(&StopReason::CutOff),
+            state: facts.map_or(TaskState::Failed, |facts| facts.state),
+            restarts: facts.map_or(0, |facts| facts.restarts),
+            not_before_ms: self.connectivity.delays.get(id).map_or(0, |delay| delay.until.0),
+        }
+    }
+
+    fn restart(&mut self, id: &TaskId) {
+        let Some(task) = self.task_table.assignments.get(id).cloned() else { return };
+        let Some(report) = self.task_table.withdraw_exit(id) else { return };
+        tracing::info!(task_id = %id, why = report.status.message, "restarting task while disconnected");
+        self.write(report, || {});
+        self.spawn_runner(task, Origin::Fresh, ObservedState::Starting);
+    }
+}
+
+/// The assignment for another start of a task that has run before: its files are in the sandbox and
+/// its image is on this node, so nothing is fetched over a network that may be down.
+pub(super) fn without_downloads(task: Arc<Assignment>) -> Arc<Assignment> {
+    let mut again = (*task).clone();
+    let containers = again.spec.pod.iter_mut().map(|container| &mut container.spec);
+    for spec in containers {
+        spec.fetch.clear();
+        spec.image.iter_mut().for_each(|image| image.force_pull = false);
+    }
+    again.spec.fetch.clear();
+    again.spec.image.iter_mut().for_each(|image| image.force_pull = false);
+    Arc::new(again)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,304 @@
+//! Agent behavior while disconnected from the masters. To show that a task is not restarted, a test
+//! waits until another task has been restarted.
+
+use super::super::fake::{Agent, FakeHost, exited, within};
+use super::super::{ContainerExit, UNHEALTHY};
+use super::*;
+use crate::clock::uptime_ms;
+use crate::reconciler::key_of;
+use crate::reconciler::terminal_status::LEASE_EXPIRED;
+use crate::samples::{assignment, check, image};
+use bramble_core::model::{HealthCheck, HealthCheckKind, TaskImage, TaskState, TaskStatus};
+use bramble_protocol::executor::ExitRecord;
+
+fn count(machine: &FakeHost, line: &str) -> usize {
+    machine.log().iter().filter(|l| *l == line).count()
+}
+
+fn crash(machine: &FakeHost, id: &str) {
+    machine.exit(id, ContainerExit::Exited(exited(3, false)));
+}
+
+/// Waits until the task is running with the given restart count.
+async fn restarted(agent: &Agent, id: &str, times: u32) -> TaskStatus {
+    let is = |s: &TaskStatus| {
+        s.task_id.as_str() == id && s.state == TaskState::Running && s.restarts == times
+    };
+    let all = agent.until(|all| all.iter().any(is)).await;
+    let of_task: Vec<TaskStatus> =
+        all.into_iter().filter(|status| status.task_id.as_str() == id).collect();
+    assert_eq!(of_task.len(), 1, "the terminal status must be withdrawn: {of_task:?}");
+    of_task.into_iter().next().unwrap()
+}
+
+/// Crashes a task and waits for its restart. Any other restart that was due has happened by then.
+async fn wait_out_restart_delay(agent: &Agent, machine: &FakeHost, id: &str) {
+    crash(machine, id);
+    restarted(agent, id, 1).await;
+}
+
+#[tokio::test]
+async fn a_task_that_exits_while_disconnected_restarts_under_its_id() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    agent.assign(vec![assignment("a", true)]).await;
+    let before = agent.until_state("a", TaskState::Running).await;
+    agent.handle.acknowledge(vec![key_of(&before)]).await;
+    agent.handle.set_connected(false).await;
+    crash(&machine, "a");
+    let again = restarted(&agent, "a", 1).await;
+    assert!(again.sequence > before.sequence);
+    assert!(again.message.contains("Command exited with status 3"), "{}", again.message);
+    // A task is restarted regardless of its exit status, even 0.
+    machine.exit("a", ContainerExit::Exited(exited(0, false)));
+    restarted(&agent, "a", 2).await;
+    assert_eq!(count(&machine, "create a"), 3);
+    assert_eq!(count(&machine, "clean a"), 2);
+    // A master returns and assigns the same task: the container keeps running.
+    agent.handle.set_connected(true).await;
+    agent.assign(vec![assignment("a", true)]).await;
+    agent.settle().await;
+    assert_eq!(agent.handle.roster.state_of(&TaskId::new("a")), Some(ObservedState::Running));
+    assert_eq!(count(&machine, "create a"), 3);
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn acknowledged_exits_and_ordered_stops_are_not_restarted() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let ids = ["heard", "unheard", "unwanted", "other"];
+    agent.assign(ids.map(|id| assignment(id, true)).to_vec()).await;
+    for id in ids {
+        agent.until_state(id, TaskState::Running).await;
+    }
+    crash(&machine, "heard");
+    let heard = agent.until_state("heard", TaskState::Failed).await;
+    agent.handle.acknowledge(vec![key_of(&heard)]).await;
+    crash(&machine, "unheard");
+    let unheard = agent.until_state("unheard", TaskState::Failed).await;
+    let wanted = |id| assignment(id, id != "unwanted");
+    agent.assign(ids.map(wanted).to_vec()).await;
+    agent.until_state("unwanted", TaskState::Killed).await;
+    agent.handle.set_connected(false).await;
+    // No master acknowledged this task's exit, so none will replace it.
+    let again = restarted(&agent, "unheard", 1).await;
+    assert!(again.sequence > unheard.sequence);
+    wait_out_restart_delay(&agent, &machine, "other").await;
+    assert_eq!(count(&machine, "create heard"), 1);
+    assert_eq!(count(&machine, "create unwanted"), 1);
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn an_unhealthy_task_is_restarted_while_disconnected() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let mut task = assignment("a", true);
+    task.spec.health_checks = vec![HealthCheck {
+        command: Some("false".into()),
+        interval_ms: 1,
+        max_consecutive_failures: 1,
+        ..check(HealthCheckKind::Command)
+    }];
+    agent.handle.set_connected(false).await;
+    agent.assign(vec![task]).await;
+    let killed = agent.until_state("a", TaskState::Killed).await;
+    assert_eq!(killed.message, UNHEALTHY);
+    within(machine.until(|state| state.log.iter().filter(|line| *line == "create a").count() >= 2))
+        .await;
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn after_a_disconnected_reboot_tasks_start_from_local_images() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
+    let mut task = assignment("a", true);
+    task.spec.image = Some(TaskImage { force_pull: true, ..image("nginx") });
+    agent.assign(vec![task.clone(), assignment("told", true)]).await;
+    let running = agent.until_state("a", TaskState::Running).await;
+    agent.handle.acknowledge(vec![key_of(&running)]).await;
+    crash(&machine, "told");
+    let told = agent.until_state("told", TaskState::Failed).await;
+    agent.handle.acknowledge(vec![key_of(&told)]).await;
+    agent.settle().await;
+    agent.leave().await;
+
+    machine.with(|state| state.log.clear());
+    let agent = Agent::start_disconnected(directory.path(), &machine, "second boot").await;
+    let again = restarted(&agent, "a", 1).await;
+    assert!(again.message.contains("the node rebooted"), "{}", again.message);
+    assert_eq!((count(&machine, "create a"), count(&machine, "create told")), (1, 0));
+    let at_hand = super::without_downloads(Arc::new(task));
+    assert!(!at_hand.spec.image.as_ref().unwrap().force_pull);
+    // The same after another boot without a session.
+    agent.leave().await;
+    let agent = Agent::start_disconnected(directory.path(), &machine, "third boot").await;
+    restarted(&agent, "a", 2).await;
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn after_a_connected_reboot_the_cluster_replaces_tasks() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "first boot").await;
+    agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
+    agent.until_state("a", TaskState::Running).await;
+    agent.until_state("b", TaskState::Running).await;
+    agent.leave().await;
+    let agent = Agent::start(directory.path(), &machine, "second boot").await;
+    let killed = agent.until_state("a", TaskState::Killed).await;
+    agent.handle.acknowledge(vec![key_of(&killed)]).await;
+    agent.handle.set_connected(false).await;
+    // The exit of `b` was not acknowledged.
+    restarted(&agent, "b", 1).await;
+    assert_eq!(count(&machine, "create a"), 1);
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn tasks_stopped_by_a_shutdown_are_not_restarted() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    agent.assign(vec![assignment("a", true)]).await;
+    agent.until_state("a", TaskState::Running).await;
+    agent.handle.set_connected(false).await;
+    within(agent.handle.stop_all()).await.unwrap();
+    agent.leave().await;
+    let mut agent = Agent::start_disconnected(directory.path(), &machine, "boot").await;
+    agent.assign(vec![assignment("a", true), assignment("b", true)]).await;
+    agent.until_state("b", TaskState::Running).await;
+    wait_out_restart_delay(&agent, &machine, "b").await;
+    assert_eq!(count(&machine, "create a"), 1);
+    agent.until_state("a", TaskState::Killed).await;
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn an_app_can_be_stopped_on_disconnect() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let mut task = assignment("a", true);
+    task.spec.alone.stop_after_ms = Some(1);
+    agent.assign(vec![task.clone(), assignment("b", true)]).await;
+    agent.until_state("a", TaskState::Running).await;
+    agent.until_state("b", TaskState::Running).await;
+    assert_eq!(count(&machine, "stop(3000) a"), 0);
+    agent.handle.set_connected(false).await;
+    let killed = agent.until_state("a", TaskState::Killed).await;
+    assert_eq!(killed.message, crate::ledger::CUT_OFF);
+    assert_eq!(count(&machine, "stop(3000) a"), 1);
+    wait_out_restart_delay(&agent, &machine, "b").await;
+    assert_eq!(count(&machine, "create a"), 1);
+    // After reconnecting, the agent reports the exit and the cluster replaces the task.
+    agent.handle.set_connected(true).await;
+    agent.settle().await;
+    assert_eq!(agent.until_state("a", TaskState::Killed).await, killed);
+    agent.leave().await;
+}
+
+#[tokio::test]
+async fn a_leased_task_runs_only_with_a_valid_lease() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    let mut task = assignment("a", true);
+    task.spec.alone.leased = true;
+    assert!(!agent.handle.held.borrow().leased);
+    agent.assign(vec![task.clone(), assignment("b", true)]).await;
+    assert!(agent.handle.held.borrow().leased);
+    agent.until_state("b", TaskState::Running).await;
+    // A lease that is about to expire does not count.
+    agent.handle.renew(uptime_ms() + 1).await;
+    agent.settle().await;
+    assert_eq!(count(&machine, "create a"), 0);
+    let until = uptime_ms() + 3_600_000;
+    agent.handle.renew(until).await;
+    agent.until_state("a", TaskState::Running).await;
+    let leased = |until: u64| {
+        let machine = Arc::clone(&machine);
+        async move {
+            let id = TaskId::new("a");
+            within(machine.until(|state| state.leases.get(&id) == Some(&until))).await;
+        }
+    };
+    leased(until).await;
+    agent.handle.renew(until + 5).await;
+    agent.handle.renew(until).await;
+    leased(until + 5).await;
+    assert!(!machine.with(|state| state.leases.contains_key(&TaskId::new("b"))));
+
+    agent.handle.set_connected(false).await;
+    let over = ExitRecord { lease_over: true, ..exited(143, true) };
+    machine.exit("a", ContainerExit::Exited(over));
+    let killed = agent.until_state("a", TaskState::Killed).await;
+    assert_eq!(killed.message, LEASE_EXPIRED);
+    wait_out_restart_delay(&agent, &machine, "b").await;
+    assert_eq!(count(&machine, "create a"), 1, "not started again, even under a lease");
+    agent.leave().await;
+
+    // After a reboot, such tasks are not started without a lease either.
+    let mut agent = Agent::start_disconnected(directory.path(), &machine, "next boot").await;
+    let mut fresh = task.clone();
+    fresh.task_id = TaskId::new("fresh");
+    agent.assign(vec![task, fresh.clone(), assignment("b", true)]).await;
+    restarted(&agent, "b", 2).await;
+    assert_eq!((count(&machine, "create a"), count(&machine, "create fresh")), (1, 0));
+    agent.assign(vec![Assignment { run: false, ..fresh }]).await;
+    agent.until_state("fresh", TaskState::Killed).await;
+    agent.leave().await;
+}
+
+fn stateful(id: &str) -> Assignment {
+    let mut task = assignment(id, true);
+    let id = bramble_core::model::VolumeId::new("db#data#1");
+    let volume =
+        bramble_core::model::LocalVolume { id, container_path: "data".into(), size_bytes: 1 };
+    task.spec.local_volumes = vec![volume];
+    (task.spec.alone.leased, task.spec.alone.irreplaceable) = (true, true);
+    task
+}
+
+#[tokio::test]
+async fn a_successor_starts_only_after_the_task_on_its_volume_has_exited() {
+    let directory = tempfile::tempdir().unwrap();
+    let machine: Arc<FakeHost> = Arc::default();
+    let mut agent = Agent::start(directory.path(), &machine, "boot").await;
+    agent.assign(vec![stateful("db.1")]).await;
+    agent.until_state("db.1", TaskState::Running).await;
+    assert!(!agent.handle.held.borrow().leased);
+    agent.assign(vec![stateful("db.2")]).await;
+    agent.until_state("db.2", TaskState::Running).await;
+    let at = |line: &str| machine.log().iter().position(|logged| logged == line).unwrap();
+    assert!(at("release db.1") < at("create db.2"), "{:?}", machine.log());
+}
+
+#[tokio::test]
+async fn a_task_that_was_started_under_a_lease_keeps_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
+    let mut of_older_master = stateful("db.1");
+    of_older_master.spec.alone.irreplaceable = false;
+    agent.assign(vec![of_older_master]).await;
+    agent.assign(vec![stateful("db.1")]).await;
+    assert!(agent.handle.held.borrow().leased);
+}
+
+#[tokio::test]
+async fn a_fenced_run_keeps_its_lease_under_an_older_leader() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut agent = Agent::start(directory.path(), &Arc::default(), "boot").await;
+    let mut run = assignment("run", true);
+    run.spec.alone.fenced = true;
+    agent.assign(vec![run]).await;
+    agent.assign(vec![assignment("run", true)]).await;
+    assert!(agent.handle.held.borrow().leased);
+}

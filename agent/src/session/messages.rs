@@ -1,0 +1,304 @@
+//! The messages on a session's stream, over any pair of byte streams.
+
+use super::SessionError;
+use crate::clock::uptime_ms;
+use crate::gateway::Gateway;
+use crate::hardware::Hardware;
+use crate::images::{Exchange, HolderQuery, QuerySession};
+use crate::offers::{Offers, Withheld};
+use crate::reconciler::{ApplyOutcome, ReconcilerHandle};
+use bramble_core::lease::{LEASE_MS, LEASE_RENEW_MS};
+use bramble_core::model::{AdvertisedAddress, Agent, VolumeId};
+use bramble_net::{Directory, Endpoint, FrameError, read_chunked, read_frame, write_frame};
+use bramble_protocol::message::{HeldImage, ToAgent, ToMaster};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior};
+
+/// Maximum wait for the handshake response. The leader first commits the agent's record, possibly
+/// to a slow SD card.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks of which offered ports other programs use.
+const PORT_SCAN_INTERVAL: Duration = Duration::from_secs(5);
+/// Requests for a complete set that may wait to be sent: one is enough.
+const RESYNCS_MAX: usize = 1;
+
+/// Sends the agent's record and waits for `Welcome`. `serves` is whether the gateway routes service
+/// ports.
+pub(super) async fn handshake(
+    agent: &Agent,
+    (life, serves): (u64, bool),
+    send: &mut (impl AsyncWrite + Unpin),
+    receive: &mut (impl AsyncRead + Unpin),
+) -> Result<(), SessionError> {
+    let hello = ToMaster::Hello { agent: agent.clone(), life, services: true, serves };
+    write_frame(send, &hello).await?;
+    let answer = tokio::time::timeout(HANDSHAKE_TIMEOUT, read_frame(receive));
+    match answer.await.map_err(|_| SessionError::HandshakeTimeout)?? {
+        Some(ToAgent::Welcome) => Ok(()),
+        Some(ToAgent::NotLeading { leader, masters }) => {
+            Err(SessionError::NotLeading { leader, masters })
+        }
+        Some(_) => Err(SessionError::UnexpectedMessage),
+        None => Err(SessionError::Ended),
+    }
+}
+
+/// The components that the message loops use, besides the agent's record.
+#[derive(Clone, Copy)]
+pub(super) struct MessageContext<'a> {
+    pub reconciling: &'a ReconcilerHandle,
+    pub directory: &'a Directory,
+    pub images: &'a Exchange,
+    /// Keeps what the session learns about this node; none in tests of the messages.
+    pub endpoint: Option<&'a Endpoint>,
+    pub hardware: &'a watch::Receiver<Arc<Hardware>>,
+    /// The agent's record without the attributes of its hardware.
+    pub bare: &'a Agent,
+    pub withheld: &'a Withheld,
+    /// Follows the service table; none in tests of the messages.
+    pub gateway: Option<&'a Gateway>,
+    /// Finds out how others reach this node now; none in tests of the messages.
+    pub reach: Option<DetectAddress<'a>>,
+}
+
+/// Computes how others reach this node now, from the last result.
+pub(super) type DetectAddress<'a> =
+    &'a (dyn Fn(&AdvertisedAddress) -> AdvertisedAddress + Send + Sync);
+
+/// The agent's record with the attributes of its hardware. Attributes that users have set win.
+pub(super) fn with_hardware(agent: &Agent, hardware: &Hardware) -> Agent {
+    let mut agent = agent.clone();
+    for (name, value) in hardware.attributes() {
+        agent.attributes.entry(name).or_insert(value);
+    }
+    agent
+}
+
+/// Exchanges messages until the stream ends or a set cannot be used.
+pub(super) async fn exchange_messages(
+    agent: &Agent,
+    heard: MessageContext<'_>,
+    send: impl AsyncWrite + Unpin,
+    receive: impl AsyncRead + Unpin,
+) -> Result<(), SessionError> {
+    let (resync, resyncs) = mpsc::channel(RESYNCS_MAX);
+    tokio::select! {
+        ended = receive_loop(heard, receive, resync) => ended,
+        ended = send_loop(agent, heard, send, resyncs) => ended,
+    }
+}
+
+/// Handles the leader's messages.
+async fn receive_loop(
+    heard: MessageContext<'_>,
+    mut receive: impl AsyncRead + Unpin,
+    resync: mpsc::Sender<()>,
+) -> Result<(), SessionError> {
+    let MessageContext { reconciling, directory, images, endpoint, gateway, .. } = heard;
+    while let Some(said) = read_chunked(&mut receive).await? {
+        match said {
+            ToAgent::Welcome | ToAgent::NotLeading { .. } => {
+                return Err(SessionError::UnexpectedMessage);
+            }
+            ToAgent::Masters(masters) => {
+                masters.iter().for_each(|seen| directory.record_gossip(seen))
+            }
+            ToAgent::Members { masters, removed } => {
+                directory.set_removed(removed.into_iter().collect());
+                if let Some(Err(error)) = endpoint.map(|e| e.pin(masters.into_iter().collect())) {
+                    tracing::error!(%error, "failed to pin the masters' keys");
+                }
+            }
+            ToAgent::Identity { certificate, ca } => {
+                if let Some(Err(error)) = endpoint.map(|e| e.renew(certificate, ca)) {
+                    let error: &dyn std::error::Error = &error;
+                    tracing::error!(error, "failed to renew this node's certificate");
+                }
+            }
+            ToAgent::Services(news) => {
+                if let Some(gateway) = gateway {
+                    gateway.update_services(news);
+                }
+            }
+            ToAgent::Certificates(news) => {
+                if let Some(gateway) = gateway {
+                    gateway.update_certificates(news);
+                }
+            }
+            ToAgent::Acknowledge(keys) => reconciling.acknowledge(keys).await,
+            ToAgent::Lease { asked_ms, ttl_ms } => {
+                // A lease cannot start in the future or last longer than one full lease period.
+                let until_ms = asked_ms.min(uptime_ms()).saturating_add(ttl_ms.min(LEASE_MS));
+                reconciling.renew(until_ms).await;
+            }
+            ToAgent::RemoveVolumes(ids) => {
+                reconciling.release_volumes(ids.into_iter().collect()).await
+            }
+            ToAgent::Holders { inquiry, holders } => images.respond(inquiry, holders),
+            ToAgent::Assignments(set) => {
+                let generation = set.generation;
+                match reconciling.apply_assignments(set).await? {
+                    ApplyOutcome::Applied => tracing::debug!(generation, "assignments applied"),
+                    ApplyOutcome::Stale => tracing::warn!(
+                        generation,
+                        held = reconciling.held.borrow().generation,
+                        "rejected a stale assignment set: the leader is behind"
+                    ),
+                    ApplyOutcome::Gap => {
+                        tracing::debug!(generation, "requesting a full assignment set");
+                        // One request that is waiting already is enough.
+                        let _ = resync.try_send(());
+                    }
+                }
+            }
+        }
+    }
+    Err(SessionError::Ended)
+}
+
+/// Sends offers and the statuses that this session has not sent yet.
+async fn send_loop(
+    agent: &Agent,
+    heard: MessageContext<'_>,
+    mut send: impl AsyncWrite + Unpin,
+    mut resyncs: mpsc::Receiver<()>,
+) -> Result<(), SessionError> {
+    let MessageContext { reconciling, images, .. } = heard;
+    let mut hardware = heard.hardware.clone();
+    let mut statuses = reconciling.outbox.watch();
+    let mut held = reconciling.held.clone();
+    // They never change without a gateway.
+    let (mut occupied, (mut serves, mut numbered)) = match heard.gateway {
+        Some(gateway) => (gateway.occupied(), gateway.applied_table()),
+        None => (watch::channel(Vec::new()).1, (watch::channel(0).1, watch::channel(false).1)),
+    };
+    let mut told_serves = 0;
+    let mut offers = Offers::new(agent.clone(), heard.withheld);
+    let mut sent = BTreeSet::new();
+    let mut removed = reconciling.removed.clone();
+    let mut told_removed = BTreeSet::new();
+    let mut of_images = ImageReporter::of(images);
+    let mut looks = tokio::time::interval(PORT_SCAN_INTERVAL);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // The first check is done here, not at the interval's first tick.
+    looks.reset();
+    offers.scan_ports();
+    let mut renew = Instant::now();
+    let has_moved = || heard.reach.is_some_and(|look| look(&agent.reach) != agent.reach);
+    let mut nodes = heard.directory.changes();
+    // A node may have been seen since the address was chosen.
+    let mut moved = has_moved();
+    loop {
+        statuses.mark_unchanged();
+        loop {
+            let unsent = reconciling.outbox.take_unsent(&mut sent);
+            if unsent.is_empty() {
+                break;
+            }
+            write_frame(&mut send, &ToMaster::Statuses(unsent)).await?;
+        }
+        let gone = removed.borrow_and_update().clone();
+        let news: Vec<VolumeId> = gone.difference(&told_removed).cloned().collect();
+        if !news.is_empty() {
+            write_frame(&mut send, &ToMaster::VolumesRemoved(news)).await?;
+        }
+        told_removed = gone;
+        of_images.send_updates(&mut send).await?;
+        let seen = hardware.borrow_and_update().clone();
+        let now = Agent { reach: agent.reach.clone(), ..with_hardware(heard.bare, &seen) };
+        if now != *agent || moved {
+            // Attributes are stored with the agent's record, which only the greeting of a new
+            // session updates.
+            return Err(SessionError::Changed);
+        }
+        offers.set_hardware(seen);
+        let now_serves = *serves.borrow_and_update();
+        if *numbered.borrow_and_update() && now_serves != told_serves {
+            write_frame(&mut send, &ToMaster::Serves(now_serves)).await?;
+            told_serves = now_serves;
+        }
+        offers.set_occupied_service_ports(occupied.borrow_and_update().clone());
+        let offer = offers.next(&held.borrow_and_update());
+        if let Some(offer) = offer {
+            write_frame(&mut send, &ToMaster::Offer(offer)).await?;
+        }
+        let leased = held.borrow().leased;
+        if leased && renew <= Instant::now() {
+            // Take the time before sending, so that a slow response cannot extend the lease.
+            write_frame(&mut send, &ToMaster::Renew { asked_ms: uptime_ms() }).await?;
+            renew = Instant::now() + Duration::from_millis(LEASE_RENEW_MS);
+        }
+        send.flush().await.map_err(|error| SessionError::Frame(FrameError::Write(error)))?;
+        // The senders outlive the session; if not, the agent is ending.
+        tokio::select! {
+            Ok(()) = statuses.changed() => {}
+            // Ports of an exited task can be offered at once.
+            Ok(()) = held.changed() => offers.scan_ports(),
+            Ok(()) = removed.changed() => {}
+            Ok(()) = occupied.changed() => {}
+            Ok(()) = serves.changed() => {}
+            Ok(()) = numbered.changed() => {}
+            Ok(()) = hardware.changed() => {}
+            () = of_images.changed() => {}
+            Some(()) = resyncs.recv() => write_frame(&mut send, &ToMaster::Resync).await?,
+            _ = looks.tick() => {
+                offers.scan_ports();
+                moved = has_moved();
+            }
+            // The address of a new node shows which of this host's networks the cluster shares.
+            Ok(()) = nodes.changed() => moved = has_moved(),
+            () = tokio::time::sleep_until(renew), if leased => {}
+        }
+    }
+}
+
+/// Tracks the image information that a session has sent.
+struct ImageReporter<'a> {
+    queries: QuerySession<'a>,
+    inquiries: watch::Receiver<u64>,
+    held: watch::Receiver<Arc<Vec<HeldImage>>>,
+    /// The images reported in this session; at its start the leader knows of none.
+    reported: Arc<Vec<HeldImage>>,
+}
+
+impl<'a> ImageReporter<'a> {
+    fn of(images: &'a Exchange) -> Self {
+        let (inquiries, held) = (images.query_changes(), images.held());
+        Self { queries: images.register_session(), inquiries, held, reported: Arc::default() }
+    }
+
+    /// Reports the local images if they have changed, and sends new queries.
+    async fn send_updates(
+        &mut self,
+        send: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), SessionError> {
+        let held = self.held.borrow_and_update().clone();
+        if held != self.reported {
+            write_frame(send, &ToMaster::Images(held.to_vec())).await?;
+            self.reported = held;
+        }
+        self.inquiries.mark_unchanged();
+        for HolderQuery { number, reference, digest } in self.queries.take_unsent() {
+            let asked = ToMaster::WhoHolds { inquiry: number, reference, digest };
+            write_frame(send, &asked).await?;
+        }
+        Ok(())
+    }
+
+    /// Resolves when there may be something new to send.
+    async fn changed(&mut self) {
+        tokio::select! {
+            Ok(()) = self.held.changed() => {}
+            Ok(()) = self.inquiries.changed() => {}
+            // Both senders outlive the session; if not, the agent is ending.
+            else => std::future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

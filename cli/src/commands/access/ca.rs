@@ -1,0 +1,40 @@
+//! `ca`: prints the CA certificate that clients must trust for HTTPS to apps.
+
+use crate::client::{Client, fingerprint};
+use crate::commands::GlobalArgs;
+use crate::output::{print, print_json};
+use anyhow::{Context, Result};
+use bramble_protocol::native::HttpsAuthority;
+use clap::Args;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde_json::Value;
+
+#[derive(Args, Debug)]
+pub struct CaArgs {
+    /// Print only the SHA-256 fingerprint, for verifying a login
+    #[arg(long)]
+    fingerprint: bool,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: CaArgs) -> Result<u8> {
+    let answer: Value = client.get("/v1/bramble/https-authority").await.context(
+        "the CA is only created once an app has a hostname (label HAPROXY_0_VHOST) or \
+             the cluster has a user",
+    )?;
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let authority: HttpsAuthority =
+        serde_json::from_value(answer).context("failed to parse the response")?;
+    match args.fingerprint {
+        true => print(&format!("{}\n", fingerprint(&certificate_der(&authority.certificate)?)))?,
+        false => print(&authority.certificate)?,
+    }
+    Ok(0)
+}
+
+fn certificate_der(pem: &str) -> Result<CertificateDer<'static>> {
+    CertificateDer::from_pem_slice(pem.as_bytes()).context("failed to parse the certificate")
+}

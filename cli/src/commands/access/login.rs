@@ -1,0 +1,170 @@
+//! `login` and `logout`: remote access to a cluster. The user confirms the cluster's HTTPS CA once,
+//! and it is pinned from then on.
+
+use crate::client::{
+    Client, Login, Logins, Target, address, fetch_unverified_ca, fingerprint, is_fingerprint,
+};
+use crate::commands::GlobalArgs;
+use crate::commands::workloads::terminal::prompt_hidden;
+use crate::output::print;
+use anyhow::{Context, Result, bail};
+use bramble_net::certificate_pem;
+use bramble_protocol::native::{NewToken, WhoAmI};
+use clap::Args;
+use http::Method;
+use nix::unistd::gethostname;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
+
+/// Days for which a login is valid.
+const DAYS: u32 = 90;
+
+#[derive(Args, Debug)]
+pub struct LoginArgs {
+    /// URL of any node, e.g. `https://HOST:8080`
+    #[arg(value_name = "URL")]
+    node: String,
+    /// User name [default: prompt]
+    #[arg(long)]
+    user: Option<String>,
+    /// Expected CA fingerprint, from `bramble ca --fingerprint` on a node [default: prompt for
+    /// confirmation]
+    #[arg(long, value_name = "SHA256")]
+    fingerprint: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub struct LogoutArgs {
+    /// URL used to log in [default: the most recent login]
+    #[arg(value_name = "URL")]
+    node: Option<String>,
+}
+
+pub async fn run(common: &GlobalArgs, args: LoginArgs) -> Result<u8> {
+    let (_, address) = address(&args.node)?;
+    let stream = bramble_net::connect(&address)
+        .await
+        .with_context(|| format!("cannot connect to bramble at {address}"))?;
+    let authority = fetch_unverified_ca(stream).await.with_context(|| {
+        format!(
+            "{address} does not serve HTTPS. HTTPS is enabled once the cluster has a user \
+             (`bramble user add`)"
+        )
+    })?;
+    let shown = fingerprint(&authority);
+    match &args.fingerprint {
+        Some(given) if is_fingerprint(&authority, given) => {}
+        Some(_) => bail!("CA fingerprint mismatch: the server presented {shown}"),
+        None => confirm(&address, &shown)?,
+    }
+    let user = match args.user {
+        Some(user) => user,
+        None => prompt_line("user: ")?,
+    };
+    let password = match stdin().is_terminal() {
+        true => prompt_hidden(&format!("password for {user}: ")).await?,
+        false => {
+            let mut text = String::new();
+            stdin().take(4096).read_to_string(&mut text).context("failed to read the password")?;
+            text.trim_end_matches(['\r', '\n']).to_string()
+        }
+    };
+    let host = gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
+    // Two machines may have the same name.
+    let own = RandomState::new().build_hasher().finish() as u32;
+    let token_name = format!("login-{own:08x}-{host}");
+    let token_name: String = token_name.chars().map(allowed).take(64).collect();
+    let mut login = Login {
+        address: address.clone(),
+        user: user.clone(),
+        token_name: token_name.clone(),
+        token: String::new(),
+        authority: certificate_pem(&authority),
+    };
+    let client = Client::with_password(login.clone(), &password);
+    let path = format!("/v1/bramble/whoami/tokens/{token_name}");
+    let body = format!(r#"{{"days": {DAYS}}}"#);
+    let answer = client.call(Method::PUT, &path, Some(body.as_bytes())).await?;
+    let token: NewToken = serde_json::from_value(answer).context("failed to parse the response")?;
+    login.token = token.token;
+    let mut logins = Logins::read()?;
+    if let Some(before) = logins.at(&address) {
+        // Revoke the previous token. If that fails, it expires eventually.
+        let path = format!("/v1/bramble/whoami/tokens/{}", before.token_name);
+        let client = Client::new(Target::Https(before.clone().into()));
+        let _ = client.call(Method::DELETE, &path, None).await;
+    }
+    logins.put(login.clone());
+    logins.write()?;
+    if !common.json {
+        let who = Client::new(Target::Https(login.into())).get("/v1/bramble/whoami").await?;
+        let who: WhoAmI = serde_json::from_value(who).context("failed to parse the response")?;
+        let who = who.user.unwrap_or(user);
+        print(&format!(
+            "{who} is logged in to https://{address} for {DAYS} days; try `bramble status`\n"
+        ))?;
+    }
+    Ok(0)
+}
+
+pub async fn logout(common: &GlobalArgs, args: LogoutArgs) -> Result<u8> {
+    let mut logins = Logins::read()?;
+    let known = match &args.node {
+        Some(url) => logins.at(&address(url)?.1),
+        None => logins.logins.first(),
+    };
+    let Some(login) = known.cloned() else { bail!("no matching login") };
+    logins.logins.retain(|other| *other != login);
+    logins.write()?;
+    let path = format!("/v1/bramble/whoami/tokens/{}", login.token_name);
+    let address = login.address.clone();
+    let removed = Client::new(Target::Https(login.into())).call(Method::DELETE, &path, None).await;
+    removed.with_context(|| {
+        format!("removed the local login, but failed to revoke its token at {address}")
+    })?;
+    if !common.json {
+        print(&format!("logged out of https://{address}\n"))?;
+    }
+    Ok(0)
+}
+
+fn confirm(address: &str, shown: &str) -> Result<()> {
+    if !stdin().is_terminal() {
+        bail!(
+            "--fingerprint is required without a terminal. Run `bramble ca --fingerprint` \
+             on a node to get it"
+        );
+    }
+    let question = format!(
+        "The CA of {address} has the fingerprint\n  {shown}\nDoes it match the output of \
+         `bramble ca --fingerprint` on a cluster node? [y/N] "
+    );
+    match prompt_line(&question)?.to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => bail!("not logged in"),
+    }
+}
+
+fn prompt_line(question: &str) -> Result<String> {
+    let mut prompt = stderr();
+    write!(prompt, "{question}")
+        .and_then(|()| prompt.flush())
+        .context("failed to write the prompt")?;
+    let mut line = String::new();
+    stdin().lock().read_line(&mut line).context("failed to read input")?;
+    Ok(line.trim().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fingerprint_comparison_ignores_formatting() {
+        let shown = fingerprint(b"a");
+        assert!(shown.starts_with("CA:97:81:12:") && shown.len() == 95, "{shown}");
+        assert!(is_fingerprint(b"a", &shown.replace(':', "").to_lowercase()));
+        assert!(!is_fingerprint(b"b", &shown));
+    }
+}

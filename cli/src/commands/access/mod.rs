@@ -1,0 +1,7 @@
+//! Commands for logins, users, secrets and certificates.
+
+pub(super) mod ca;
+pub(super) mod certificates;
+pub(super) mod login;
+pub(super) mod secret;
+pub(super) mod user;

@@ -1,0 +1,349 @@
+//! `user`: manages API users, passwords and tokens. Passwords are typed or piped, never passed on
+//! the command line, where every user of the host could see them.
+
+use crate::client::Client;
+use crate::commands::workloads::terminal::prompt_hidden;
+use crate::commands::{GlobalArgs, encode};
+use crate::output::{note, print, print_json};
+use crate::table::Table;
+use anyhow::{Context, Result, bail};
+use bramble_core::model::{GroupId, Role, is_user_name};
+use bramble_protocol::native::{NewToken, UserView, Users, WhoAmI};
+use bramble_protocol::timestamp;
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{BufRead, IsTerminal, Read, stdin};
+use std::time::SystemTime;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+#[derive(Args, Debug)]
+pub struct UserArgs {
+    #[command(subcommand)]
+    verb: UserCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum UserCommand {
+    /// Add a user or change a user's permissions
+    ///
+    /// Prompts for a new user's password, or reads it from a pipe.
+    ///
+    /// `bramble user add ann` gives ann read access to everything. `bramble user add joe
+    /// operate:/shop view` lets joe change apps under /shop and view all others.
+    Add(AddArgs),
+    /// List users with their roles and tokens
+    ///
+    /// Without the admin role, only your own user is listed.
+    Ls,
+    /// Change a password and revoke the user's logins
+    ///
+    /// Changing your own password requires the current one. With piped input, the first line is the
+    /// new password and the second is the current one.
+    Passwd(PasswdArgs),
+    /// Remove a user and all of their tokens
+    Rm(NameArgs),
+    /// Create an API token
+    ///
+    /// Programs send the token instead of a password. It is shown only once.
+    Token(TokenArgs),
+    /// Revoke an API token
+    RmToken(TokenNameArgs),
+}
+
+#[derive(Args, Debug)]
+struct AddArgs {
+    /// User name: letters, digits and `._-@`
+    #[arg(value_parser = user_name)]
+    name: String,
+    /// Roles: `view`, `operate` or `admin`, optionally limited to a group, e.g. `operate:/shop`
+    /// [default for a new user: view]
+    rights: Vec<String>,
+    /// Allow token authentication only, and remove any existing password
+    #[arg(long)]
+    no_password: bool,
+}
+
+#[derive(Args, Debug)]
+struct PasswdArgs {
+    /// User name [default: the logged-in user]
+    #[arg(value_parser = user_name)]
+    name: Option<String>,
+}
+
+#[derive(Args, Debug)]
+struct NameArgs {
+    /// Name of the user
+    #[arg(value_parser = user_name)]
+    name: String,
+}
+
+#[derive(Args, Debug)]
+struct TokenArgs {
+    /// User whose permissions the token has
+    #[arg(value_parser = user_name)]
+    user: String,
+    /// Token name, e.g. the program that uses it
+    #[arg(value_parser = user_name)]
+    name: String,
+    /// Lifetime in days [default: no expiry]
+    #[arg(long)]
+    days: Option<u32>,
+    /// Prompt for your password, so that the token can outlive your login
+    #[arg(long)]
+    confirm_password: bool,
+}
+
+#[derive(Args, Debug)]
+struct TokenNameArgs {
+    /// Name of the user
+    #[arg(value_parser = user_name)]
+    user: String,
+    /// Name of the token
+    #[arg(value_parser = user_name)]
+    name: String,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: UserArgs) -> Result<u8> {
+    match args.verb {
+        UserCommand::Add(args) => add(client, common, args).await,
+        UserCommand::Ls => list(client, common).await,
+        UserCommand::Passwd(args) => passwd(client, common, args.name).await,
+        UserCommand::Rm(args) => {
+            client.call(Method::DELETE, &path(&args.name), None).await?;
+            done(common, &format!("removed user {}\n", args.name))
+        }
+        UserCommand::Token(args) => token(client, common, args).await,
+        UserCommand::RmToken(args) => {
+            let path = token_path(client, &args.user, &args.name).await?;
+            client.call(Method::DELETE, &path, None).await?;
+            done(common, &format!("revoked token {} of user {}\n", args.name, args.user))
+        }
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("/v1/bramble/users/{}", encode(name))
+}
+
+async fn whoami(client: &Client) -> Result<WhoAmI> {
+    serde_json::from_value(client.get("/v1/bramble/whoami").await?)
+        .context("failed to parse the response")
+}
+
+/// Users manage their own tokens without the admin role.
+async fn token_path(client: &Client, user: &str, token: &str) -> Result<String> {
+    let own = whoami(client).await?.user.as_deref() == Some(user);
+    let owner = if own { "/v1/bramble/whoami".into() } else { path(user) };
+    Ok(format!("{owner}/tokens/{}", encode(token)))
+}
+
+/// The users that the client may see.
+async fn users(client: &Client) -> Result<Value> {
+    let WhoAmI { user, rights } = whoami(client).await?;
+    if user.is_none() || rights.get(&GroupId::root()) == Some(&Role::Admin) {
+        return Ok(client.get("/v1/bramble/users").await?);
+    }
+    Ok(json!({ "users": [client.get("/v1/bramble/whoami/tokens").await?] }))
+}
+
+fn done(common: &GlobalArgs, text: &str) -> Result<u8> {
+    if !common.json {
+        print(text)?;
+    }
+    Ok(0)
+}
+
+async fn add(client: &Client, common: &GlobalArgs, args: AddArgs) -> Result<u8> {
+    let known = user(client, &args.name).await?.is_some();
+    if known && args.rights.is_empty() && !args.no_password {
+        bail!(
+            "user {0} already exists. Specify new roles, or change the password with \
+             `bramble user passwd {0}`",
+            args.name
+        );
+    }
+    let mut change = json!({});
+    if !args.rights.is_empty() {
+        change["rights"] = parse_roles(&args.rights)?;
+    } else if !known {
+        change["rights"] = json!({ "/": "view" });
+    }
+    if args.no_password {
+        change["password"] = "".into();
+    } else if !known {
+        change["password"] = password(&args.name).await?.into();
+    }
+    let body = serde_json::to_vec(&change)?;
+    let answer = client.call(Method::PUT, &path(&args.name), Some(&body)).await?;
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let user: UserView = serde_json::from_value(answer).context("failed to parse the response")?;
+    done(common, &format!("{} has roles: {}\n", user.name, format_roles(&user)))
+}
+
+async fn user(client: &Client, name: &str) -> Result<Option<UserView>> {
+    let users = users(client).await?;
+    let users: Users = serde_json::from_value(users).context("failed to parse the user list")?;
+    Ok(users.users.into_iter().find(|user| user.name == name))
+}
+
+/// Parses roles such as `operate:/shop` into JSON. The highest role for a group wins.
+fn parse_roles(words: &[String]) -> Result<Value> {
+    const ROLES: [&str; 3] = ["view", "operate", "admin"];
+    let mut rights: BTreeMap<String, usize> = BTreeMap::new();
+    for word in words {
+        let (grade, group) = word.split_once(':').unwrap_or((word, "/"));
+        let Some(grade) = ROLES.iter().position(|known| *known == grade) else {
+            bail!(
+                "invalid role {word:?}: expected view, operate or admin, optionally with a \
+                 group, such as operate:/shop"
+            );
+        };
+        let known = rights.entry(format!("/{}", group.trim_matches('/'))).or_default();
+        *known = grade.max(*known);
+    }
+    Ok(rights.into_iter().map(|(group, grade)| (group, ROLES[grade])).collect())
+}
+
+/// A name as the API takes it.
+fn user_name(text: &str) -> Result<String, &'static str> {
+    match is_user_name(text) {
+        true => Ok(text.to_string()),
+        false => Err("use at most 64 letters, digits and '._-@'"),
+    }
+}
+
+fn format_roles(user: &UserView) -> String {
+    let right = |(group, grade): (&GroupId, &Role)| {
+        let grade = format!("{grade:?}").to_lowercase();
+        if group.is_root() { grade } else { format!("{grade}:{group}") }
+    };
+    user.rights.iter().map(right).collect::<Vec<_>>().join(" ")
+}
+
+async fn passwd(client: &Client, common: &GlobalArgs, name: Option<String>) -> Result<u8> {
+    let own = whoami(client).await?.user;
+    let Some(name) = name.filter(|name| Some(name) != own.as_ref()) else {
+        let Some(own) = own else { bail!("not logged in; specify a user name") };
+        let mut change = json!({ "password": password(&own).await? });
+        change["currentPassword"] = current_password().await?.into();
+        client.call(Method::PUT, "/v1/bramble/whoami", Some(&serde_json::to_vec(&change)?)).await?;
+        return done(common, "password changed; run `bramble login` again\n");
+    };
+    if user(client, &name).await?.is_none() {
+        bail!("user '{name}' does not exist. Create it with `bramble user add`");
+    }
+    let body = serde_json::to_vec(&json!({ "password": password(&name).await? }))?;
+    client.call(Method::PUT, &path(&name), Some(&body)).await?;
+    done(common, &format!("changed the password of {name}\n"))
+}
+
+/// Ask for a new password twice, or read one line from a pipe.
+async fn password(name: &str) -> Result<String> {
+    if !stdin().is_terminal() {
+        return piped_line();
+    }
+    let typed = prompt_hidden(&format!("password for {name}: ")).await?;
+    if prompt_hidden("confirm password: ").await? != typed {
+        bail!("the passwords do not match; nothing was changed");
+    }
+    Ok(typed)
+}
+
+async fn current_password() -> Result<String> {
+    if stdin().is_terminal() {
+        prompt_hidden("your current password: ").await
+    } else {
+        piped_line()
+    }
+}
+
+fn piped_line() -> Result<String> {
+    let mut line = String::new();
+    stdin().lock().take(4096).read_line(&mut line).context("failed to read the password")?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_string())
+}
+
+async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<u8> {
+    let tokens = user(client, &args.user).await?.map(|user| user.tokens).unwrap_or_default();
+    if tokens.iter().any(|token| token.name == args.name) {
+        bail!(
+            "{0} already has a token named {1}, which may be in use. Revoke it first with \
+             `bramble user rm-token {0} {1}`",
+            args.user,
+            args.name
+        );
+    }
+    let path = token_path(client, &args.user, &args.name).await?;
+    let mut body = json!({ "days": args.days });
+    if args.confirm_password {
+        body["currentPassword"] = current_password().await?.into();
+    }
+    let answer = client.call(Method::PUT, &path, Some(&serde_json::to_vec(&body)?)).await?;
+    let lifetime = args.days.map(|days| u64::from(days) * DAY_MS);
+    if let Some(end) = answer["expiresAt"].as_str()
+        && lifetime.is_none_or(|lifetime| expires_sooner(end, lifetime))
+    {
+        note!(
+            "note: the token expires with your login, at {end}. Use --confirm-password to avoid that"
+        );
+    }
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let token: NewToken = serde_json::from_value(answer).context("failed to parse the response")?;
+    print(&format!("{}\n", token.token))?;
+    Ok(0)
+}
+
+/// Whether a token that expires at `end` got much less than the requested lifetime.
+fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
+    timestamp::parse(end).is_some_and(|end| end.0 + DAY_MS / 2 < now + lifetime_ms)
+}
+
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
+    let answer = users(client).await?;
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let all: Users = serde_json::from_value(answer).context("failed to parse the user list")?;
+    let mut table = Table::new(&["NAME", "ROLES", "PASSWORD", "TOKENS"]);
+    for user in &all.users {
+        let tokens = user.tokens.iter().map(|token| match &token.expires_at {
+            Some(end) => format!("{} (until {end})", token.name),
+            None => token.name.clone(),
+        });
+        let password = if user.has_password { "yes" } else { "no" };
+        let tokens = tokens.collect::<Vec<_>>().join(", ");
+        table.row(vec![user.name.clone(), format_roles(user), password.into(), tokens]);
+    }
+    table.sorted().print()?;
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_roles_with_optional_groups() {
+        let of =
+            |words: &[&str]| parse_roles(&words.iter().map(|w| w.to_string()).collect::<Vec<_>>());
+        assert_eq!(of(&["view"]).expect("right"), json!({"/": "view"}));
+        let both = of(&["operate:/shop/", "view"]).expect("right");
+        assert_eq!(both, json!({"/": "view", "/shop": "operate"}));
+        let highest = of(&["operate:/shop", "view:shop"]).expect("right");
+        assert_eq!(highest, json!({"/shop": "operate"}));
+        for wrong in ["all", "View", "/shop", ""] {
+            assert!(of(&[wrong]).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! `jobs` and `job`: manage scheduled jobs and inspect their runs.
+
+use super::runs;
+use crate::client::Client;
+use crate::commands::workloads::logs;
+use crate::commands::{GlobalArgs, encode};
+use crate::output::{print, print_json};
+use crate::table::{Table, age};
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{JobDetails, JobSummary, RunStarted, RunView};
+use bramble_protocol::timestamp;
+use clap::{Args, Subcommand};
+use http::{Method, StatusCode};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Characters of a command in the list.
+const COMMAND_CHARS: usize = 40;
+
+#[derive(Args, Debug)]
+pub struct JobsArgs {
+    /// Include one-off runs started by `bramble run`
+    #[arg(short, long)]
+    all: bool,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum JobCommand {
+    /// Run a job now and stream its output
+    ///
+    /// Exits with the job's exit code.
+    Run {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+        /// Do not wait for the run to finish
+        #[arg(short, long)]
+        detach: bool,
+        /// Override the job's arguments
+        #[arg(last = true, value_name = "ARGUMENTS")]
+        arguments: Vec<String>,
+    },
+    /// List a job's runs, newest first
+    History {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+        /// Only show runs whose state, node, message or time contains this text
+        word: Option<String>,
+    },
+    /// Print the output of a job's latest run
+    Logs {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+        /// Show an earlier run, by ID or by its number in the history
+        #[arg(long, value_name = "RUN")]
+        run: Option<String>,
+        /// Follow the output
+        #[arg(short, long)]
+        follow: bool,
+        /// Show only the last N lines
+        #[arg(short = 'n', long, value_name = "N")]
+        tail: Option<u32>,
+    },
+    /// Print a job's definition in the format that `deploy` accepts
+    Show {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+    },
+    /// Disable a job
+    ///
+    /// The job is no longer started by its schedule or its parents. A run in progress continues.
+    Disable {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+    },
+    /// Enable a disabled job
+    Enable {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+    },
+    /// Kill a job's active runs
+    Kill {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+    },
+    /// Remove a job and kill its active runs
+    Rm {
+        #[arg(value_parser = crate::commands::name)]
+        job: String,
+    },
+}
+
+/// `jobs`.
+pub async fn list(client: &Client, common: &GlobalArgs, args: JobsArgs) -> Result<u8> {
+    let answer = client.get("/v1/bramble/jobs").await?;
+    let jobs: Vec<JobSummary> =
+        serde_json::from_value(answer.clone()).context("failed to parse the response")?;
+    let shown = jobs.iter().filter(|job| args.all || !job.single);
+    if common.json {
+        print_json(&serde_json::to_value(shown.collect::<Vec<_>>())?)?;
+        return Ok(0);
+    }
+    let mut table = Table::new(&["JOB", "SCHEDULE", "NEXT", "LAST", "ACTIVE", "COMMAND"]);
+    for job in shown {
+        table.row(vec![
+            job.name.clone(),
+            starts(job),
+            job.next.as_deref().map_or_else(|| "-".into(), until),
+            last(job),
+            now(job),
+            short(&format!("{} {}", job.image, job.command)),
+        ]);
+    }
+    table.sorted().print()?;
+    Ok(0)
+}
+
+/// Joins arguments with shell quoting.
+fn quoted(words: &[String]) -> Result<String> {
+    shlex::try_join(words.iter().map(String::as_str)).context("an argument contains a NUL byte")
+}
+
+async fn all(client: &Client) -> Result<Vec<JobSummary>> {
+    serde_json::from_value(client.get("/v1/bramble/jobs").await?)
+        .context("failed to parse the response")
+}
+
+fn starts(job: &JobSummary) -> String {
+    let when = match (job.schedule.as_str(), job.parents.is_empty()) {
+        ("", false) => format!("after {}", job.parents.join(", ")),
+        ("", true) => "on demand".into(),
+        (schedule, _) if job.time_zone.is_empty() => schedule.into(),
+        (schedule, _) => format!("{schedule} {}", job.time_zone),
+    };
+    if job.disabled { format!("{when} (disabled)") } else { when }
+}
+
+fn last(job: &JobSummary) -> String {
+    match (&job.last, &job.last_at) {
+        (Some(state), Some(at)) => format!("{state} {} ago", since(at)),
+        _ => "-".into(),
+    }
+}
+
+fn now(job: &JobSummary) -> String {
+    match (job.running, job.waiting) {
+        (0, 0) => "-".into(),
+        (running, 0) => format!("{running} running"),
+        (0, waiting) => format!("{waiting} waiting"),
+        (running, waiting) => format!("{running} running, {waiting} waiting"),
+    }
+}
+
+fn short(command: &str) -> String {
+    let line = command.split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(COMMAND_CHARS) {
+        Some((end, _)) => format!("{}...", &line[..end]),
+        None => line,
+    }
+}
+
+fn seconds(time: &str) -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
+    let at = timestamp::parse(time).map_or(0, |time| time.0 / 1000);
+    i64::try_from(now).unwrap_or(i64::MAX) - i64::try_from(at).unwrap_or(i64::MAX)
+}
+
+fn since(time: &str) -> String {
+    age(u64::try_from(seconds(time)).unwrap_or(0))
+}
+
+fn until(time: &str) -> String {
+    format!("in {}", age(u64::try_from(-seconds(time)).unwrap_or(0)))
+}
+
+/// `job`.
+pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Result<u8> {
+    match verb {
+        JobCommand::Run { job, detach, arguments } => {
+            let path =
+                format!("{}/runs?arguments={}", runs::path(&job), encode(&quoted(&arguments)?));
+            let answer = client.call(Method::POST, &path, None).await?;
+            if common.json {
+                print_json(&answer)?;
+            }
+            let started: RunStarted =
+                serde_json::from_value(answer).context("failed to parse the response")?;
+            if detach {
+                if !common.json {
+                    print(&format!(
+                        "started {job}. Follow its output with `bramble job logs {job} -f`\n"
+                    ))?;
+                }
+                return Ok(0);
+            }
+            runs::attach(client, &started).await
+        }
+        JobCommand::History { job, word } => history(client, common, &job, word).await,
+        JobCommand::Logs { job, run, follow, tail } => {
+            let task = task_of(client, &job, run.as_deref()).await?;
+            logs::run(client, logs::LogsArgs::of_task(task, follow, tail)).await
+        }
+        JobCommand::Show { job } => {
+            // Chronos' route reports an unknown job as a bad request.
+            runs::details(client, &job).await?;
+            print_json(&client.get(&format!("/v1/scheduler/job/{}", encode(&job))).await?)?;
+            Ok(0)
+        }
+        JobCommand::Disable { job } => set_disabled(client, common, &job, true).await,
+        JobCommand::Enable { job } => set_disabled(client, common, &job, false).await,
+        JobCommand::Kill { job } => {
+            client.call(Method::DELETE, &format!("{}/runs", runs::path(&job)), None).await?;
+            print("killed\n")?;
+            Ok(0)
+        }
+        JobCommand::Rm { job } => {
+            let before = all(client).await?;
+            client.call(Method::DELETE, &runs::path(&job), None).await?;
+            print("removed\n")?;
+            let waited = |other: &&JobSummary| {
+                before.iter().any(|one| one.name == other.name && one.parents.contains(&job))
+            };
+            for other in all(client).await?.iter().filter(waited) {
+                print(&format!(
+                    "{} depended on this job and now starts {}\n",
+                    other.name,
+                    starts(other)
+                ))?;
+            }
+            Ok(0)
+        }
+    }
+}
+
+async fn set_disabled(
+    client: &Client,
+    common: &GlobalArgs,
+    job: &str,
+    disabled: bool,
+) -> Result<u8> {
+    let body = format!(r#"{{"disabled": {disabled}}}"#);
+    let answer = client.call(Method::PATCH, &runs::path(job), Some(body.as_bytes())).await?;
+    match common.json {
+        true => print_json(&answer)?,
+        false => print(if disabled { "disabled\n" } else { "enabled\n" })?,
+    }
+    Ok(0)
+}
+
+async fn history(
+    client: &Client,
+    common: &GlobalArgs,
+    job: &str,
+    word: Option<String>,
+) -> Result<u8> {
+    let mut details = runs::details(client, job).await?;
+    let word = word.unwrap_or_default().to_lowercase();
+    let mut runs: Vec<(usize, RunView)> = details.runs.drain(..).enumerate().collect();
+    runs.retain(|(_, run)| {
+        let fields = [
+            &run.state,
+            &run.cause,
+            &run.due,
+            &run.message,
+            run.host.as_ref().unwrap_or(&run.id),
+            &run.id,
+        ];
+        fields.iter().any(|field| field.to_lowercase().contains(&word))
+    });
+    if common.json {
+        details.runs = runs.into_iter().map(|(_, run)| run).collect();
+        print_json(&serde_json::to_value(&details)?)?;
+        return Ok(0);
+    }
+    let head =
+        ["RUN", "DUE", "TRIGGER", "STATE", "DURATION", "ATTEMPTS", "EXIT", "NODE", "MESSAGE"];
+    let mut table = Table::new(&head);
+    let skipped =
+        details.skips.into_iter().filter(|due| "skipped".contains(&word) || due.contains(&word));
+    let (state, cause) = ("skipped".to_string(), "schedule".to_string());
+    let skipped = skipped.map(|due| {
+        (
+            "-".into(),
+            RunView { due, state: state.clone(), cause: cause.clone(), ..RunView::default() },
+        )
+    });
+    let mut skipped = skipped.peekable();
+    let mut rows = Vec::new();
+    for (number, run) in runs {
+        rows.extend(std::iter::from_fn(|| skipped.next_if(|(_, skip)| skip.due > run.due)));
+        rows.push(((number + 1).to_string(), run));
+    }
+    for (number, run) in rows.into_iter().chain(skipped) {
+        table.row(vec![
+            number,
+            run.due.clone(),
+            run.cause.clone(),
+            run.state.clone(),
+            run_duration(&run),
+            run.tries.to_string(),
+            run.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
+            run.host.clone().unwrap_or_else(|| "-".into()),
+            run.message.replace('\n', " "),
+        ]);
+    }
+    table.print()?;
+    Ok(0)
+}
+
+/// Prints a job's scheduling status. Returns `false` if the job does not exist.
+pub(crate) async fn explain(client: &Client, common: &GlobalArgs, job: &str) -> Result<bool> {
+    let answer = match client.get(&runs::path(job)).await {
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => return Ok(false),
+        answer => answer?,
+    };
+    if common.json {
+        print_json(&answer)?;
+    } else {
+        print(&why(&serde_json::from_value(answer).context("failed to parse the response")?))?;
+    }
+    Ok(true)
+}
+
+/// When a job starts next, what its runs are doing, and how the last one ended.
+fn why(details: &JobDetails) -> String {
+    let job = &details.job;
+    let next = job.next.iter().map(|at| format!(", next {}", until(at)));
+    let mut text = format!("{}: starts {}{}\n", job.name, starts(job), next.collect::<String>());
+    if !job.waits_for.is_empty() {
+        let missing = job.waits_for.join(", ");
+        text += &format!("waiting for the next successful run of {missing}\n");
+    }
+    if job.next.is_none() && !job.schedule.is_empty() && !job.disabled {
+        text += "no scheduled runs left\n";
+    }
+    let past = details.runs.iter().position(|run| run.ended.is_some());
+    let present = past.unwrap_or(details.runs.len());
+    for run in details.runs.iter().take(present + 1) {
+        let when = run.ended.as_ref().map(|at| format!(" {} ago", since(at))).unwrap_or_default();
+        let host = run.host.iter().map(|host| format!(" on {host}")).collect::<String>();
+        let message = if run.message.is_empty() { "" } else { ": " };
+        text += &format!("run of {}: {}{when}{host}{message}{}\n", run.due, run.state, run.message);
+    }
+    if details.runs.iter().any(|run| run.task.is_some()) {
+        text += &format!("run `bramble job logs {}` for details\n", job.name);
+    }
+    text
+}
+
+fn run_duration(run: &RunView) -> String {
+    let time = |text: &Option<String>| timestamp::parse(text.as_deref()?);
+    match (time(&run.started), time(&run.ended)) {
+        (Some(started), Some(ended)) => format!("{:.1}s", ended.since_ms(started) as f64 / 1000.0),
+        (Some(_), None) => since(run.started.as_deref().unwrap_or_default()),
+        _ => "-".into(),
+    }
+}
+
+/// Returns the task that holds a run's output.
+async fn task_of(client: &Client, job: &str, run: Option<&str>) -> Result<String> {
+    let details = runs::details(client, job).await?;
+    let first = details.runs.first().filter(|run| run.task.is_none());
+    let waits = first.map(|run| run.message.clone()).unwrap_or_default();
+    let found = match run {
+        // A pending run has no output.
+        None => details.runs.into_iter().find(|run| run.task.is_some()),
+        Some(run) => match run.parse::<usize>() {
+            Ok(number) => details.runs.into_iter().nth(number.saturating_sub(1)),
+            Err(_) => details.runs.into_iter().find(|one| one.id == run),
+        },
+    };
+    match (found.and_then(|run| run.task), run) {
+        (Some(task), _) => Ok(task),
+        (None, None) if waits.is_empty() => {
+            bail!("{job} has not run yet. Start it with `bramble job run {job}`")
+        }
+        (None, None) => bail!("{job} has no output yet: {waits}"),
+        (None, Some(run)) => {
+            bail!("{job} has no output for run {run}. See `bramble job history {job}`")
+        }
+    }
+}

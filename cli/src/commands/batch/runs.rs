@@ -1,0 +1,118 @@
+//! Follows a job run: streams its output and reports its result.
+
+use crate::client::{Client, with_retries};
+use crate::commands::encode;
+use crate::commands::workloads::logs;
+use crate::output::note;
+use crate::signals::ShutdownSignals;
+use anyhow::{Context, Result};
+use bramble_core::model::{EXITED_WITH, TIME_LIMIT_MESSAGE};
+use bramble_protocol::native::{JobDetails, RunStarted, RunView};
+use http::Method;
+use std::time::Duration;
+
+/// Interval between status checks of a run.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Exit code for a run without its own, like Docker's for a container that failed to start.
+pub const EXIT_NO_RUN: u8 = 125;
+/// The code after SIGKILL, and after Ctrl-C.
+const EXIT_KILLED: u8 = 128 + 9;
+const EXIT_INTERRUPTED: u8 = 128 + 2;
+
+/// The API's path of a job.
+pub fn path(job: &str) -> String {
+    format!("/v1/bramble/jobs/{}", encode(job))
+}
+
+/// A job with its runs.
+pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
+    let answer = client.get(&path(job)).await?;
+    serde_json::from_value(answer).context("failed to parse the response")
+}
+
+/// Streams a run's output and returns its exit code. Ctrl-C stops the run.
+pub async fn attach(client: &Client, started: &RunStarted) -> Result<u8> {
+    let mut ends = ShutdownSignals::listen()?;
+    tokio::select! {
+        code = follow(client, started) => code,
+        () = ends.received() => {
+            let own = format!("{}/runs?run={}", path(&started.job), encode(&started.run));
+            client.call(Method::DELETE, &own, None).await?;
+            note!("run stopped");
+            Ok(EXIT_INTERRUPTED)
+        }
+    }
+}
+
+async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
+    let mut printed: Option<String> = None;
+    let mut told = (0, String::new());
+    let path = path(&started.job);
+    loop {
+        // The run goes on while a leader is elected.
+        let answer = with_retries(|| client.get(&path)).await?;
+        let details: JobDetails =
+            serde_json::from_value(answer).context("failed to parse the response")?;
+        let Some(run) = details.runs.into_iter().find(|run| run.id == started.run) else {
+            note!("the run no longer exists");
+            return Ok(EXIT_NO_RUN);
+        };
+        let ended = run.ended.is_some();
+        // A run that is waiting for a retry has the output of its last attempt.
+        let has_output = run.state != "starting";
+        if let Some(task) =
+            run.task.clone().filter(|task| has_output && printed.as_ref() != Some(task))
+        {
+            // A task that never started has no output.
+            if run.started.is_some() {
+                logs::of_task(client, &task).await?;
+            }
+            printed = Some(task);
+            continue;
+        }
+        if ended {
+            return Ok(exit_code(&run));
+        }
+        // Ignore digits, or the retry countdown and free resources would repeat the message.
+        let news = pending_reason(&run);
+        let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
+        if fact != told && !news.is_empty() {
+            note!("{news}");
+        }
+        told = fact;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Why a run has not started, for its user.
+fn pending_reason(run: &RunView) -> &str {
+    match run.state.as_str() {
+        "starting" | "waiting" => &run.message,
+        _ => "",
+    }
+}
+
+fn exit_code(run: &RunView) -> u8 {
+    let own = run.exit_code.and_then(|code| u8::try_from(code).ok());
+    match run.state.as_str() {
+        "succeeded" | "unreported" => own.unwrap_or(0),
+        "killed" => EXIT_KILLED,
+        _ if run.message == TIME_LIMIT_MESSAGE => {
+            note!("{TIME_LIMIT_MESSAGE}");
+            EXIT_KILLED
+        }
+        _ => match own.filter(|code| *code != 0) {
+            Some(code) => {
+                // A plain nonzero exit needs no message besides the command's own output.
+                if !run.message.starts_with(EXITED_WITH) {
+                    note!("{}", run.message);
+                }
+                code
+            }
+            None => {
+                note!("{}", run.message);
+                EXIT_NO_RUN
+            }
+        },
+    }
+}

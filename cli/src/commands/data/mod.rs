@@ -1,0 +1,4 @@
+//! Commands for images and volumes.
+
+pub(super) mod images;
+pub(super) mod volumes;

@@ -1,0 +1,128 @@
+//! `volume`: lists persistent volumes, and removes one.
+
+use crate::client::Client;
+use crate::commands::{GlobalArgs, encode};
+use crate::output::{print, print_json};
+use crate::table::{Table, size};
+use anyhow::{Context, Result};
+use bramble_protocol::native::{VolumeState, VolumeView};
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Characters of a timestamp that are its date.
+const DATE_CHARS: usize = 10;
+
+#[derive(Args, Debug)]
+pub struct VolumeArgs {
+    #[command(subcommand)]
+    verb: VolumeCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum VolumeCommand {
+    /// List persistent volumes with their apps and disk usage
+    Ls,
+    /// Remove an unused volume and its data
+    ///
+    /// If the volume belongs to a stopped instance, that instance's other volumes are removed too.
+    Rm(IdArgs),
+}
+
+#[derive(Args, Debug)]
+struct IdArgs {
+    /// Volume ID
+    id: String,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: VolumeArgs) -> Result<u8> {
+    match args.verb {
+        VolumeCommand::Ls => list(client, common).await,
+        VolumeCommand::Rm(args) => remove(client, common, &args.id).await,
+    }
+}
+
+async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
+    let answer: Value = client.get("/v1/bramble/volumes").await?;
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let volumes: Vec<VolumeView> =
+        serde_json::from_value(answer).context("failed to parse the volume list")?;
+    print(&table(volumes))?;
+    Ok(0)
+}
+
+/// A table of the volumes on the node with this name or id prefix; empty if it has none.
+pub(crate) async fn on_node(client: &Client, node: &str) -> Result<String> {
+    let answer = client.get("/v1/bramble/volumes").await?;
+    let mut volumes: Vec<VolumeView> =
+        serde_json::from_value(answer).context("failed to parse the volume list")?;
+    let by_name = volumes.iter().any(|volume| volume.host == node);
+    volumes.retain(|volume| {
+        let there = if by_name { volume.host == node } else { volume.agent_id.starts_with(node) };
+        there && volume.app.is_some()
+    });
+    Ok(if volumes.is_empty() { String::new() } else { table(volumes) })
+}
+
+fn table(volumes: Vec<VolumeView>) -> String {
+    let mut table = Table::new(&["VOLUME", "APP", "AGENT", "STATE", "RESERVED", "USED"]);
+    for volume in volumes {
+        let state = state_label(&volume);
+        table.row(vec![
+            volume.id,
+            volume.app.unwrap_or_else(|| "-".into()),
+            volume.host,
+            state,
+            size(volume.reserved_bytes),
+            volume.used_bytes.map_or_else(|| "?".into(), size),
+        ]);
+    }
+    table.sorted().render()
+}
+
+fn state_label(volume: &VolumeView) -> String {
+    match (volume.state, &volume.kept_until) {
+        (VolumeState::Used, _) => "in use".into(),
+        (VolumeState::Kept, None) => "retained".into(),
+        (VolumeState::Kept, Some(until)) => {
+            format!("app removed, retained until {}", until.get(..DATE_CHARS).unwrap_or(until))
+        }
+        (VolumeState::GivenUp, _) => "being removed".into(),
+        (VolumeState::LeftOver, _) => "orphaned".into(),
+    }
+}
+
+/// A message about the volumes that an app leaves behind; empty if it has none.
+pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
+    let answer = client.get("/v1/bramble/volumes").await?;
+    let volumes: Vec<VolumeView> =
+        serde_json::from_value(answer).context("failed to parse the volume list")?;
+    let own = |volume: &&VolumeView| {
+        let same = |of: &str| of.trim_matches('/') == app.trim_matches('/');
+        volume.state != VolumeState::GivenUp && volume.app.as_deref().is_some_and(same)
+    };
+    let hosts: BTreeSet<&str> = volumes.iter().filter(own).map(|v| v.host.as_str()).collect();
+    if hosts.is_empty() {
+        return Ok(String::new());
+    }
+    let hosts = hosts.into_iter().collect::<Vec<_>>().join(", ");
+    Ok(format!(
+        "volume data is retained on {hosts} for 7 days and reused if you redeploy the app. \
+         Manage it with `bramble volume ls` and `bramble volume rm`\n"
+    ))
+}
+
+async fn remove(client: &Client, common: &GlobalArgs, id: &str) -> Result<u8> {
+    let path = format!("/v1/bramble/volumes/{}", encode(id));
+    let answer = client.call(Method::DELETE, &path, None).await?;
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    print(&format!("removing {id}; its agent will delete the data\n"))?;
+    Ok(0)
+}

@@ -1,0 +1,276 @@
+//! Reads files with definitions for `deploy`: an app, a pod, a group or an array of apps, as users
+//! write them or as the API returns them.
+
+use super::docker;
+use super::project::ProjectArgs;
+use crate::client::{Client, ClientError};
+use crate::commands::{app_path, number};
+use crate::output::note;
+use anyhow::{Context, Result, bail};
+use bramble_core::{labels, text};
+use bramble_protocol::json;
+use bramble_protocol::rest::parse::{Kind, unread_keys};
+use http::StatusCode;
+use serde_json::Value;
+use std::io::Read;
+
+/// The content of a file.
+#[derive(Debug, PartialEq)]
+pub enum Definition {
+    One {
+        kind: Kind,
+        id: String,
+        body: Value,
+    },
+    Apps(Value),
+    /// Jobs in Chronos' JSON.
+    Jobs(Vec<Value>),
+}
+
+/// Read a file; `-` is standard input.
+///
+/// # Errors
+/// The file cannot be read, is not JSON, or defines nothing: the error names it and says what to
+/// do.
+pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<Definition> {
+    let shown = if file == "-" { "standard input" } else { file };
+    let mut bytes = Vec::new();
+    if file == "-" {
+        std::io::stdin().read_to_end(&mut bytes).context("failed to read standard input")?;
+    } else {
+        bytes = std::fs::read(file).with_context(|| format!("failed to read {file}"))?;
+    }
+    if bytes.iter().all(u8::is_ascii_whitespace) {
+        bail!("{shown} is empty");
+    }
+    let content = text::read(&bytes).map(|content| content.into_owned());
+    let content = content.with_context(|| format!("{shown}: save it as UTF-8"))?;
+    let value = match docker::is_docker_format(file, &content) {
+        true => docker::read(client, file, &content, project)
+            .await
+            .with_context(|| shown.to_string())?,
+        false => json::read(&bytes).with_context(|| format!("{shown} is not JSON"))?,
+    };
+    let mut definition = classify(unwrapped(value)).with_context(|| shown.to_string())?;
+    for key in definition.unknown_keys() {
+        note!("warning: {shown}: ignoring unknown key {key}");
+    }
+    for (id, app) in definition.apps() {
+        let labels = app.get("labels").and_then(Value::as_object).into_iter().flatten();
+        for (name, value) in labels {
+            if let Some(doubt) = labels::label_warning(name, value.as_str().unwrap_or_default()) {
+                note!("warning: {shown}: {id}: {doubt}");
+            }
+        }
+    }
+    Ok(definition)
+}
+
+/// Removes the `{"app": ...}` or `{"apps": [...]}` envelope of an API response.
+fn unwrapped(mut value: Value) -> Value {
+    let only = value.as_object().filter(|all| all.len() == 1).and_then(|all| all.keys().next());
+    match only.map(String::as_str) {
+        Some("app") => value["app"].take(),
+        Some("apps") => value["apps"].take(),
+        _ => value,
+    }
+}
+
+/// Whether a definition is a job's, by keys that an app does not have.
+fn is_job(value: &Value) -> bool {
+    let has = |key: &str| value.get(key).is_some_and(|value| !value.is_null());
+    has("name") && !has("id") && ["schedule", "parents", "command"].into_iter().any(has)
+}
+
+fn classify(value: Value) -> Result<Definition> {
+    if value.get(0).unwrap_or(&value).get("run").is_some_and(Value::is_object) {
+        bail!(bramble_protocol::chronos::NO_METRONOME);
+    }
+    match value {
+        Value::Array(jobs) if !jobs.is_empty() && jobs.iter().all(is_job) => {
+            let names: Vec<&Value> = jobs.iter().filter_map(|job| job.get("name")).collect();
+            if let Some(at) = (1..names.len()).find(|at| names[..*at].contains(&names[*at])) {
+                bail!("duplicate job name {}", names[at]);
+            }
+            return Ok(Definition::Jobs(jobs));
+        }
+        Value::Array(items) if items.iter().any(is_job) => {
+            bail!("jobs cannot be mixed with other definitions; move them to a separate file")
+        }
+        job if is_job(&job) => return Ok(Definition::Jobs(vec![job])),
+        _ => {}
+    }
+    let kind = match &value {
+        Value::Array(items) => {
+            for (i, item) in items.iter().enumerate() {
+                if kind_of(item) != Kind::App {
+                    bail!("array item {} is not an app; move it to a separate file", i + 1);
+                }
+                if item.get("id").and_then(Value::as_str).is_none() {
+                    bail!("array item {} has no \"id\"", i + 1);
+                }
+            }
+            return Ok(Definition::Apps(value));
+        }
+        Value::Object(_) => kind_of(&value),
+        _ => bail!("expected an app, pod, group or array of apps"),
+    };
+    let Some(id) = value.get("id").and_then(Value::as_str).map(str::to_string) else {
+        let what = match kind {
+            Kind::App => "app",
+            Kind::Pod => "pod",
+            Kind::Group => "group",
+        };
+        bail!("the {what} has no \"id\"");
+    };
+    Ok(Definition::One { kind, id, body: value })
+}
+
+/// The kind of a definition, by keys that the other kinds do not have.
+fn kind_of(value: &Value) -> Kind {
+    if value.get("containers").is_some() {
+        Kind::Pod
+    } else if value.get("apps").is_some() || value.get("groups").is_some() {
+        Kind::Group
+    } else {
+        Kind::App
+    }
+}
+
+impl Definition {
+    fn unknown_keys(&self) -> Vec<String> {
+        match self {
+            Definition::One { kind, body, .. } => unread_keys(*kind, body),
+            Definition::Jobs(_) => Vec::new(),
+            Definition::Apps(apps) => {
+                let apps = apps.as_array().into_iter().flatten().enumerate();
+                let keys = apps.map(|(i, app)| (i, unread_keys(Kind::App, app)));
+                keys.flat_map(|(i, keys)| keys.into_iter().map(move |key| format!("/({i}){key}")))
+                    .collect()
+            }
+        }
+    }
+
+    /// Every app in the definition, with its absolute id.
+    pub fn apps(&mut self) -> Vec<(String, &mut Value)> {
+        match self {
+            Definition::One { kind: Kind::App, id, body } => vec![(resolved("", id), body)],
+            Definition::One { kind: Kind::Pod, .. } | Definition::Jobs(_) => Vec::new(),
+            Definition::One { kind: Kind::Group, body, .. } => apps_of_group("", body),
+            Definition::Apps(apps) => apps_in("", apps),
+        }
+    }
+
+    /// Fills in the current instance count for apps without `instances`, because `scale` may have
+    /// changed it after the file was written.
+    ///
+    /// # Errors
+    /// The API request fails.
+    pub async fn preserve_instance_counts(&mut self, client: &Client) -> Result<(), ClientError> {
+        for (id, app) in self.apps() {
+            if app.get("instances").is_some_and(|count| !count.is_null()) {
+                continue;
+            }
+            if let Some(count) = count_of(client, &app_path(&id)).await? {
+                app["instances"] = count.into();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The number of instances that an app should have now; `None`: the app does not exist.
+async fn count_of(client: &Client, path: &str) -> Result<Option<u64>, ClientError> {
+    match client.get(path).await {
+        Ok(answer) => Ok(answer.get("app").map(|app| number(app, "instances"))),
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Resolve an id relative to its group; `base` has no slash at its end.
+fn resolved(base: &str, id: &str) -> String {
+    if id.starts_with('/') { id.into() } else { format!("{base}/{id}") }
+}
+
+fn apps_in<'a>(base: &str, apps: &'a mut Value) -> Vec<(String, &'a mut Value)> {
+    let apps = apps.as_array_mut().into_iter().flatten();
+    let id = |app: &Value| app.get("id").and_then(Value::as_str).map(|id| resolved(base, id));
+    apps.filter_map(|app| Some((id(app)?, app))).collect()
+}
+
+fn apps_of_group<'a>(base: &str, group: &'a mut Value) -> Vec<(String, &'a mut Value)> {
+    let own = group.get("id").and_then(Value::as_str).unwrap_or_default();
+    let base = resolved(base, own).trim_end_matches('/').to_string();
+    let mut all = Vec::new();
+    for (key, value) in group.as_object_mut().into_iter().flatten() {
+        match key.as_str() {
+            "apps" => all.extend(apps_in(&base, value)),
+            "groups" => {
+                let groups = value.as_array_mut().into_iter().flatten();
+                all.extend(groups.flat_map(|group| apps_of_group(&base, group)));
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn classifies_files_by_content() {
+        let kind = |value: Value| match classify(unwrapped(value)) {
+            Ok(Definition::One { kind, id, .. }) => format!("{kind:?} {id}"),
+            Ok(Definition::Apps(apps)) => format!("{}", apps.as_array().unwrap().len()),
+            Ok(Definition::Jobs(jobs)) => {
+                let names = jobs.iter().map(|job| job["name"].as_str().unwrap());
+                format!("jobs {}", names.collect::<Vec<_>>().join(" "))
+            }
+            Err(error) => error.to_string(),
+        };
+        for (value, expected) in [
+            (json!({"id": "a", "cmd": "x"}), "App a"),
+            (json!({"app": {"id": "/a", "cmd": "x"}}), "App /a"),
+            (json!({"id": "p", "containers": []}), "Pod p"),
+            (json!({"id": "/g", "apps": []}), "Group /g"),
+            (json!({"id": "/g", "groups": []}), "Group /g"),
+            (json!([{"id": "a"}, {"id": "b"}]), "2"),
+            (json!({"name": "a", "schedule": "@daily"}), "jobs a"),
+            (
+                json!([{"name": "c", "parents": ["b", "x"]}, {"name": "b", "parents": ["a"]},
+                    {"name": "a", "schedule": "@daily"}]),
+                "jobs c b a",
+            ),
+            (json!({"apps": [{"id": "a"}]}), "1"),
+            (json!({"cmd": "x"}), "the app has no \"id\""),
+            (json!([{"id": "a"}, {}]), "array item 2 has no \"id\""),
+            (
+                json!([{"id": "p", "containers": []}]),
+                "array item 1 is not an app; move it to a separate file",
+            ),
+            (json!(3), "expected an app, pod, group or array of apps"),
+        ] {
+            assert_eq!(kind(value.clone()), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn apps_in_groups_have_absolute_ids() {
+        let group = json!({"id": "shop", "apps": [{"id": "web"}, {"id": "/shop/db"}],
+            "groups": [{"id": "in", "apps": [{"id": "a"}]}]});
+        for (value, expected) in [
+            (group, vec!["/shop/db", "/shop/in/a", "/shop/web"]),
+            (json!({"id": "/", "apps": [{"id": "a"}]}), vec!["/a"]),
+            (json!([{"id": "a"}, {"id": "/b/c"}]), vec!["/a", "/b/c"]),
+        ] {
+            let mut definition = classify(value).unwrap();
+            let mut ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
+            ids.sort();
+            assert_eq!(ids, expected);
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! `deploy`: creates or changes apps, and waits until they run or have failed.
+
+use super::definition::{self, Definition};
+use super::project::ProjectArgs;
+use super::rollouts;
+use crate::client::{Client, ClientError};
+use crate::commands::batch::job_files;
+use crate::commands::workloads::{pods, why};
+use crate::commands::{GlobalArgs, app_path, list, number, text};
+use crate::output::escape_line;
+use crate::output::{print, print_json};
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::DeploymentView;
+use bramble_protocol::native::{ObstacleView, RollbackView, Why};
+use bramble_protocol::rest::parse::Kind;
+use bramble_protocol::timestamp;
+use clap::Args;
+use http::{Method, StatusCode};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// Milliseconds between two checks of a running deployment.
+pub(crate) const POLL_INTERVAL_MS: u64 = 200;
+/// Seconds that instances may be unschedulable before `--wait` fails. Offers take a moment to
+/// arrive after a change.
+pub(crate) const UNSCHEDULABLE_TIMEOUT_S: u64 = 5;
+/// Milliseconds for which new tasks without health checks are watched after their deployment: most
+/// commands that cannot work fail in the first second.
+pub(crate) const SETTLE_MS: u128 = 1_000;
+
+#[derive(Args, Debug)]
+pub struct DeployArgs {
+    /// Marathon JSON (app, pod, group or array of apps), Chronos JSON, a Compose file or `docker
+    /// run` commands. Use `-` for standard input
+    file: String,
+    /// Override a deployment in progress
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct WaitArgs {
+    /// Wait until all tasks are running and healthy. Exits with 5 if a canary or blue/green
+    /// deployment is waiting for `promote` or `withdraw`
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Maximum time to wait, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub(crate) timeout: u64,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: DeployArgs) -> Result<u8> {
+    let mut definition = definition::read(client, &args.file, &args.project).await?;
+    let force = args.force;
+    let answer = match &definition {
+        Definition::One { kind: Kind::Pod, id, body } => {
+            return pods::deploy(client, common, (id, body), force, &args.wait).await;
+        }
+        Definition::One { kind: Kind::Group, .. } => {
+            definition.preserve_instance_counts(client).await?;
+            put(client, "/v2/groups", &definition, force).await?
+        }
+        Definition::One { kind: Kind::App, id, body } => {
+            let path = app_path(id);
+            // Only a POST can distinguish creating from changing without a race.
+            let created = client.call(Method::POST, "/v2/apps", Some(&bytes(body))).await;
+            match created {
+                Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
+                    definition.preserve_instance_counts(client).await?;
+                    put(client, &path, &definition, force).await?
+                }
+                created => created?,
+            }
+        }
+        Definition::Jobs(jobs) => return job_files::deploy(client, common, jobs).await,
+        Definition::Apps(_) => {
+            definition.preserve_instance_counts(client).await?;
+            put(client, "/v2/apps", &definition, force).await?
+        }
+    };
+    let ids: Vec<String> = definition.apps().into_iter().map(|(id, _)| id).collect();
+    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+    report(client, common, &answer, &ids, &args.wait).await
+}
+
+fn bytes(body: &Value) -> Vec<u8> {
+    body.to_string().into_bytes()
+}
+
+/// Replace the app's definition by the file's: keys that are not in the file are removed.
+async fn put(
+    client: &Client,
+    path: &str,
+    definition: &Definition,
+    force: bool,
+) -> Result<Value, ClientError> {
+    let (Definition::One { body, .. } | Definition::Apps(body)) = definition else {
+        return Ok(Value::Null);
+    };
+    let path = format!("{path}?force={force}&partialUpdate=false");
+    client.call(Method::PUT, &path, Some(&bytes(body))).await
+}
+
+/// Print which deployment was started, and wait for it if the user wants that.
+pub async fn report(
+    client: &Client,
+    common: &GlobalArgs,
+    answer: &Value,
+    apps: &[&str],
+    wait: &WaitArgs,
+) -> Result<u8> {
+    let mut deployment = deployment_of(answer);
+    if deployment.is_empty() && wait.wait {
+        // The 2015 response format has no deployment ID in its body.
+        deployment = running_deployment(client, apps).await?;
+    }
+    if wait.wait {
+        wait_for_deployment(client, &deployment, text(answer, "version"), apps, wait.timeout)
+            .await?;
+    }
+    if common.json {
+        print_json(answer)?;
+    } else if wait.wait {
+        print("done\n")?;
+    } else if deployment.is_empty() {
+        print("accepted\n")?;
+    } else {
+        print(&format!("deployment {deployment}\n"))?;
+    }
+    Ok(0)
+}
+
+fn deployment_of(answer: &Value) -> String {
+    let direct = text(answer, "deploymentId");
+    if !direct.is_empty() {
+        return direct.into();
+    }
+    list(answer, "deployments").first().map(|d| text(d, "id").to_string()).unwrap_or_default()
+}
+
+async fn running_deployment(client: &Client, apps: &[&str]) -> Result<String> {
+    let Some(app) = apps.first() else { return Ok(String::new()) };
+    let answer = client.get(&app_path(app)).await?;
+    Ok(answer.get("app").map(deployment_of).unwrap_or_default())
+}
+
+/// Waits for a deployment to finish and briefly watches the tasks that it started.
+///
+/// # Errors
+/// A task of the new version failed, no node has capacity, or the timeout expired.
+async fn wait_for_deployment(
+    client: &Client,
+    deployment: &str,
+    version: &str,
+    apps: &[&str],
+    timeout_s: u64,
+) -> Result<(), anyhow::Error> {
+    let started = Instant::now();
+    let undone = |undo: &&RollbackView| undo.deployment_id == deployment;
+    let mut no_room_since: Option<Instant> = None;
+    let mut over_since: Option<Instant> = None;
+    // Drawn only if standard error is a terminal, and cleared when it is dropped.
+    let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    spinner.set_style(ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}")?);
+    loop {
+        let all = rollouts::in_progress(client).await?;
+        let own = all.iter().find(|d| d.id == deployment);
+        let waiting = own.map(rollouts::promotion_prompts).unwrap_or_default();
+        if !waiting.is_empty() {
+            return Err(ClientError::NeedsPromotion(waiting.join("\n")).into());
+        }
+        if let Some(back) = all.iter().find_map(|d| d.undoes.as_ref().filter(undone)) {
+            bail!("{}; rolling back", back.reason);
+        }
+        let over = deployment.is_empty() || own.is_none();
+        let just_over = over && over_since.is_none();
+        over_since = over_since.or(over.then(Instant::now));
+        let mut young = false;
+        let mut reasons = Vec::new();
+        for app in apps {
+            let Some(seen) = fetch_app(client, app).await? else { continue };
+            let lacks = missing(&seen, app);
+            // If nothing changed, earlier failures of the current version count too.
+            let since = if over && lacks.is_some() { text(&seen, "version") } else { version };
+            if let Some(failure) = failed(&seen, app, since) {
+                bail!("{failure}");
+            }
+            if just_over && is_later(&seen, version) {
+                bail!("{app}: the deployment was rolled back or superseded");
+            }
+            young |= has_new_unchecked_tasks(&seen, version);
+            reasons.extend(lacks);
+        }
+        let runs = over && reasons.is_empty();
+        let settled = |at: Instant| !young || at.elapsed().as_millis() >= SETTLE_MS;
+        if runs && over_since.is_some_and(settled) {
+            return Ok(());
+        }
+        let refused = if runs { vec![] } else { scheduling_failures(client, apps).await? };
+        if !spinner.is_hidden() {
+            spinner.set_message(escape_line(&progress(client, apps, own).await));
+        }
+        no_room_since = refused.first().and(no_room_since.or(Some(Instant::now())));
+        if no_room_since.is_some_and(|at| at.elapsed().as_secs() >= UNSCHEDULABLE_TIMEOUT_S) {
+            bail!("{}", refused.join("; "));
+        }
+        if !runs && started.elapsed().as_secs() >= timeout_s {
+            let reasons = if refused.is_empty() { reasons } else { refused };
+            let message = match reasons.is_empty() {
+                true => "still deploying".into(),
+                false => reasons.join("; "),
+            };
+            return Err(ClientError::TimedOut { seconds: timeout_s, message }.into());
+        }
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+    }
+}
+
+/// One line about the deployment's step and its unfinished apps, such as their image pulls.
+async fn progress(client: &Client, apps: &[&str], deployment: Option<&DeploymentView>) -> String {
+    let mut parts = Vec::from_iter(
+        deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)),
+    );
+    for app in apps {
+        let response = why::fetch(client, app).await.unwrap_or_default();
+        let Ok(why) = serde_json::from_value::<Why>(response) else { continue };
+        let ready = why.running.saturating_sub(why.not_ready);
+        let detail = why.progress.first().map(|(_, message)| format!(" ({message})"));
+        if ready < why.instances || detail.is_some() || apps.len() == 1 {
+            let detail = detail.unwrap_or_default();
+            parts.push(format!("{}: {ready}/{} ready{detail}", why.app, why.instances));
+        }
+    }
+    parts.join(", ")
+}
+
+/// Whether an app was configured again after the version to be deployed. Another number of instances
+/// alone replaces nothing: apps may scale themselves.
+fn is_later(app: &Value, version: &str) -> bool {
+    let wanted = timestamp::parse(version);
+    let configured = app.get("versionInfo").map(|info| text(info, "lastConfigChangeAt"));
+    let at = configured.filter(|at| !at.is_empty()).unwrap_or_else(|| text(app, "version"));
+    wanted.is_some() && timestamp::parse(at) > wanted
+}
+
+/// The present state of an app; `None` if it does not exist any more.
+async fn fetch_app(client: &Client, app: &str) -> Result<Option<Value>> {
+    match client.get(&app_path(app)).await {
+        Ok(mut answer) => Ok(answer.get_mut("app").map(Value::take)),
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether new tasks of this version have no health checks: their deployment is done as soon as
+/// they have started, although they may fail in the next moment.
+fn has_new_unchecked_tasks(app: &Value, version: &str) -> bool {
+    let version = timestamp::parse(version);
+    let new = |task: &Value| timestamp::parse(text(task, "version")) >= version;
+    let tasks = list(app, "tasks");
+    list(app, "healthChecks").is_empty()
+        && (tasks.is_empty() || tasks.iter().any(new))
+        && number(app, "instances") > 0
+}
+
+/// How many instances an app still lacks, if any.
+fn missing(app: &Value, id: &str) -> Option<String> {
+    let (wanted, running) = (number(app, "instances"), number(app, "tasksRunning"));
+    if running < wanted {
+        return Some(format!("{id}: {running}/{wanted} running"));
+    }
+    let healthy = number(app, "tasksHealthy");
+    if list(app, "healthChecks").is_empty() || healthy >= wanted {
+        return None;
+    }
+    Some(format!("{id}: {running}/{wanted} running, {healthy} healthy"))
+}
+
+/// The reason why a task of this version failed, if one did.
+fn failed(app: &Value, id: &str, version: &str) -> Option<String> {
+    let failure = app.get("lastTaskFailure")?;
+    let at = timestamp::parse(text(failure, "version"));
+    if at.is_none() || at < timestamp::parse(version) {
+        return None;
+    }
+    let (state, host) = (text(failure, "state"), text(failure, "host"));
+    Some(format!("{id}: {state} on {host}: {}", text(failure, "message")))
+}
+
+/// Returns the reasons why pending instances of the apps cannot be scheduled.
+pub(crate) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Result<Vec<String>> {
+    let mut all = Vec::new();
+    for app in apps {
+        let answer = match why::fetch(client, app).await {
+            Ok(answer) => answer,
+            // The app was removed meanwhile, so nothing waits.
+            Err(_) => continue,
+        };
+        let why: Why =
+            serde_json::from_value(answer).context("failed to parse the scheduling status")?;
+        let outlook = &why.outlook;
+        if why.waiting == 0 || outlook.unplaced == 0 {
+            continue;
+        }
+        let missing = |agent: &ObstacleView| {
+            let reasons: Vec<&str> = agent.reasons.iter().map(|r| r.missing.as_str()).collect();
+            (!reasons.is_empty()).then(|| format!("{}: {}", agent.host, reasons.join(", ")))
+        };
+        let reasons: Vec<String> = outlook.agents.iter().filter_map(missing).collect();
+        if !reasons.is_empty() {
+            let (count, reasons) = (outlook.unplaced, reasons.join("; "));
+            all.push(format!("{}: {count} unschedulable ({reasons})", why.app));
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    const OLD: &str = "2015-02-05T11:45:31.026Z";
+    const NEW: &str = "2015-02-05T11:45:31.027Z";
+
+    #[test]
+    fn tasks_that_have_just_started_are_watched() {
+        let app = |checks: Value, instances: u32, tasks: Value| json!({"instances": instances, "healthChecks": checks, "tasks": tasks});
+        let (old, new) = (json!([{"version": OLD}]), json!([{"version": OLD}, {"version": NEW}]));
+        for (app, young) in [
+            (app(json!([]), 1, new.clone()), true),
+            // The task has failed already, and the next one does not exist yet.
+            (app(json!([]), 1, json!([])), true),
+            (app(json!([]), 1, old), false),
+            (app(json!([]), 0, json!([])), false),
+            (app(json!([{}]), 1, new), false),
+        ] {
+            assert_eq!(has_new_unchecked_tasks(&app, NEW), young, "{app}");
+        }
+    }
+
+    #[test]
+    fn reports_missing_instances() {
+        let app = |checks: Value, running: u32, healthy: u32| {
+            json!({"instances": 2, "healthChecks": checks, "tasksRunning": running,
+                "tasksHealthy": healthy})
+        };
+        for (app, missing_of_it) in [
+            (app(json!([]), 1, 0), Some("a: 1/2 running")),
+            (app(json!([]), 2, 0), None),
+            (app(json!([{}]), 2, 1), Some("a: 2/2 running, 1 healthy")),
+            (app(json!([{}]), 2, 2), None),
+        ] {
+            assert_eq!(missing(&app, "a").as_deref(), missing_of_it, "{app}");
+        }
+    }
+
+    #[test]
+    fn a_later_version_is_another_deployment() {
+        for (now, wanted, later) in [(OLD, NEW, false), (NEW, NEW, false), (NEW, OLD, true)] {
+            assert_eq!(is_later(&json!({ "version": now }), wanted), later, "{now} {wanted}");
+        }
+        assert!(!is_later(&json!({ "version": NEW }), ""), "nothing was to be deployed");
+    }
+
+    #[test]
+    fn only_failures_of_this_version_count() {
+        let app = |version: &str| {
+            json!({"lastTaskFailure": {"version": version, "state": "TASK_FAILED", "host": "pi",
+                "message": "Command exited with status 3"}})
+        };
+        assert_eq!(failed(&app(OLD), "a", NEW), None);
+        let said = failed(&app(NEW), "a", NEW);
+        assert_eq!(said.as_deref(), Some("a: TASK_FAILED on pi: Command exited with status 3"));
+    }
+}

@@ -1,0 +1,80 @@
+//! `deployments`: lists and cancels deployments in progress.
+
+use super::rollouts;
+use crate::client::Client;
+use crate::commands::GlobalArgs;
+use crate::output::{print, print_json};
+use crate::table::Table;
+use anyhow::Result;
+use bramble_protocol::native::DeploymentView;
+use clap::{Args, Subcommand};
+use http::Method;
+
+#[derive(Args, Debug)]
+pub struct DeploymentsArgs {
+    #[command(subcommand)]
+    verb: Option<DeploymentsCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum DeploymentsCommand {
+    /// Cancel a deployment and roll back its changes
+    Rm(RemoveArgs),
+}
+
+#[derive(Args, Debug)]
+struct RemoveArgs {
+    /// Deployment ID, or the ID of one of its apps
+    #[arg(value_name = "ID|APP", value_parser = crate::commands::name)]
+    name: String,
+    /// Cancel without rolling back
+    #[arg(long)]
+    force: bool,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: DeploymentsArgs) -> Result<u8> {
+    if let Some(DeploymentsCommand::Rm(args)) = args.verb {
+        return remove(client, common, args).await;
+    }
+    let all = rollouts::in_progress(client).await?;
+    if common.json {
+        print_json(&serde_json::to_value(&all)?)?;
+        return Ok(0);
+    }
+    print(&table(&all).render())?;
+    Ok(0)
+}
+
+fn table(all: &[DeploymentView]) -> Table {
+    let mut table = Table::new(&["DEPLOYMENT", "STEP", "APP", "PHASE", "NEW", "OLD"]);
+    for deployment in all {
+        let step = format!("{}/{}", deployment.current_step, deployment.total_steps);
+        for app in &deployment.apps {
+            table.row(vec![
+                deployment.id.clone(),
+                step.clone(),
+                app.app.clone(),
+                app.phase.clone(),
+                format!("{}/{} ready", app.new.ready, app.new.wanted),
+                format!("{}/{} ready", app.old.ready, app.old.instances),
+            ]);
+        }
+    }
+    table
+}
+
+async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
+    let all = rollouts::in_progress(client).await?;
+    let id = rollouts::find_deployment(&all, &args.name)?.id.clone();
+    let path = format!("/v2/deployments/{id}?force={}", args.force);
+    let answer = client.call(Method::DELETE, &path, None).await?;
+    if common.json {
+        print_json(&answer)?;
+    } else if args.force {
+        print(&format!("deployment {id} canceled without rollback\n"))?;
+    } else {
+        let back = crate::commands::text(&answer, "deploymentId");
+        print(&format!("deployment {id} is being rolled back by {back}\n"))?;
+    }
+    Ok(0)
+}

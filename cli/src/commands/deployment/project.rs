@@ -1,0 +1,205 @@
+//! Compose projects: which group a file is deployed to, and what happens to services that it no
+//! longer has.
+//!
+//! Apps are labelled with their project. Earlier releases set no label and always named the group
+//! after the file's directory, so such a group is matched to a file by its services.
+
+use crate::client::Client;
+use crate::commands::{list, text};
+use crate::output::note;
+use anyhow::{Context, Result, bail};
+use bramble_core::labels::LABEL_PROJECT;
+use bramble_master::translate::{self, Translation, project_id};
+use bramble_protocol::native::VolumeView;
+use clap::Args;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Args, Debug, Default)]
+pub struct ProjectArgs {
+    /// Compose project name [default: COMPOSE_PROJECT_NAME, `name` in the file, or its directory]
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Remove the project's apps that are not in the Compose file; their data is retained for 7
+    /// days
+    #[arg(long)]
+    remove_orphans: bool,
+}
+
+/// Translate a Compose file in `directory` into the definition to deploy, and its notes.
+///
+/// # Errors
+/// The file is invalid, or its group may belong to another project.
+pub(crate) async fn translate(
+    client: &Client,
+    (content, directory): (&str, &str),
+    variable: &dyn Fn(&str) -> Option<String>,
+    args: &ProjectArgs,
+) -> Result<(Value, Translation)> {
+    let named = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
+        None => translate::project_name(content, variable).context("translation failed")?,
+        named => named,
+    };
+    let into =
+        |group: &str| translate::compose(content, group, variable).context("translation failed");
+    // A file in the root directory has always been deployed under its own name.
+    let directory = Some(directory).filter(|name| !name.is_empty()).or(named.as_deref());
+    let directory = project_id(directory.unwrap_or("compose"));
+    let named = named.as_deref().map(project_id);
+    let chosen = args.project_name.as_deref().map(project_id);
+    let file = into(&directory)?.apps;
+    let cluster = Cluster::read(client).await?;
+    let group = match &chosen {
+        Some(group) => group.clone(),
+        None => cluster.group_for(&file, named.as_deref(), &directory)?,
+    };
+    // Choosing the directory's group claims it for the name in the file.
+    let project = named.filter(|_| group == directory).unwrap_or_else(|| group.clone());
+    if project != group {
+        note!("note: project {project} keeps its group /{group}, which has its data");
+    }
+    let mut made = into(&group)?;
+    made.apps.iter_mut().for_each(|app| app["labels"][LABEL_PROJECT] = json!(project));
+    let (wanted, deployed) = (services(&made.apps), services(cluster.apps_in(&group)));
+    let orphans: Vec<_> = deployed.keys().filter(|name| !wanted.contains_key(*name)).collect();
+    for name in &orphans {
+        match args.remove_orphans {
+            true => note!("note: removing /{group}/{name}, which is not in the file"),
+            false => note!(
+                "note: /{group}/{name} is not in the file and keeps running. Remove it with \
+                 --remove-orphans or `bramble rm /{group}/{name}`"
+            ),
+        }
+    }
+    // A group replaces all its apps, an array only those that it names.
+    let definition = match (orphans.is_empty(), args.remove_orphans) {
+        (true, _) => Translation::definition(made.apps.clone()),
+        (false, true) => json!({ "id": format!("/{group}"), "apps": made.apps }),
+        (false, false) => json!(made.apps),
+    };
+    Ok((definition, made))
+}
+
+/// The deployed apps, and the ids of all apps that have volumes, including removed ones.
+struct Cluster {
+    apps: Vec<Value>,
+    with_data: BTreeSet<String>,
+}
+
+impl Cluster {
+    async fn read(client: &Client) -> Result<Self> {
+        let apps = list(&client.get("/v2/apps").await?, "apps").to_vec();
+        // Users of one group may not list volumes; their deployed apps still count.
+        let volumes = client.get("/v1/bramble/volumes").await.unwrap_or_default();
+        let volumes: Vec<VolumeView> = serde_json::from_value(volumes).unwrap_or_default();
+        let is_stateful = |app: &&Value| {
+            list(&app["container"], "volumes").iter().any(|volume| volume["persistent"].is_object())
+        };
+        let stateful = apps.iter().filter(is_stateful).map(|app| text(app, "id").to_string());
+        let with_data =
+            volumes.into_iter().filter_map(|volume| volume.app).chain(stateful).collect();
+        Ok(Self { apps, with_data })
+    }
+
+    fn apps_in(&self, group: &str) -> Vec<&Value> {
+        let is_member = |id: &str| {
+            id.rsplit_once('/').is_some_and(|(parent, _)| parent.get(1..) == Some(group))
+        };
+        self.apps.iter().filter(|app| is_member(text(app, "id"))).collect()
+    }
+
+    fn owner(&self, group: &str) -> Option<&str> {
+        self.apps_in(group).into_iter().find_map(|app| app["labels"][LABEL_PROJECT].as_str())
+    }
+
+    fn has_data(&self, group: &str, service: &str) -> bool {
+        self.with_data.contains(&format!("/{group}/{service}"))
+    }
+
+    fn group_for(&self, file: &[Value], named: Option<&str>, directory: &str) -> Result<String> {
+        let (wanted, deployed) = (services(file), services(self.apps_in(directory)));
+        let same = wanted.iter().filter(|(name, image)| deployed.get(*name) == Some(image)).count();
+        let is_alike = !deployed.is_empty() && wanted == deployed;
+        let has_data = |group: &str| wanted.keys().any(|service| self.has_data(group, service));
+        let name = named.unwrap_or(directory);
+        if let Some(owner) = self.owner(name).filter(|owner| *owner != name) {
+            bail!(
+                "the group /{name} belongs to the project {owner}. Choose another with --project-name"
+            );
+        }
+        let ambiguous = |other: &str| -> Result<String> {
+            bail!(
+                "/{directory} has different services than this file and may be another \
+                 project. To update it, add `--project-name {directory}`; to deploy \
+                 separately, add `--project-name {other}`"
+            )
+        };
+        if name == directory {
+            let shared = wanted.keys().filter(|service| deployed.contains_key(*service)).count();
+            let is_foreign = shared > 0
+                && (same == 0 || (shared < wanted.len() && shared * 2 <= deployed.len()));
+            return if is_foreign && has_data(directory) {
+                ambiguous("NAME")
+            } else {
+                Ok(name.into())
+            };
+        }
+        let overlaps = wanted.keys().any(|service| deployed.contains_key(service));
+        match self.owner(directory) {
+            _ if self.owner(name).is_some() => Ok(name.into()),
+            Some(owner) => Ok(if owner == name { directory } else { name }.into()),
+            None if is_alike => Ok(directory.into()),
+            None if overlaps || (has_data(directory) && !has_data(name)) => ambiguous(name),
+            None => Ok(name.into()),
+        }
+    }
+}
+
+/// The image of each service, without its tag or digest.
+fn services<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, &'a str> {
+    let service = |app: &'a Value| {
+        let image =
+            text(&app["container"]["docker"], "image").rsplit('/').next().unwrap_or_default();
+        let name = text(app, "id").rsplit('/').next().unwrap_or_default();
+        (name, image.split([':', '@']).next().unwrap_or_default())
+    };
+    apps.into_iter().map(service).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `web=nginx:1 db=postgres` as apps of a group.
+    fn apps(group: &str, owner: Option<&str>, services: &str) -> Vec<Value> {
+        let app = |(name, image)| {
+            json!({"id": format!("/{group}/{name}"), "labels": {LABEL_PROJECT: owner},
+                "container": {"docker": {"image": image}}})
+        };
+        services.split(' ').filter_map(|service| service.split_once('=')).map(app).collect()
+    }
+
+    #[test]
+    fn a_file_is_deployed_to_the_group_of_its_own_project() {
+        let photos = "web=immich:1 db=postgres:15";
+        for (owner, deployed, named, file, group) in [
+            (None, photos, Some("photos"), "web=immich:2 db=postgres:15", Some("docker")),
+            (None, photos, Some("papers"), "db=postgres", None),
+            (None, photos, Some("papers"), "web=paperless db=postgres", None),
+            (None, photos, Some("papers"), "ocr=tika", Some("papers")),
+            (None, "", Some("photos"), photos, None),
+            (Some("photos"), photos, Some("photos"), "other=image", Some("docker")),
+            (Some("photos"), photos, Some("papers"), photos, Some("papers")),
+            (Some("photos"), photos, None, photos, None),
+            (Some("docker"), photos, None, "db=postgres", Some("docker")),
+            (Some("docker"), photos, None, "web=other db=postgres cache=redis", Some("docker")),
+            (Some("docker"), photos, None, "web=wordpress db=mysql", None),
+            (Some("docker"), photos, None, "ocr=paperless db=postgres", None),
+        ] {
+            let with_data = ["/docker/db".to_string()].into();
+            let cluster = Cluster { apps: apps("docker", owner, deployed), with_data };
+            let found = cluster.group_for(&apps("docker", None, file), named, "docker");
+            assert_eq!(found.ok().as_deref(), group, "{owner:?} {deployed}, then {named:?} {file}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! `promote` and `withdraw` for canary and blue/green deployments, and their status messages.
+
+use super::deploy::{self, WaitArgs};
+use crate::client::Client;
+use crate::commands::GlobalArgs;
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{DeploymentView, RolloutView};
+use clap::Args;
+use http::Method;
+
+#[derive(Args, Debug)]
+pub struct DecisionArgs {
+    /// App ID (the leading slash is optional) or deployment ID
+    #[arg(value_name = "APP|ID")]
+    name: String,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub async fn promote(client: &Client, common: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
+    send_decision(client, common, args, "promote").await
+}
+
+pub async fn withdraw(client: &Client, common: &GlobalArgs, args: DecisionArgs) -> Result<u8> {
+    send_decision(client, common, args, "withdraw").await
+}
+
+async fn send_decision(
+    client: &Client,
+    common: &GlobalArgs,
+    args: DecisionArgs,
+    word: &str,
+) -> Result<u8> {
+    let all = in_progress(client).await?;
+    let deployment = find_deployment(&all, &args.name)?;
+    if word == "promote" {
+        can_be_promoted(deployment, &args.name)?;
+    }
+    let path = format!("/v1/bramble/deployments/{}/{word}", deployment.id);
+    let answer = client.call(Method::POST, &path, None).await?;
+    let apps: Vec<&str> = deployment.apps.iter().map(|app| app.app.as_str()).collect();
+    deploy::report(client, common, &answer, &apps, &args.wait).await
+}
+
+/// Returns the deployments in progress.
+pub async fn in_progress(client: &Client) -> Result<Vec<DeploymentView>> {
+    let answer = client.get("/v1/bramble/deployments").await?;
+    serde_json::from_value(answer).context("failed to parse the deployment list")
+}
+
+/// The deployment with this id, or the one that changes this app.
+pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a DeploymentView> {
+    let touches = |deployment: &&DeploymentView| {
+        deployment.apps.iter().any(|app| app.app.trim_matches('/') == name.trim_matches('/'))
+    };
+    let found = all.iter().find(|d| d.id == name).or_else(|| all.iter().find(touches));
+    match found {
+        Some(deployment) => Ok(deployment),
+        None => bail!("no deployment of {name} is in progress"),
+    }
+}
+
+/// Refuses to promote an app that is not awaiting promotion, even if another app in its deployment
+/// is.
+fn can_be_promoted(deployment: &DeploymentView, name: &str) -> Result<()> {
+    let named = |app: &&RolloutView| app.app.trim_matches('/') == name.trim_matches('/');
+    match deployment.apps.iter().find(named) {
+        Some(app) if !app.phase.ends_with("-waiting") => {
+            bail!("{} is not waiting for promotion: its phase is {}", app.app, app.phase)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns a line with the available commands for each app that awaits promotion.
+pub fn promotion_prompts(deployment: &DeploymentView) -> Vec<String> {
+    if !deployment.waiting {
+        return Vec::new();
+    }
+    let what = |app: &RolloutView| match app.phase.as_str() {
+        "canary-waiting" => Some("canary"),
+        "green-waiting" => Some("blue/green deployment"),
+        _ => None,
+    };
+    let line = |app: &RolloutView| {
+        let (new, old) = (&app.new, &app.old);
+        Some(format!(
+            "{}: {} awaiting promotion, {}/{} new and {}/{} old instances ready. Run \
+             `bramble promote {}` to continue or `bramble withdraw {}` to roll back",
+            app.app,
+            what(app)?,
+            new.ready,
+            new.wanted,
+            old.ready,
+            old.instances,
+            app.app.trim_matches('/'),
+            app.app.trim_matches('/'),
+        ))
+    };
+    deployment.apps.iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::native::InstanceSetView;
+
+    fn view(id: &str, app: &str, phase: &str) -> DeploymentView {
+        let set = |wanted, ready| InstanceSetView {
+            version: None,
+            wanted,
+            instances: 9,
+            ready,
+            live: true,
+        };
+        DeploymentView {
+            id: id.into(),
+            version: String::new(),
+            current_step: 1,
+            total_steps: 1,
+            waiting: phase.ends_with("waiting"),
+            undoes: None,
+            apps: vec![RolloutView {
+                app: app.into(),
+                phase: phase.into(),
+                old: set(9, 8),
+                new: set(1, 1),
+                stopping: 0,
+                deadline: None,
+            }],
+        }
+    }
+
+    #[test]
+    fn finds_deployment_by_app_or_id() {
+        let all = [view("d1", "/a", "canary"), view("d2", "/g/b", "rolling")];
+        for (name, id) in [("a", "d1"), ("/a", "d1"), ("/g/b/", "d2"), ("d2", "d2")] {
+            assert_eq!(find_deployment(&all, name).map(|d| d.id.as_str()).ok(), Some(id), "{name}");
+        }
+        let error = find_deployment(&all, "b").expect_err("there is none").to_string();
+        assert_eq!(error, "no deployment of b is in progress");
+    }
+
+    #[test]
+    fn an_app_is_promoted_only_while_it_waits() {
+        for (phase, name, fine) in [
+            ("canary-waiting", "a", true),
+            ("pending", "/a", false),
+            ("pending", "d", true),
+            ("green-waiting", "/a/", true),
+        ] {
+            let known = view("d", "/a", phase);
+            assert_eq!(can_be_promoted(&known, name).is_ok(), fine, "{phase} {name}");
+        }
+    }
+
+    #[test]
+    fn only_waiting_deployments_prompt_for_promotion() {
+        assert_eq!(promotion_prompts(&view("d", "/a", "canary")), [""; 0]);
+        let lines = promotion_prompts(&view("d", "/g/a", "canary-waiting"));
+        assert_eq!(
+            lines,
+            ["/g/a: canary awaiting promotion, 1/1 new and 8/9 old instances ready. Run \
+                 `bramble promote g/a` to continue or `bramble withdraw g/a` to roll back"]
+        );
+        assert!(
+            promotion_prompts(&view("d", "/a", "green-waiting"))[0]
+                .contains("blue/green deployment awaiting promotion")
+        );
+    }
+}

@@ -1,0 +1,178 @@
+//! `top`: shows live resource usage of nodes and apps.
+
+use crate::client::Client;
+use crate::commands::GlobalArgs;
+use crate::output::{print, print_json};
+use crate::table::{Table, size};
+use anyhow::{Context, Result};
+use bramble_protocol::gateway::AppTraffic;
+use bramble_protocol::native::NodeUsageView;
+use clap::Args;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+/// Clears a terminal, and goes to its first line.
+const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
+/// Apps that fit on a screen.
+const APPS_SHOWN: usize = 30;
+
+#[derive(Args, Clone, Debug)]
+pub struct TopArgs {
+    /// Refresh interval in seconds
+    #[arg(short, long, value_name = "SECONDS", default_value_t = 2,
+        value_parser = clap::value_parser!(u64).range(1..=3600))]
+    delay: u64,
+    /// Print once and exit (the default without a terminal)
+    #[arg(long)]
+    once: bool,
+}
+
+/// An app's usage since the previous sample.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct AppRow {
+    tasks: usize,
+    cpus: f64,
+    memory: u64,
+    requests: f64,
+    errors: f64,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: TopArgs) -> Result<u8> {
+    let once = args.once || common.json || !std::io::stdout().is_terminal();
+    let (mut before, mut at) = (sample(client).await?, Instant::now());
+    loop {
+        tokio::time::sleep(Duration::from_secs(args.delay)).await;
+        let now = sample(client).await?;
+        let seconds = at.elapsed().as_secs_f64();
+        if common.json {
+            print_json(&as_json(&before, &now, seconds))?;
+            return Ok(0);
+        }
+        let text = render(&before, &now, seconds);
+        if !once {
+            crate::output::write(CLEAR.as_bytes())?;
+        }
+        print(&text)?;
+        if once {
+            return Ok(0);
+        }
+        (before, at) = (now, Instant::now());
+    }
+}
+
+async fn sample(client: &Client) -> Result<Vec<NodeUsageView>> {
+    let answer = client.get("/v1/bramble/usage").await?;
+    serde_json::from_value(answer).context("failed to parse the response")
+}
+
+/// Cores that were busy.
+fn busy(before: u64, now: u64, seconds: f64) -> f64 {
+    now.saturating_sub(before) as f64 / 1000.0 / seconds
+}
+
+fn machines(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> Vec<(String, f64)> {
+    let cpus = |machine: &NodeUsageView| {
+        let earlier = before.iter().find(|one| one.id == machine.id)?.measured.machine.busy_ms;
+        Some(busy(earlier, machine.measured.machine.busy_ms, seconds))
+    };
+    now.iter().map(|one| (one.name.clone(), cpus(one).unwrap_or_default())).collect()
+}
+
+fn apps(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> BTreeMap<String, AppRow> {
+    let mut rows: BTreeMap<String, AppRow> = BTreeMap::new();
+    for machine in now {
+        let earlier = before.iter().find(|one| one.id == machine.id).map(|one| &one.measured);
+        for task in &machine.measured.tasks {
+            let known = earlier.and_then(|all| all.tasks.iter().find(|one| one.id == task.id));
+            let row = rows.entry(task.app.to_string()).or_default();
+            row.tasks += 1;
+            row.memory += task.memory_bytes;
+            // A task that started after the previous sample used all its CPU time since then.
+            row.cpus += busy(known.map_or(0, |known| known.busy_ms), task.busy_ms, seconds);
+        }
+        for (app, traffic) in &machine.measured.traffic {
+            let Some(known) = earlier.and_then(|all| all.traffic.get(app)) else { continue };
+            let rate = |count: fn(&AppTraffic) -> u64| {
+                count(traffic).saturating_sub(count(known)) as f64 / seconds
+            };
+            let row = rows.entry(app.to_string()).or_default();
+            row.requests += rate(|one| one.requests);
+            row.errors += rate(|one| one.errors);
+        }
+    }
+    rows
+}
+
+fn render(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> String {
+    let mut table = Table::new(&["NODE", "CPUS", "MEMORY", "DISK FREE", "TEMP"]);
+    for ((name, cpus), machine) in machines(before, now, seconds).into_iter().zip(now) {
+        let whole = &machine.measured.machine;
+        let memory = whole.memory_bytes.saturating_sub(whole.memory_available_bytes);
+        let heat = machine.measured.vitals.temperature_c;
+        table.row(vec![
+            name,
+            format!("{cpus:.2}/{}", whole.cpus),
+            format!("{}/{}", size(memory), size(whole.memory_bytes)),
+            size(whole.disk_free_bytes),
+            heat.map_or_else(|| "-".into(), |degrees| format!("{degrees}C")),
+        ]);
+    }
+    let mut rows: Vec<(String, AppRow)> = apps(before, now, seconds).into_iter().collect();
+    rows.sort_by(|(_, one), (_, other)| other.cpus.total_cmp(&one.cpus));
+    let mut list = Table::new(&["APP", "TASKS", "CPUS", "MEMORY", "REQUESTS/S", "ERRORS/S"]);
+    for (app, row) in rows.iter().take(APPS_SHOWN) {
+        list.row(vec![
+            app.clone(),
+            row.tasks.to_string(),
+            format!("{:.2}", row.cpus),
+            size(row.memory),
+            format!("{:.1}", row.requests),
+            format!("{:.1}", row.errors),
+        ]);
+    }
+    format!("{}\n{}", table.render(), list.render())
+}
+
+fn as_json(before: &[NodeUsageView], now: &[NodeUsageView], seconds: f64) -> serde_json::Value {
+    let machine = |(name, cpus): (String, f64)| json!({"name": name, "cpus": cpus});
+    let app = |(app, row): (String, AppRow)| {
+        json!({"app": app, "tasks": row.tasks, "cpus": row.cpus, "memoryBytes": row.memory,
+            "requestsPerSecond": row.requests, "errorsPerSecond": row.errors})
+    };
+    json!({
+        "machines": machines(before, now, seconds).into_iter().map(machine).collect::<Vec<_>>(),
+        "apps": apps(before, now, seconds).into_iter().map(app).collect::<Vec<_>>(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_core::model::{AppId, TaskId};
+    use bramble_protocol::usage::{HostUsage, TaskUsage, UsageReport};
+
+    #[test]
+    fn shows_the_difference_between_samples() {
+        let at = |busy_ms, requests| {
+            let task = TaskUsage {
+                id: TaskId::new("a"),
+                app: AppId::new("/web"),
+                busy_ms: busy_ms / 2,
+                memory_bytes: 2_000_000,
+            };
+            let traffic = AppTraffic { requests, ..AppTraffic::default() };
+            let machine = HostUsage { cpus: 4, busy_ms, ..HostUsage::default() };
+            let traffic = [(AppId::new("/web"), traffic)].into();
+            let measured =
+                UsageReport { machine, tasks: vec![task], traffic, ..UsageReport::default() };
+            vec![NodeUsageView { id: "1".into(), name: "pi-1".into(), measured }]
+        };
+        let text = render(&at(1000, 5), &at(5000, 105), 2.0);
+        let rows: Vec<Vec<&str>> =
+            text.lines().map(|line| line.split_whitespace().collect()).collect();
+        assert_eq!(rows[1][..2], ["pi-1", "2.00/4"]);
+        assert_eq!(rows[4], ["/web", "1", "1.00", "2.0MB", "50.0", "0.0"]);
+    }
+}

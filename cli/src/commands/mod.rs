@@ -1,0 +1,371 @@
+//! Client commands. Each sends API requests and prints a short result, or JSON with `--json`.
+
+mod access;
+mod batch;
+pub mod cluster;
+mod data;
+mod deployment;
+mod diagnostics;
+mod os;
+mod workloads;
+
+use crate::client::{Client, Target};
+use crate::config::{RUN_DIR, RUN_DIR_VARIABLE};
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde_json::Value;
+use std::path::PathBuf;
+
+/// Global flags shared by all commands.
+#[derive(Args, Clone, Debug)]
+pub struct GlobalArgs {
+    /// API URL of any node [default: the local socket, then the latest login, then
+    /// http://127.0.0.1:8080]
+    #[arg(long, global = true, env = "BRAMBLE_URL", value_name = "URL")]
+    pub url: Option<String>,
+    /// Directory of the local node's socket [env: BRAMBLE_RUN_DIR] [default: /run/bramble]
+    // Not read from the environment here: a node must know where the value came from.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub run_dir: Option<PathBuf>,
+    /// Print JSON instead of a table
+    #[arg(long, global = true)]
+    pub json: bool,
+}
+
+impl GlobalArgs {
+    pub fn client(&self) -> Result<Client> {
+        Ok(Client::new(Target::choose(self.url.as_deref(), &self.run_dir())?))
+    }
+
+    /// Returns a client for the local node, if any, regardless of `--url`.
+    fn local_client(&self) -> Option<Client> {
+        let socket = Target::socket(&self.run_dir());
+        socket.map(Client::new)
+    }
+
+    fn run_dir(&self) -> PathBuf {
+        let named = || std::env::var_os(RUN_DIR_VARIABLE).map(PathBuf::from);
+        self.run_dir.clone().or_else(named).unwrap_or_else(|| RUN_DIR.into())
+    }
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ClientCommand {
+    /// Create or update apps from a Marathon or Compose file
+    ///
+    /// Also deploys pods, groups and Chronos jobs. The file replaces the current definition, so
+    /// fields removed from the file are removed from the app. If the file omits `instances`, an app
+    /// keeps its current count.
+    #[command(
+        after_help = "Examples:\n  bramble deploy web.json --wait\n  curl -s HOST:8080/v2/apps/web | bramble deploy -\n  bramble deploy compose.yaml --wait"
+    )]
+    Deploy(deployment::deploy::DeployArgs),
+    /// Run a container, like `docker run`
+    ///
+    /// Runs the command once, prints its output and exits with its exit code. With -d, starts a
+    /// long-running app instead. Accepts the options of `docker run`.
+    #[command(
+        after_help = "Examples:\n  bramble run alpine -- uname -a\n  bramble run -e WORD=hello debian sh -c 'echo $WORD'\n  bramble run -d -p 8000:80 --name web nginx\n  bramble run -d -e POSTGRES_PASSWORD=hidden -v data:/var/lib/postgresql/data postgres:16"
+    )]
+    Run(deployment::docker::RunArgs),
+    /// List jobs
+    ///
+    /// Jobs run on a schedule, after other jobs, or on demand.
+    Jobs(batch::jobs::JobsArgs),
+    /// Run, inspect, disable or remove a job
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  bramble job run backup\n  bramble job history backup failed\n  bramble job logs backup"
+    )]
+    Job(batch::jobs::JobCommand),
+    /// List apps and pods
+    Apps,
+    /// List pods
+    Pods,
+    /// List tasks
+    Ps(workloads::ps::PsArgs),
+    /// Print the logs of a task or app
+    #[command(after_help = "Examples:\n  bramble logs web -f\n  bramble logs web --stderr -n 100")]
+    Logs(workloads::logs::LogsArgs),
+    /// Run a command in a running task
+    #[command(
+        after_help = "Examples:\n  bramble exec -it web sh\n  bramble exec web -- cat /etc/hosts"
+    )]
+    Exec(workloads::exec::ExecArgs),
+    /// Set the instance count of an app or pod
+    #[command(after_help = "Examples:\n  bramble scale web=3 --wait")]
+    Scale(workloads::apps::ScaleArgs),
+    /// Print the JSON of an app, pod, job or node
+    Inspect(workloads::inspect::InspectArgs),
+    /// Stop an app or pod by scaling it to 0
+    Stop(workloads::apps::AppArgs),
+    /// Start a stopped app or pod with its previous instance count
+    Start(workloads::apps::AppArgs),
+    /// Restart an app's tasks using its upgrade strategy
+    Restart(workloads::apps::AppArgs),
+    /// List an app's versions
+    Versions(workloads::versions::VersionsArgs),
+    /// Show an app's change history
+    History(workloads::history::HistoryArgs),
+    /// List or cancel deployments in progress
+    Deployments(deployment::deployments::DeploymentsArgs),
+    /// Roll back an app to its last working or a given version
+    Rollback(deployment::rollback::RollbackArgs),
+    /// Promote a canary or blue/green deployment
+    Promote(deployment::rollouts::DecisionArgs),
+    /// Abort a canary or blue/green deployment
+    ///
+    /// The old version keeps running.
+    Withdraw(deployment::rollouts::DecisionArgs),
+    /// Explain why an app or job is not running
+    ///
+    /// Also shows what would have to change for it to be scheduled.
+    #[command(after_help = "Examples:\n  bramble why web\n  bramble why nightly")]
+    Why(workloads::why::WhyArgs),
+    /// Remove an app, pod or group
+    ///
+    /// Persistent volume data is retained for 7 days.
+    Rm(workloads::apps::RemoveArgs),
+    /// Load an image from a `docker save` or OCI archive
+    #[command(after_help = "Examples:\n  docker save web | bramble load -\n  bramble load web.tar")]
+    Load(data::images::LoadArgs),
+    /// List or remove images
+    Images(data::images::ImagesArgs),
+    /// List agents, or set their attributes and roles
+    #[command(after_help = "Examples:\n  bramble agents\n  bramble agents set pi-1 rack=r1")]
+    Agents(cluster::agents::AgentsArgs),
+    /// Stop scheduling on a node and migrate its tasks
+    ///
+    /// Tasks are migrated as fast as their apps allow.
+    #[command(after_help = "Examples:\n  bramble drain pi-2 --wait; bramble undrain pi-2")]
+    Drain(cluster::drain::DrainArgs),
+    /// Resume scheduling on a drained node
+    Undrain(cluster::drain::UndrainArgs),
+    /// Show an overview of masters, nodes, apps and alerts
+    Status,
+    /// Show live resource usage of nodes and apps
+    Top(diagnostics::top::TopArgs),
+    /// Stream cluster events
+    Events(diagnostics::events::EventsArgs),
+    /// Check nodes for hardware and configuration problems
+    ///
+    /// Checks power, temperature, disk, kernel and network. Exits with 1 if a problem is found.
+    Doctor,
+    /// Show or update the OS image of nodes
+    Os(os::OsArgs),
+    /// Manage secrets
+    #[command(
+        after_help = "Examples:\n  printf %s hidden | bramble secret put shop/password\n  bramble secret ls"
+    )]
+    Secret(access::secret::SecretArgs),
+    /// Show HTTP requests proxied by this node
+    Traffic(diagnostics::traffic::TrafficArgs),
+    /// Generate an HAProxy configuration for all apps
+    Haproxy(cluster::haproxy::HaproxyArgs),
+    /// Print the CA certificate for HTTPS to apps
+    Ca(access::ca::CaArgs),
+    /// Log in to a remote cluster
+    ///
+    /// Later commands use this login to access the cluster's API.
+    #[command(after_help = "Examples:\n  bramble login https://pi-1.local:8080")]
+    Login(access::login::LoginArgs),
+    /// Log out and revoke the login token
+    Logout(access::login::LogoutArgs),
+    /// Manage users, permissions and API tokens
+    #[command(
+        after_help = "Examples:\n  bramble user add ann admin\n  bramble user add joe operate:/shop\n  bramble user token joe ci --days 90"
+    )]
+    User(access::user::UserArgs),
+    /// List the TLS certificates of apps
+    Certificates,
+    /// List and remove persistent volumes
+    Volume(data::volumes::VolumeArgs),
+    /// Show or change cluster-wide settings
+    ///
+    /// dropout-tolerance: how long a node may be unreachable before its tasks are replaced. With
+    /// `auto`, that is about 3 seconds, or 20 for nodes on Wi-Fi and nodes that dropped out in the
+    /// last 24 hours.
+    #[command(
+        after_help = "Examples:\n  bramble settings\n  bramble settings dropout-tolerance=30s"
+    )]
+    Settings(cluster::settings::SettingsArgs),
+    /// List nodes with their role and status
+    Nodes,
+    /// List masters and their Raft status
+    Masters,
+    /// Remove a node from the cluster
+    ///
+    /// The node can no longer connect, and its tasks are rescheduled on other nodes.
+    RmNode(cluster::members::RemoveArgs),
+    /// Print or rotate the join token
+    Token(cluster::members::TokenArgs),
+    /// Collect diagnostics into an archive, excluding secrets
+    #[command(name = "support-bundle")]
+    Support(diagnostics::support::SupportArgs),
+    /// Back up the cluster state to an encrypted file
+    ///
+    /// Includes definitions, versions, deployments, secrets and cluster keys. Excludes images,
+    /// volume data and task logs. Restore it with `bramble restore`.
+    #[command(after_help = "Examples:\n  bramble backup home.backup")]
+    Backup(cluster::backup::BackupArgs),
+}
+
+/// Runs a client command and returns the process exit code.
+pub async fn run(common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
+    let client = common.client()?;
+    let looks = matches!(
+        verb,
+        ClientCommand::Apps
+            | ClientCommand::Status
+            | ClientCommand::Logs(_)
+            | ClientCommand::Exec(_)
+    );
+    let app = verb.app().map(str::to_string);
+    let maybe_job = match &verb {
+        ClientCommand::Logs(args) => Some(args.task.clone()),
+        ClientCommand::Rm(args) => Some(args.app.app().to_string()),
+        _ => None,
+    };
+    let outcome = match (dispatch(&client, common, verb).await, maybe_job) {
+        (Err(error), Some(name)) => {
+            Err(workloads::not_found_hints::of_job(&client, &name, error).await)
+        }
+        (outcome, _) => outcome,
+    };
+    match (outcome, app) {
+        (Err(error), _) if looks => Err(workloads::stale::with_hint(&client, error).await),
+        (Err(error), Some(app)) => {
+            Err(workloads::not_found_hints::with_hint(&client, &app, error).await)
+        }
+        (done, _) => done,
+    }
+}
+
+impl ClientCommand {
+    /// Returns the target app of commands that do not support groups and pods.
+    fn app(&self) -> Option<&str> {
+        match self {
+            ClientCommand::Scale(args) => Some(args.app()),
+            ClientCommand::Restart(args) => Some(args.app()),
+            ClientCommand::Versions(args) => Some(&args.app),
+            ClientCommand::Rollback(args) => Some(&args.app),
+            ClientCommand::Why(args) => Some(&args.app),
+            _ => None,
+        }
+    }
+}
+
+async fn dispatch(client: &Client, common: &GlobalArgs, verb: ClientCommand) -> Result<u8> {
+    match verb {
+        ClientCommand::Deploy(args) => deployment::deploy::run(client, common, args).await,
+        ClientCommand::Run(args) => deployment::docker::run(client, common, args).await,
+        ClientCommand::Jobs(args) => batch::jobs::list(client, common, args).await,
+        ClientCommand::Job(verb) => batch::jobs::run(client, common, verb).await,
+        ClientCommand::Settings(args) => cluster::settings::run(client, common, args).await,
+        ClientCommand::Apps => workloads::apps::list(client, common).await,
+        ClientCommand::Pods => workloads::pods::list(client, common).await,
+        ClientCommand::Ps(args) => workloads::ps::run(client, common, args).await,
+        ClientCommand::Logs(args) => workloads::logs::run(client, args).await,
+        ClientCommand::Exec(args) => workloads::exec::run(client, args).await,
+        ClientCommand::Scale(args) => workloads::apps::scale(client, common, args).await,
+        ClientCommand::Restart(args) => workloads::apps::restart(client, common, args).await,
+        ClientCommand::Rollback(args) => deployment::rollback::run(client, common, args).await,
+        ClientCommand::Versions(args) => workloads::versions::run(client, common, args).await,
+        ClientCommand::Deployments(args) => {
+            deployment::deployments::run(client, common, args).await
+        }
+        ClientCommand::Promote(args) => deployment::rollouts::promote(client, common, args).await,
+        ClientCommand::Withdraw(args) => deployment::rollouts::withdraw(client, common, args).await,
+        ClientCommand::Why(args) => workloads::why::run(client, common, args).await,
+        ClientCommand::Rm(args) => workloads::apps::remove(client, common, args).await,
+        ClientCommand::Load(args) => data::images::load(client, common, args).await,
+        ClientCommand::Images(args) => data::images::run(client, common, args).await,
+        ClientCommand::Agents(args) => cluster::agents::run(client, common, args).await,
+        ClientCommand::Drain(args) => cluster::drain::drain(client, common, args).await,
+        ClientCommand::Os(args) => os::run(client, common, args).await,
+        ClientCommand::Undrain(args) => cluster::drain::undrain(client, common, args).await,
+        ClientCommand::Status => cluster::status::run(client, common).await,
+        ClientCommand::Top(args) => diagnostics::top::run(client, common, args).await,
+        ClientCommand::Events(args) => diagnostics::events::run(client, common, args).await,
+        ClientCommand::Support(args) => diagnostics::support::run(client, common, args).await,
+        ClientCommand::Ca(args) => access::ca::run(client, common, args).await,
+        ClientCommand::Login(args) => access::login::run(common, args).await,
+        ClientCommand::Logout(args) => access::login::logout(common, args).await,
+        ClientCommand::History(args) => workloads::history::run(client, common, args).await,
+        ClientCommand::User(args) => access::user::run(client, common, args).await,
+        ClientCommand::Certificates => access::certificates::run(client, common).await,
+        ClientCommand::Haproxy(args) => cluster::haproxy::run(client, common, args).await,
+        ClientCommand::Traffic(args) => diagnostics::traffic::run(common, args).await,
+        ClientCommand::Doctor => diagnostics::doctor::run(client, common).await,
+        ClientCommand::Secret(args) => access::secret::run(client, common, args).await,
+        ClientCommand::Volume(args) => data::volumes::run(client, common, args).await,
+        ClientCommand::Inspect(args) => workloads::inspect::run(client, args).await,
+        ClientCommand::Stop(args) => workloads::apps::stop(client, common, args).await,
+        ClientCommand::Start(args) => workloads::apps::start(client, common, args).await,
+        ClientCommand::Nodes => cluster::nodes::list(client, common).await,
+        ClientCommand::Masters => cluster::members::masters(client, common).await,
+        ClientCommand::RmNode(args) => cluster::members::remove(client, common, args).await,
+        ClientCommand::Token(args) => cluster::members::token(client, common, args).await,
+        ClientCommand::Backup(args) => cluster::backup::run(client, common, args).await,
+    }
+}
+
+/// Parse a name on the command line. An empty one (an unset variable) would address something else
+/// in the API.
+fn name(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Err("name or ID must not be empty".into()),
+        _ => Ok(text.into()),
+    }
+}
+
+/// The API's path of an app: `/v2/apps/a/b`.
+fn app_path(id: &str) -> String {
+    format!("/v2/apps/{}", encode(id.trim_matches('/')))
+}
+
+/// Percent-encode characters that are not allowed in a path or query; `/` stays.
+fn encode(text: &str) -> String {
+    let mut out = String::new();
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
+                out.push(byte as char);
+            }
+            _ => out.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    out
+}
+
+fn text<'a>(value: &'a Value, key: &str) -> &'a str {
+    value.get(key).and_then(Value::as_str).unwrap_or_default()
+}
+
+fn number(value: &Value, key: &str) -> u64 {
+    value.get(key).and_then(Value::as_u64).unwrap_or_default()
+}
+
+fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+    value.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_not_empty() {
+        assert_eq!(name("pi-1"), Ok("pi-1".into()));
+        for empty in ["", " ", "\t\n"] {
+            assert!(name(empty).is_err(), "{empty:?}");
+        }
+    }
+
+    #[test]
+    fn ids_become_paths() {
+        assert_eq!(app_path("/prod/web"), "/v2/apps/prod/web");
+        assert_eq!(app_path("hello"), "/v2/apps/hello");
+        assert_eq!(app_path("a b?"), "/v2/apps/a%20b%3F");
+    }
+}

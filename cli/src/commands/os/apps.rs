@@ -1,0 +1,92 @@
+//! Apps that cannot move stop with their node. They must run again before the next node restarts,
+//! which may have the only other instances.
+
+use crate::client::Client;
+use crate::commands::workloads::{pods, ps};
+use crate::commands::{list, number, text};
+use anyhow::Result;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The containers of an app or pod.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ContainerCounts {
+    /// Desired count; more may run during a deployment.
+    desired: usize,
+    running: usize,
+    healthy: usize,
+}
+
+impl ContainerCounts {
+    fn add(&mut self, state: &str, health: &str) {
+        self.running += usize::from(state == "running");
+        self.healthy += usize::from(state == "running" && health == "healthy");
+    }
+}
+
+/// Returns the running and healthy container counts of each app and pod.
+///
+/// # Errors
+/// An API request fails.
+pub async fn container_counts(client: &Client) -> Result<BTreeMap<String, ContainerCounts>> {
+    let mut working: BTreeMap<String, ContainerCounts> = BTreeMap::new();
+    let count = |value: &Value, key| usize::try_from(number(value, key)).unwrap_or(usize::MAX);
+    for app in list(&client.get("/v2/apps").await?, "apps") {
+        working.entry(text(app, "id").into()).or_default().desired = count(app, "instances");
+    }
+    for pod in client.get("/v2/pods").await?.as_array().into_iter().flatten() {
+        let instances = pod.get("scaling").map_or(0, |scaling| count(scaling, "instances"));
+        let containers = list(pod, "containers").len();
+        working.entry(text(pod, "id").into()).or_default().desired = instances * containers;
+    }
+    let answer = client.get("/v2/tasks").await?;
+    for task in list(&answer, "tasks") {
+        let of_app = working.entry(text(task, "appId").into()).or_default();
+        of_app.add(&ps::state(task), ps::health(task));
+    }
+    for container in pods::containers(client).await? {
+        working.entry(container.pod).or_default().add(&container.state, container.health);
+    }
+    Ok(working)
+}
+
+/// The first of `apps` with fewer working containers than before.
+pub fn missing<'a>(
+    apps: &'a [String],
+    before: &BTreeMap<String, ContainerCounts>,
+    now: &BTreeMap<String, ContainerCounts>,
+) -> Option<&'a str> {
+    let of = |all: &BTreeMap<String, ContainerCounts>, app: &str| {
+        all.get(app).copied().unwrap_or_default()
+    };
+    let less = |app: &&String| {
+        let (before, now) = (of(before, app), of(now, app));
+        let less = |now_working: usize, before: usize| now_working < before.min(now.desired);
+        less(now.running, before.running) || less(now.healthy, before.healthy)
+    };
+    apps.iter().find(less).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn app_is_missing_until_its_counts_recover() {
+        let all = |wanted, running, healthy| {
+            BTreeMap::from([("/db".into(), ContainerCounts { desired: wanted, running, healthy })])
+        };
+        let apps = ["/db".to_string(), "/failing-before".to_string()];
+        for (now, expected) in [
+            (all(2, 2, 2), None),
+            (all(2, 3, 2), None),
+            (all(2, 1, 1), Some("/db")),
+            (all(2, 2, 1), Some("/db")),
+            // The app was scaled down or removed meanwhile.
+            (all(1, 1, 1), None),
+            (BTreeMap::new(), None),
+        ] {
+            assert_eq!(missing(&apps, &all(2, 4, 2), &now), expected, "{now:?}");
+        }
+    }
+}

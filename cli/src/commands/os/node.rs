@@ -1,0 +1,478 @@
+//! Updates one node: upload, drain, reboot, wait, confirm, undrain, and wait for its apps.
+
+use super::apps::{ContainerCounts, container_counts, missing};
+use super::file::UpdateFile;
+use super::guard::{self, is_reachable};
+use super::{POLL_INTERVAL, RETRY_TIMEOUT, read, retry, with_timeout};
+use crate::client::{Client, ClientError, response_error};
+use crate::commands::data::images::{UploadRejected, follow, progress_bar, streamed};
+use crate::commands::encode;
+use crate::output::print_best_effort;
+use anyhow::{Context, Error, Result, anyhow, bail};
+use bramble_protocol::message::OsSlots;
+use bramble_protocol::native::{AgentView, DrainView, MasterView, OsView};
+use http::Method;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// Maximum upload attempts. Writing to an SD card can load a small node so much that it loses the
+/// leader, or its own leadership, which interrupts the upload.
+const UPLOAD_ATTEMPTS: u32 = 5;
+/// Pause before the next try.
+const UPLOAD_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Longest wait until the spare slot is written after a broken upload: the same as on the node.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
+/// How long a node must be healthy before its new image is confirmed.
+const HEALTHY_FOR: Duration = Duration::from_secs(5);
+/// Longest time until a node that restarts has left its cluster.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum time for the local host to shut down, including its apps.
+const LOCAL_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A node to update, with the options.
+pub struct NodeUpdate<'a> {
+    pub client: &'a Client,
+    pub id: String,
+    pub host: String,
+    pub slots: OsSlots,
+    pub file: &'a UpdateFile,
+    /// This command runs on the node and exits with it, so it cannot wait for the reboot.
+    pub own: bool,
+    /// The node has no agent, and so no tasks to move.
+    pub master_only: bool,
+    pub drain: Duration,
+    pub rejoin_timeout: Duration,
+    pub quiet: bool,
+    pub stage: Stage,
+}
+
+/// The progress of a node's update, needed when it is interrupted.
+#[derive(Debug, Default)]
+pub struct Stage {
+    /// Drained by this update, not by the node's owner.
+    drained: AtomicBool,
+    restarts: AtomicBool,
+    confirmed: AtomicBool,
+}
+
+/// The observed state of a rebooting node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BootState {
+    NotYet,
+    New,
+    FellBack,
+}
+
+/// The result of an upload that was not refused.
+enum Upload {
+    Done,
+    Broken(anyhow::Error),
+}
+
+impl NodeUpdate<'_> {
+    /// Update the node. After an error it has its old image, or is returning to it.
+    pub async fn update(&self) -> Result<()> {
+        self.report(&format!("{} -> {}", self.slots.version, self.file.version));
+        self.upload().await?;
+        let before = retry(|| container_counts(self.client)).await?;
+        let stayed = match self.drain().await {
+            Ok(stayed) => stayed,
+            Err(error) => return Err(self.back_out(error).await),
+        };
+        // Checked again: the steps before took minutes.
+        if let Err(error) = guard::check(self.client, &self.id).await {
+            return Err(self.back_out(error).await);
+        }
+        let spare = if self.slots.slot == "a" { "b" } else { "a" };
+        self.report(&format!("rebooting into slot {spare}"));
+        self.stage.restarts.store(true, Ordering::Relaxed);
+        // A node that its owner has drained stays drained.
+        let opens = self.stage.drained.load(Ordering::Relaxed);
+        let path = format!("os/try?alone={}&drained={}", self.own, !opens);
+        let tried = with_timeout(self.post(&path)).await;
+        if let Err(error) = tried
+            && !self.is_going_down().await
+        {
+            self.stage.restarts.store(false, Ordering::Relaxed);
+            return Err(self.back_out(error).await);
+        }
+        if self.own {
+            self.report(
+                "this is the local node; it confirms its new image automatically after the \
+                 reboot",
+            );
+            return Ok(());
+        }
+        match self.wait(spare).await? {
+            BootState::New => {}
+            BootState::FellBack => {
+                let error = anyhow!(
+                    "{} reverted to slot {}: the new image failed to boot or to rejoin the \
+                     cluster. See its status.txt and console for details",
+                    self.host,
+                    self.slots.slot
+                );
+                return Err(self.back_out(error).await);
+            }
+            BootState::NotYet => {
+                let message = format!(
+                    "{} did not come back with the new image; {}",
+                    self.host,
+                    self.unattended_outcome()
+                );
+                return Err(ClientError::TimedOut {
+                    seconds: self.rejoin_timeout.as_secs(),
+                    message,
+                }
+                .into());
+            }
+        }
+        // Drained until then: apps must not move to a node that will restart again.
+        let confirmed = retry(|| self.post("os/confirm")).await;
+        confirmed.with_context(|| {
+            format!(
+                "failed to confirm the new image on {}; {}",
+                self.host,
+                self.unattended_outcome()
+            )
+        })?;
+        self.stage.confirmed.store(true, Ordering::Relaxed);
+        self.undrain().await?;
+        self.report(&format!("running {}, confirmed", self.file.version));
+        if opens || self.master_only {
+            return self.wait_for_apps(&stayed, &before).await;
+        }
+        let and_apps = match stayed.as_slice() {
+            [] => String::new(),
+            apps => format!("; stopped until then: {}", apps.join(", ")),
+        };
+        self.report(&format!("stays drained until `bramble undrain {}`{and_apps}", self.host));
+        Ok(())
+    }
+
+    /// Whether the node restarts already, so that an interruption cannot leave it as it was.
+    pub fn restarts(&self) -> bool {
+        self.stage.restarts.load(Ordering::Relaxed)
+    }
+
+    /// A hint for a node that stays drained, if it does.
+    pub fn stays_drained(&self) -> String {
+        match self.stage.drained.load(Ordering::Relaxed) {
+            true => format!(". The node remains drained; run `bramble undrain {}`", self.host),
+            false => String::new(),
+        }
+    }
+
+    /// Describes what happens to the node if this command stops waiting for it.
+    pub fn unattended_outcome(&self) -> String {
+        let image = match self.stage.confirmed.load(Ordering::Relaxed) {
+            true => "it keeps its new image",
+            false => "it reverts to its old image automatically within ten minutes of booting",
+        };
+        format!("{image}{}", self.stays_drained())
+    }
+
+    /// Undrains the node after an error and returns that error.
+    async fn back_out(&self, error: Error) -> Error {
+        match self.undrain().await {
+            Ok(()) => error,
+            Err(closed) => error.context(format!("{closed:#}")),
+        }
+    }
+
+    fn report(&self, text: &str) {
+        if !self.quiet {
+            print_best_effort(&format!("{}: {text}\n", self.host));
+        }
+    }
+
+    fn path(&self, rest: &str) -> String {
+        format!("/v1/bramble/agents/{}/{rest}", encode(&self.id))
+    }
+
+    async fn post(&self, rest: &str) -> Result<()> {
+        self.client.call(Method::POST, &self.path(rest), None).await?;
+        Ok(())
+    }
+
+    async fn upload(&self) -> Result<()> {
+        // An interrupted update has started this.
+        if self.slots.writing && self.was_written().await {
+            return Ok(());
+        }
+        let mut last = None;
+        for left in (0..UPLOAD_ATTEMPTS).rev() {
+            self.check_slot().await?;
+            match self.upload_once().await? {
+                Upload::Done => break,
+                Upload::Broken(error) => {
+                    let verdict = error.downcast_ref::<UploadRejected>().cloned();
+                    // The same rejection twice means that another attempt will not help.
+                    if verdict.is_some() && verdict == last {
+                        return Err(error);
+                    }
+                    self.report(&format!("{error:#}"));
+                    if verdict.is_none() && self.was_written().await {
+                        break;
+                    }
+                    if left == 0 {
+                        return Err(error);
+                    }
+                    self.report("retrying");
+                    last = verdict;
+                }
+            }
+            tokio::time::sleep(UPLOAD_RETRY_DELAY).await;
+        }
+        Ok(())
+    }
+
+    /// Refuse to write if another update has restarted the node: its earlier spare slot then has
+    /// the image that runs now, and the other one the image to return to.
+    async fn check_slot(&self) -> Result<()> {
+        let view: Option<OsView> = self.fetch("os").await;
+        match view.and_then(|view| view.slots) {
+            Some(slots) if slots.slot != self.slots.slot => bail!(
+                "{} was rebooted into slot {} by another update and now runs {}. See \
+                 `bramble os status`",
+                self.host,
+                slots.slot,
+                slots.version
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the node has written the whole image although the upload broke. If it has not
+    /// started to write yet, it never will.
+    async fn was_written(&self) -> bool {
+        let end = Instant::now() + WRITE_TIMEOUT;
+        let mut answers_until = Instant::now() + RETRY_TIMEOUT;
+        let mut seen = false;
+        while Instant::now() < end.min(answers_until) {
+            let view: Option<OsView> = self.fetch("os").await;
+            match view.and_then(|view| view.slots) {
+                Some(slots) if slots.writing => {
+                    seen = true;
+                    answers_until = Instant::now() + RETRY_TIMEOUT;
+                }
+                // Without having seen it written, the image may be from an earlier update.
+                Some(slots) => {
+                    return seen && slots.spare_version == Some(self.file.version.clone());
+                }
+                None => {}
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        false
+    }
+
+    /// An error means that the node refuses the upload, and would refuse it again.
+    async fn upload_once(&self) -> Result<Upload> {
+        let file = tokio::fs::File::open(&self.file.path)
+            .await
+            .with_context(|| format!("failed to open {}", self.file.path.display()))?;
+        let bar = progress_bar(Some(self.file.bytes));
+        bar.set_message(self.host.clone());
+        let headers = [("Content-Type", "application/octet-stream")];
+        let path = self.path("os");
+        let opened = self.client.open(Method::POST, &path, &headers, streamed(file)).await;
+        let done = match opened {
+            Ok(answer) if answer.status().is_client_error() => {
+                bar.finish_and_clear();
+                return Err(response_error(answer).await.into());
+            }
+            Ok(answer) if !answer.status().is_success() => Err(response_error(answer).await.into()),
+            Ok(answer) => follow(answer.into_body(), &bar).await,
+            Err(error) => Err(error.into()),
+        };
+        bar.finish_and_clear();
+        let done = done.with_context(|| format!("failed to write the spare slot of {}", self.host));
+        Ok(done.map_or_else(Upload::Broken, |_| Upload::Done))
+    }
+
+    async fn drain_view(&self, method: Method) -> Result<DrainView> {
+        let path = self.path("drain");
+        let ask = async || Ok(self.client.call(method.clone(), &path, None).await?);
+        serde_json::from_value(retry(ask).await?).context("failed to parse the response")
+    }
+
+    /// Migrates the node's tasks. Returns the apps and pods whose tasks cannot move and restart
+    /// with the node.
+    async fn drain(&self) -> Result<Vec<String>> {
+        if self.master_only {
+            return Ok(Vec::new());
+        }
+        let until = Instant::now() + self.drain;
+        if self.drain_view(Method::GET).await?.state == "open" {
+            self.stage.drained.store(true, Ordering::Relaxed);
+        }
+        let mut view = self.drain_view(Method::POST).await?;
+        self.report(&format!("draining, {} remaining", view.tasks.len()));
+        loop {
+            if view.tasks.iter().all(|task| !task.goes) {
+                for task in &view.tasks {
+                    self.report(&format!("{} {}", task.id, task.message));
+                }
+                return Ok(view.tasks.into_iter().map(|task| task.app).collect());
+            }
+            if Instant::now() >= until {
+                let going = view.tasks.iter().filter(|task| task.goes);
+                let going: Vec<String> =
+                    going.map(|task| format!("{}: {}", task.id, task.message)).collect();
+                let message = format!("{} still has tasks: {}", self.host, going.join("; "));
+                return Err(ClientError::TimedOut { seconds: self.drain.as_secs(), message }.into());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            view = self.drain_view(Method::GET).await?;
+        }
+    }
+
+    /// Undrains the node if this update drained it.
+    pub async fn undrain(&self) -> Result<()> {
+        if self.stage.drained.load(Ordering::Relaxed) {
+            let opened = self.drain_view(Method::DELETE).await;
+            opened.with_context(|| {
+                format!("failed to undrain {}{}", self.host, self.stays_drained())
+            })?;
+            self.stage.drained.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the node is rebooting even though its response was lost.
+    async fn is_going_down(&self) -> bool {
+        if self.own {
+            // In that case this program ends here.
+            tokio::time::sleep(LOCAL_SHUTDOWN_TIMEOUT).await;
+            return false;
+        }
+        let until = Instant::now() + DISCONNECT_TIMEOUT;
+        while Instant::now() < until {
+            if !self.is_healthy().await {
+                return true;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        false
+    }
+
+    /// Wait until apps that stopped with the node work as before: their other instances may be on
+    /// the next one.
+    async fn wait_for_apps(
+        &self,
+        apps: &[String],
+        before: &BTreeMap<String, ContainerCounts>,
+    ) -> Result<()> {
+        let until = Instant::now() + self.rejoin_timeout;
+        loop {
+            // For a moment the cluster may have no leader.
+            let now = with_timeout(container_counts(self.client)).await.ok();
+            let missing = now.as_ref().map(|now| missing(apps, before, now));
+            if missing == Some(None) {
+                return Ok(());
+            }
+            if Instant::now() >= until {
+                let app = missing.flatten().unwrap_or("an app");
+                let message = format!("{app} has not recovered since {} rebooted", self.host);
+                return Err(ClientError::TimedOut {
+                    seconds: self.rejoin_timeout.as_secs(),
+                    message,
+                }
+                .into());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Wait until the cluster has seen the node healthy for a while, with its new image or the old
+    /// one.
+    async fn wait(&self, spare: &str) -> Result<BootState> {
+        let until = Instant::now() + self.rejoin_timeout;
+        let mut seen = (BootState::NotYet, Instant::now());
+        let mut left = false;
+        while Instant::now() < until {
+            let view: Option<OsView> =
+                if self.is_healthy().await { self.fetch("os").await } else { None };
+            left |= view.is_none();
+            let slots = view.and_then(|view| view.slots);
+            let look =
+                boot_state(slots.as_ref(), &self.slots.slot, spare, &self.file.version, left);
+            if look != seen.0 {
+                seen = (look, Instant::now());
+            }
+            let enough = match look {
+                BootState::NotYet => None,
+                BootState::New => Some(HEALTHY_FOR),
+                // A node that is shutting down may lose its leader and connect once more.
+                BootState::FellBack => Some(DISCONNECT_TIMEOUT),
+            };
+            if enough.is_some_and(|enough| seen.1.elapsed() >= enough) {
+                return Ok(look);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(BootState::NotYet)
+    }
+
+    /// Whether the cluster sees the node as healthy.
+    async fn is_healthy(&self) -> bool {
+        if self.master_only {
+            let masters: Option<Vec<MasterView>> = get(self.client, "/v1/bramble/masters").await;
+            let own = masters.into_iter().flatten().find(|master| master.id == self.id);
+            return own.is_some_and(|master| is_reachable(&master));
+        }
+        let agent: Option<AgentView> = self.fetch("").await;
+        agent.is_some_and(|agent| agent.connected && agent.reachable)
+    }
+
+    /// Fetches a resource of the node. Returns `None` while the node or the leader is unreachable.
+    async fn fetch<T: DeserializeOwned>(&self, rest: &str) -> Option<T> {
+        get(self.client, self.path(rest).trim_end_matches('/')).await
+    }
+}
+
+async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Option<T> {
+    with_timeout(read(client, path)).await.ok()
+}
+
+/// What a node's slots show. A node that has not restarted yet still runs from the old slot.
+fn boot_state(
+    slots: Option<&OsSlots>,
+    old: &str,
+    spare: &str,
+    version: &str,
+    left: bool,
+) -> BootState {
+    match slots {
+        Some(slots) if slots.slot == spare && slots.version == version => BootState::New,
+        Some(slots) if slots.slot == old && left => BootState::FellBack,
+        _ => BootState::NotYet,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_new_only_on_its_spare_slot() {
+        let slots = |slot: &str, version: &str| OsSlots {
+            slot: slot.into(),
+            version: version.into(),
+            ..OsSlots::default()
+        };
+        for (seen, left, expected) in [
+            (None, true, BootState::NotYet),
+            (Some(slots("a", "1")), false, BootState::NotYet),
+            (Some(slots("a", "1")), true, BootState::FellBack),
+            (Some(slots("b", "2")), true, BootState::New),
+            (Some(slots("b", "2")), false, BootState::New),
+            (Some(slots("b", "1")), true, BootState::NotYet),
+        ] {
+            assert_eq!(boot_state(seen.as_ref(), "a", "b", "2", left), expected, "{seen:?}");
+        }
+    }
+}

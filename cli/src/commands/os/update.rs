@@ -1,0 +1,283 @@
+//! Installs a new image on every node, one after the other.
+
+use super::file::{UpdateFile, lock_file};
+use super::node::{NodeUpdate, Stage};
+use super::{POLL_INTERVAL, RETRY_TIMEOUT, guard, read, retry, with_timeout};
+use crate::client::{Client, EXIT_REFUSED};
+use crate::commands::GlobalArgs;
+use crate::output::{note, print_best_effort, print_json};
+use crate::signals::ShutdownSignals;
+use anyhow::{Context, Result, bail};
+use bramble_protocol::native::{LocalNode, OsView, Status};
+use clap::Args;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+
+#[derive(Args, Debug)]
+pub struct UpdateArgs {
+    /// `.update` files from `bramble-image build`, one per board type
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+    /// Update only this node (repeatable)
+    #[arg(long = "node", value_name = "NAME")]
+    nodes: Vec<String>,
+    /// Maximum time for a node to come back after rebooting, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u64,
+    /// Maximum time to drain a node, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    drain_timeout: u64,
+}
+
+/// What to do with a node.
+#[derive(Debug, PartialEq, Eq)]
+enum Plan<'a> {
+    Update(&'a UpdateFile),
+    /// The node runs this version already.
+    Done(String),
+    /// Skip the node for this reason.
+    Skip(String),
+}
+
+/// The results of all nodes.
+#[derive(Default)]
+struct Report {
+    updated: Vec<String>,
+    current: Vec<String>,
+    skipped: BTreeMap<String, String>,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Result<u8> {
+    let (mut files, mut held) = (Vec::new(), Vec::new());
+    for path in &args.files {
+        files.push(UpdateFile::open(path).await?);
+        // Held until this program ends.
+        held.push(lock_file(path)?);
+    }
+    let status: Status = read(client, "/v1/bramble/status").await?;
+    let views: Vec<OsView> = read(client, "/v1/bramble/os").await?;
+    let own = local_node_id(common).await;
+    let own = own.as_deref();
+    let leader = status.leader.as_deref().and_then(|leader| leader.rsplit_once(':'));
+    let order = ordered(views, leader.map(|(host, _)| host), own);
+    if let Some(missing) =
+        args.nodes.iter().find(|name| !order.iter().any(|v| matches_name(v, name)))
+    {
+        bail!("node '{missing}' not found. List nodes with `bramble os status`");
+    }
+    let chosen =
+        |view: &OsView| args.nodes.is_empty() || args.nodes.iter().any(|n| matches_name(view, n));
+    let mut report = Report::default();
+    // From here on, Ctrl-C stops the update gracefully and SIGHUP is ignored.
+    let mut signals = ShutdownSignals::listen()?;
+    let _hangup = signal(SignalKind::hangup()).context("failed to install the SIGHUP handler")?;
+    for before in order.into_iter().filter(chosen) {
+        let Some(view) = or_interrupted(current_view(client, &before), &mut signals).await? else {
+            report.skip(common, before.host, "no longer a cluster member".into());
+            continue;
+        };
+        let host = before.host;
+        let file = match plan(&view, &files) {
+            Plan::Update(file) => file,
+            Plan::Done(version) => {
+                report.print_skipped(common, &host, &format!("already running {version}"));
+                report.current.push(host);
+                continue;
+            }
+            Plan::Skip(why) => {
+                report.skip(common, host, why);
+                continue;
+            }
+        };
+        let ends = || format!("update stopped at {host}; the remaining nodes are unchanged");
+        let free = guard::check(client, &view.agent_id);
+        or_interrupted(free, &mut signals).await.with_context(ends)?;
+        let node = NodeUpdate {
+            client,
+            own: own == Some(view.agent_id.as_str()),
+            id: view.agent_id,
+            master_only: view.master_only,
+            host: host.clone(),
+            slots: view.slots.unwrap_or_default(),
+            file,
+            drain: Duration::from_secs(args.drain_timeout),
+            rejoin_timeout: Duration::from_secs(args.timeout),
+            quiet: common.json,
+            stage: Stage::default(),
+        };
+        update_interruptibly(&node, &mut signals).await.with_context(ends)?;
+        report.updated.push(host);
+    }
+    if common.json {
+        print_json(&json!({ "updated": report.updated, "left": report.skipped }))?;
+    }
+    // Fail if a named node was skipped or no node runs the new image.
+    let named = !args.nodes.is_empty() && !report.skipped.is_empty();
+    let none = report.updated.is_empty() && report.current.is_empty();
+    Ok(if named || none { EXIT_REFUSED } else { 0 })
+}
+
+impl Report {
+    fn print_skipped(&self, common: &GlobalArgs, host: &str, why: &str) {
+        if !common.json {
+            print_best_effort(&format!("{host}: skipped: {why}\n"));
+        }
+    }
+
+    fn skip(&mut self, common: &GlobalArgs, host: String, why: String) {
+        self.print_skipped(common, &host, &why);
+        self.skipped.insert(host, why);
+    }
+}
+
+/// The present state of a node: updating those before it took minutes. If it was known before, wait
+/// for it, because a new leader may not know its agents yet.
+async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>> {
+    let until = Instant::now() + RETRY_TIMEOUT;
+    loop {
+        let views: Vec<OsView> = retry(|| read(client, "/v1/bramble/os")).await?;
+        let view = views.into_iter().find(|view| view.agent_id == before.agent_id);
+        let left = view.as_ref().filter(|view| view.slots.is_none() && before.slots.is_some());
+        match left {
+            None => return Ok(view),
+            Some(view) if Instant::now() >= until => {
+                let why = view.message.as_deref().unwrap_or("no response");
+                bail!("update stopped at {}, which became unreachable: {why}", view.host);
+            }
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+async fn or_interrupted<T>(
+    asked: impl Future<Output = Result<T>>,
+    signals: &mut ShutdownSignals,
+) -> Result<T> {
+    tokio::select! {
+        answer = asked => answer,
+        () = signals.received() => bail!("interrupted"),
+    }
+}
+
+/// Updates a node. Ctrl-C leaves the node unchanged, or waits for it if it is already rebooting.
+async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSignals) -> Result<()> {
+    let update = node.update();
+    tokio::pin!(update);
+    let mut ends = false;
+    loop {
+        tokio::select! {
+            done = &mut update => {
+                done?;
+                if ends { bail!("interrupted") } else { return Ok(()) }
+            }
+            () = signals.received() => {}
+        }
+        if !node.restarts() {
+            let opened = or_interrupted(node.undrain(), signals).await;
+            opened.with_context(|| format!("interrupted{}", node.stays_drained()))?;
+            bail!("interrupted; {} keeps its old image", node.host);
+        }
+        if ends {
+            bail!("interrupted while waiting for {}; {}", node.host, node.unattended_outcome());
+        }
+        ends = true;
+        let host = &node.host;
+        let text = format!("waiting for {host}; press Ctrl-C again to stop waiting");
+        note!("{text}");
+    }
+}
+
+/// Id of the node on this machine, if there is one: its restart ends this program.
+async fn local_node_id(common: &GlobalArgs) -> Option<String> {
+    let own: LocalNode =
+        with_timeout(read(&common.local_client()?, "/v1/bramble/node")).await.ok()?;
+    Some(own.id)
+}
+
+fn matches_name(view: &OsView, name: &str) -> bool {
+    view.host == name || view.agent_id == name
+}
+
+/// The leader comes late, because its restart causes an election; this program's own node comes
+/// last, because its restart ends the program.
+fn ordered(mut views: Vec<OsView>, leader: Option<&str>, own: Option<&str>) -> Vec<OsView> {
+    views.sort_by_key(|view| {
+        let host = Some(view.host.as_str());
+        (Some(view.agent_id.as_str()) == own, host == leader, view.host.clone())
+    });
+    views
+}
+
+fn plan<'a>(view: &OsView, files: &'a [UpdateFile]) -> Plan<'a> {
+    let Some(slots) = &view.slots else {
+        return Plan::Skip(view.message.clone().unwrap_or_else(|| "no response".into()));
+    };
+    let Some(file) = files.iter().find(|file| file.board == slots.board) else {
+        return Plan::Skip(format!("no update file for board {}", slots.board));
+    };
+    if slots.trial_seconds_left.is_some() {
+        return Plan::Skip(
+            "its image is unconfirmed; wait until it is confirmed or reverted".into(),
+        );
+    }
+    if slots.version == file.version {
+        return Plan::Done(file.version.clone());
+    }
+    Plan::Update(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bramble_protocol::message::OsSlots;
+
+    fn view(host: &str, board: &str, version: &str) -> OsView {
+        let slots = OsSlots {
+            board: board.into(),
+            version: version.into(),
+            slot: "a".into(),
+            ..OsSlots::default()
+        };
+        OsView { agent_id: host.into(), host: host.into(), slots: Some(slots), ..OsView::default() }
+    }
+
+    #[test]
+    fn local_node_is_updated_last() {
+        let views = ["a", "b", "c"].map(|host| view(host, "pi", "1")).to_vec();
+        let hosts = |leader, own| -> Vec<String> {
+            ordered(views.clone(), leader, own).into_iter().map(|view| view.host).collect()
+        };
+        assert_eq!(hosts(None, None), ["a", "b", "c"]);
+        assert_eq!(hosts(Some("a"), None), ["b", "c", "a"]);
+        assert_eq!(hosts(Some("a"), Some("b")), ["c", "a", "b"]);
+        assert_eq!(hosts(Some("a"), Some("a")), ["b", "c", "a"]);
+    }
+
+    #[test]
+    fn skips_nodes_that_need_no_update() {
+        let file = |board: &str| UpdateFile {
+            path: "x".into(),
+            version: "2".into(),
+            board: board.into(),
+            bytes: 1,
+        };
+        let files = [file("x86"), file("pi")];
+        assert_eq!(plan(&view("a", "pi", "1"), &files), Plan::Update(&files[1]));
+        assert_eq!(plan(&view("a", "pi", "2"), &files), Plan::Done("2".into()));
+        let mut trial = view("a", "pi", "1");
+        if let Some(slots) = &mut trial.slots {
+            slots.trial_seconds_left = Some(1);
+        }
+        let away = OsView { message: Some("not connected".into()), ..OsView::default() };
+        for (view, why) in [
+            (view("a", "arm64-uefi", "1"), "no update file for board arm64-uefi"),
+            (trial, "its image is unconfirmed; wait until it is confirmed or reverted"),
+            (away, "not connected"),
+        ] {
+            assert_eq!(plan(&view, &files), Plan::Skip(why.into()));
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! `logs`: prints the output of tasks; with several tasks, each line names its task.
+
+use crate::client::{Client, ClientError, full_body, response_error, with_retries};
+use crate::commands::{app_path, encode, list, text};
+use crate::output::{Stream, note, write_to};
+use anyhow::{Context, Result};
+use bramble_protocol::lines::LinePrefixer;
+use clap::Args;
+use http::Method;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Poll interval for new tasks while following an app's output.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Characters of an instance's id that are shown.
+const INSTANCE_CHARS: usize = 6;
+
+#[derive(Args, Clone, Debug)]
+pub struct LogsArgs {
+    /// Task ID, task ID prefix, or app ID for all of its tasks
+    pub(crate) task: String,
+    /// Follow the output, including that of replacement tasks
+    #[arg(short, long)]
+    follow: bool,
+    /// Show only standard error
+    #[arg(long)]
+    stderr: bool,
+    /// Show only standard output
+    #[arg(long, conflicts_with = "stderr")]
+    stdout: bool,
+    /// Show only the last N lines of each stream
+    #[arg(short = 'n', long, value_name = "N")]
+    tail: Option<u32>,
+}
+
+impl LogsArgs {
+    /// Both outputs of one task, which may have ended.
+    pub fn of_task(task: String, follow: bool, tail: Option<u32>) -> Self {
+        Self { task, follow, stderr: false, stdout: false, tail }
+    }
+}
+
+/// Print both outputs of a task until it ends.
+pub async fn of_task(client: &Client, task: &str) -> Result<()> {
+    run(client, LogsArgs::of_task(task.into(), true, None)).await.map(|_| ())
+}
+
+/// One output of one task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Source {
+    task: String,
+    stderr: bool,
+    /// The stream on which it is printed.
+    to: Stream,
+    /// Prefix of each line.
+    prefix: String,
+}
+
+pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
+    let mut known: BTreeSet<String> = tasks(client, &args.task).await.into_iter().collect();
+    let several = known.len() > 1;
+    let mut reading = JoinSet::new();
+    let mut first: Vec<Source> =
+        known.iter().flat_map(|task| sources(&args, task, several)).collect();
+    if !several {
+        // The name as given: it may be that of a task that has ended.
+        first = sources(&args, args.task.trim_start_matches('/'), false);
+    }
+    for source in first {
+        reading.spawn(copy(client.clone(), args.clone(), source));
+    }
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
+    loop {
+        tokio::select! {
+            ended = reading.join_next() => {
+                // All logs have been read, or standard output is closed.
+                let Some(ended) = ended else { return Ok(0) };
+                if !ended.context("failed to read a log")?? {
+                    return Ok(0);
+                }
+            }
+            _ = looks.tick(), if args.follow && !known.is_empty() => {
+                let now = tasks(client, &args.task).await;
+                let new: Vec<String> = now.into_iter().filter(|id| known.insert(id.clone())).collect();
+                for source in new.iter().flat_map(|task| sources(&args, task, several)) {
+                    reading.spawn(copy(client.clone(), args.clone(), source));
+                }
+            }
+        }
+    }
+}
+
+/// The outputs of a task to print; with `several` tasks, each line gets a prefix.
+fn sources(args: &LogsArgs, task: &str, several: bool) -> Vec<Source> {
+    let prefix = if several { prefix(task) } else { String::new() };
+    let source = |stderr, to| Source { task: task.into(), stderr, to, prefix: prefix.clone() };
+    match (args.stdout, args.stderr) {
+        (false, false) => vec![source(false, Stream::Out), source(true, Stream::Err)],
+        (_, stderr) => vec![source(stderr, Stream::Out)],
+    }
+}
+
+/// The tasks of an app or pod; none if `name` is a task or unknown.
+async fn tasks(client: &Client, name: &str) -> Vec<String> {
+    if name.contains(".instance-") {
+        return Vec::new();
+    }
+    if let Ok(answer) = client.get(&format!("{}/tasks", app_path(name))).await {
+        return list(&answer, "tasks").iter().map(|task| text(task, "id").to_string()).collect();
+    }
+    let path = format!("/v2/pods/{}::status", encode(name.trim_matches('/')));
+    let Ok(pod) = client.get(&path).await else { return Vec::new() };
+    let instances = list(&pod, "instances").iter();
+    let containers = instances.flat_map(|instance| list(instance, "containers"));
+    let id = |container: &Value| text(container, "containerId").to_string();
+    containers.map(id).filter(|id| !id.is_empty()).collect()
+}
+
+/// `web.7f3a1c | `, for a pod also with the name of the container.
+fn prefix(task: &str) -> String {
+    let Some((app, rest)) = task.split_once(".instance-") else { return format!("{task} | ") };
+    let mut parts = rest.split('.');
+    let instance: String = parts.next().unwrap_or_default().chars().take(INSTANCE_CHARS).collect();
+    match parts.next().filter(|container| *container != "_app") {
+        Some(container) => format!("{app}.{instance}.{container} | "),
+        None => format!("{app}.{instance} | "),
+    }
+}
+
+/// Print one output until its end. `false`: standard output is closed.
+async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
+    let path = format!(
+        "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
+        encode(&source.task),
+        source.stderr,
+        args.follow
+    );
+    let first = args.tail.map_or(path.clone(), |lines| format!("{path}&tail={lines}"));
+    // With --tail the byte offset is unknown, so a reconnect resumes at the end.
+    let later = if args.tail.is_some() { format!("{path}&tail=0") } else { path };
+    let mut body = open(&client, &first).await?;
+    let mut lines = LinePrefixer::new(source.prefix);
+    // Bytes printed so far, and bytes to skip after a reconnect.
+    let (mut printed, mut known) = (0, 0);
+    while let Some(frame) = body.frame().await {
+        let data = match frame {
+            Ok(frame) => frame.into_data().unwrap_or_default(),
+            Err(error) if !args.follow => return Err(error).context("log stream interrupted"),
+            // The leader changed or the node is restarting.
+            Err(_) => {
+                if args.tail.is_some() {
+                    note!("log stream of {} interrupted; some lines may be missing", source.task);
+                }
+                body = with_retries(|| open(&client, &later)).await?;
+                known = if args.tail.is_some() { 0 } else { printed };
+                continue;
+            }
+        };
+        let new = data.slice(known.min(data.len())..);
+        known -= data.len() - new.len();
+        printed += new.len();
+        // `bramble logs | head` ends when `head` ends.
+        if !write_to(source.to, &lines.push(&new))? {
+            return Ok(false);
+        }
+    }
+    write_to(source.to, &lines.flush())
+}
+
+async fn open(client: &Client, path: &str) -> Result<Incoming, ClientError> {
+    let answer = client.open(Method::GET, path, &[], full_body(&[])).await?;
+    if !answer.status().is_success() {
+        return Err(response_error(answer).await);
+    }
+    Ok(answer.into_body())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_prefixed_with_their_task() {
+        for (task, expected) in [
+            ("shop_web.instance-7f3a1c99-0._app.3", "shop_web.7f3a1c | "),
+            ("pair.instance-7f3a1c99-0.side.1", "pair.7f3a1c.side | "),
+        ] {
+            assert_eq!(prefix(task), expected);
+        }
+    }
+}

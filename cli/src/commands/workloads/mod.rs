@@ -1,0 +1,14 @@
+//! Commands that list, inspect and control apps, pods and tasks.
+
+pub(super) mod apps;
+pub(super) mod exec;
+pub(super) mod history;
+pub(super) mod inspect;
+pub(super) mod logs;
+pub(super) mod not_found_hints;
+pub(super) mod pods;
+pub(super) mod ps;
+pub(super) mod stale;
+pub(super) mod terminal;
+pub(super) mod versions;
+pub(super) mod why;

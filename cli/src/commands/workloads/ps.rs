@@ -1,0 +1,135 @@
+//! `ps`: lists tasks and their nodes, and with `--all` also tasks that exited.
+
+use super::{pods, stale};
+use crate::client::Client;
+use crate::commands::{GlobalArgs, list as items, text};
+use crate::output::{print, print_json};
+use crate::table::{Table, age};
+use anyhow::{Context, Result};
+use bramble_core::model::AppId;
+use bramble_core::services::name_of;
+use bramble_protocol::native::{AgentView, TaskExitView};
+use bramble_protocol::timestamp;
+use clap::Args;
+use http::Method;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+#[derive(Args, Debug)]
+pub struct PsArgs {
+    /// Also show tasks that exited unexpectedly, with exit codes and restart counts
+    #[arg(short, long)]
+    all: bool,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: PsArgs) -> Result<u8> {
+    let (headers, answer) = client.exchange(Method::GET, "/v2/tasks", b"").await?;
+    let stale = stale::reason(&headers);
+    if let Some(reason) = &stale {
+        stale::warn(reason);
+    }
+    let ended = if args.all { ended(client).await? } else { Vec::new() };
+    if common.json {
+        let mut answer = answer;
+        if args.all {
+            answer["ended"] = serde_json::to_value(&ended)?;
+        }
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let names = names(client).await;
+    let mut table =
+        Table::new(&["TASK", "APP", "STATE", "HEALTH", "NODE", "HOST", "PORTS", "UP", "NAME"]);
+    for task in items(&answer, "tasks") {
+        let ports: Vec<String> = items(task, "ports").iter().map(Value::to_string).collect();
+        table.row(vec![
+            text(task, "id").into(),
+            text(task, "appId").into(),
+            state(task),
+            health(task).into(),
+            names.get(text(task, "slaveId")).cloned().unwrap_or_else(|| "-".into()),
+            text(task, "host").into(),
+            ports.join(","),
+            since(text(task, "startedAt")),
+            name_of(&AppId::new(text(task, "appId"))),
+        ]);
+    }
+    let containers = match pods::containers(client).await {
+        // A node without a master knows its own tasks, but not to which pods they belong.
+        Err(error) if stale.is_some() => {
+            stale::warn(&format!("containers of pods are not shown: {error}"));
+            Vec::new()
+        }
+        known => known?,
+    };
+    for container in containers {
+        let up = since(&container.since);
+        let pods::Container { id, pod, state, health, agent, host, ports, .. } = container;
+        let name = names.get(&agent).cloned().unwrap_or_else(|| "-".into());
+        let dns = name_of(&AppId::new(pod.as_str()));
+        table.row(vec![id, pod, state, health.into(), name, host, ports, up, dns]);
+    }
+    table.sorted().print()?;
+    if args.all {
+        print(&format!("\n{}", exited_table(&ended).render()))?;
+    }
+    Ok(0)
+}
+
+async fn ended(client: &Client) -> Result<Vec<TaskExitView>> {
+    let answer = client.get("/v1/bramble/ended").await?;
+    serde_json::from_value(answer).context("failed to parse the list of exited tasks")
+}
+
+fn exited_table(ended: &[TaskExitView]) -> Table {
+    let mut table =
+        Table::new(&["EXITED TASK", "APP", "STATE", "EXIT", "RESTARTS", "NODE", "AGO", "MESSAGE"]);
+    for end in ended.iter().rev() {
+        table.row(vec![
+            end.task_id.clone(),
+            end.app.clone(),
+            end.state.trim_start_matches("TASK_").to_lowercase(),
+            end.exit_code.map_or_else(|| "-".into(), |code| code.to_string()),
+            (end.restarts + runs_before(&end.task_id)).to_string(),
+            end.host.clone(),
+            age(end.seconds_ago),
+            end.message.lines().next().unwrap_or_default().into(),
+        ]);
+    }
+    table
+}
+
+/// How often the instance has run before: its task ids end with that number, starting at 1.
+fn runs_before(task_id: &str) -> u32 {
+    let run = task_id.rsplit_once('.').and_then(|(_, run)| run.parse::<u32>().ok());
+    run.map_or(0, |run| run.saturating_sub(1))
+}
+
+/// The nodes' names by their agents' ids; empty if no master answers.
+async fn names(client: &Client) -> BTreeMap<String, String> {
+    let Ok(answer) = client.get("/v1/bramble/agents").await else { return BTreeMap::new() };
+    let agents: Vec<AgentView> = serde_json::from_value(answer).unwrap_or_default();
+    agents.into_iter().map(|agent| (agent.id, agent.name)).collect()
+}
+
+/// A task's state in the form that is shown: `running`.
+pub(crate) fn state(task: &Value) -> String {
+    text(task, "state").trim_start_matches("TASK_").to_lowercase()
+}
+
+pub(crate) fn health(task: &Value) -> &'static str {
+    let results = items(task, "healthCheckResults");
+    if results.is_empty() {
+        return "-";
+    }
+    let alive = |result: &Value| result.get("alive").and_then(Value::as_bool) == Some(true);
+    if results.iter().all(alive) { "healthy" } else { "unhealthy" }
+}
+
+/// The time since an API timestamp.
+fn since(started: &str) -> String {
+    let Some(started) = timestamp::parse(started) else { return "-".into() };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    age(now.as_secs().saturating_sub(started.0 / 1_000))
+}

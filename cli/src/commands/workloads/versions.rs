@@ -1,0 +1,71 @@
+//! `versions`: lists an app's versions, and which one `rollback` would use.
+
+use super::why;
+use crate::client::Client;
+use crate::commands::{GlobalArgs, app_path, list, number, text};
+use crate::output::{print, print_json};
+use crate::table::Table;
+use anyhow::Result;
+use clap::Args;
+use serde_json::Value;
+
+#[derive(Args, Debug)]
+pub struct VersionsArgs {
+    /// App ID (the leading slash is optional)
+    #[arg(value_parser = crate::commands::name)]
+    pub(crate) app: String,
+}
+
+pub async fn run(client: &Client, common: &GlobalArgs, args: VersionsArgs) -> Result<u8> {
+    let path = format!("{}/versions", app_path(&args.app));
+    let answer = client.get(&path).await?;
+    if common.json {
+        print_json(&answer)?;
+        return Ok(0);
+    }
+    let back = why::fetch(client, &args.app).await?;
+    let back = back.get("wayBack").map(|back| text(back, "version")).unwrap_or_default();
+    let mut table = Table::new(&["VERSION", "INSTANCES", "IMAGE/COMMAND", ""]);
+    for (at, version) in list(&answer, "versions").iter().filter_map(Value::as_str).enumerate() {
+        let app = client.get(&format!("{path}/{version}")).await?;
+        let note = match at {
+            0 => "current",
+            _ if version == back => "rollback target",
+            _ => "",
+        };
+        let instances = number(&app, "instances").to_string();
+        table.row(vec![version.into(), instances, image_or_command(&app), note.into()]);
+    }
+    print(&table.render())?;
+    Ok(0)
+}
+
+/// The app's image, or else its command, in one line.
+fn image_or_command(app: &Value) -> String {
+    const CHARS_MAX: usize = 50;
+    let image = app.pointer("/container/docker/image").and_then(Value::as_str);
+    let line = image.unwrap_or_else(|| text(app, "cmd")).lines().next().unwrap_or_default();
+    match line.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &line[..end]),
+        None => line.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn version_shows_its_image_or_command() {
+        let long = "x".repeat(60);
+        for (app, told) in [
+            (json!({"cmd": "a", "container": {"docker": {"image": "web:2"}}}), "web:2"),
+            (json!({"cmd": "sleep 1\nsleep 2"}), "sleep 1"),
+            (json!({"args": ["a"]}), ""),
+            (json!({ "cmd": long }), &format!("{}...", &long[..50])),
+        ] {
+            assert_eq!(image_or_command(&app), told);
+        }
+    }
+}

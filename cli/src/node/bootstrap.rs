@@ -1,0 +1,232 @@
+//! Bootstraps the cluster from a bootstrap file, or joins it if it already exists.
+//!
+//! A node cannot know whether it has the only copy of the file or whether the file was used before:
+//! an SD card may be reflashed, a file copied, a disk lost. So the node listens before it
+//! bootstraps (`silence`). If it finds the cluster later, it abandons its own bootstrap, provided
+//! that no node has joined and no user has stored anything
+//! (`bramble_master::membership::provisional`).
+
+mod file;
+mod quiet_period;
+
+pub use file::consume;
+
+use super::joining;
+use super::peer_finder::PeerFinder;
+use crate::config::NodeConfig;
+use crate::signals::ShutdownSignals;
+use anyhow::{Result, bail};
+use bramble_core::model::{NodeId, NodeRole};
+use bramble_master::membership::bootstrap::{self, Keys};
+use bramble_master::membership::provisional::Provisional;
+use bramble_master::server::Master;
+use bramble_net::{
+    AnnouncementGuard, BootstrapCandidate, BootstrapFile, Identity, JoinToken, NodeKey,
+    cluster_id_of,
+};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// Interval between checks whether the bootstrap can still be abandoned.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between searches for a cluster that a network outage may have hidden.
+const REQUERY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Bootstraps or joins the cluster of a bootstrap file.
+pub struct Bootstrapper {
+    /// `None`: the data directory has everything from the file that is still needed.
+    file: Option<BootstrapFile>,
+    token: JoinToken,
+    cluster_id: Option<String>,
+    key: NodeKey,
+    provisional: Provisional,
+    /// Whether this node has already bootstrapped the cluster, possibly unnoticed by other nodes.
+    bootstrapped: bool,
+    /// False once this node has started to abandon its bootstrap.
+    can_bootstrap: bool,
+}
+
+/// Prepares to bootstrap or join. Returns `None` if the node is already a member or has no
+/// bootstrap file.
+///
+/// # Errors
+/// The file is invalid, or conflicts with other settings or the data directory.
+pub fn prepare(config: &NodeConfig, role: NodeRole) -> Result<Option<Bootstrapper>> {
+    let provisional = Provisional::of(&config.data_dir);
+    let directory = bootstrap::identity_dir(&config.data_dir);
+    let known = Identity::load(&directory)?;
+    if known.is_some() && !provisional.is_active() {
+        return Ok(None);
+    }
+    if let Some(known) = &known {
+        joining::check_role(config, known, role)?;
+    }
+    let key_path = Identity::key_path(&directory);
+    if !provisional.is_active() {
+        let Some(file) = file::read(config, role)? else { return Ok(None) };
+        let key = NodeKey::load_or_create(&key_path)?;
+        if provisional.authority(&key)?.is_some() {
+            bail!(
+                "{} contains the keys of a cluster that this node started to create without \
+                 a bootstrap file. Omit --founding or use an empty --data-dir",
+                config.data_dir.display()
+            );
+        }
+        return Ok(Some(Bootstrapper::of(file, key, provisional)));
+    }
+    let key = NodeKey::load_or_create(&key_path)?;
+    if let (Some(ca), Some(token)) = (provisional.authority(&key)?, provisional.token()?) {
+        let (cluster_id, founded) = (Some(ca.cluster_id()?), known.is_some());
+        let founder = Bootstrapper {
+            file: None,
+            token,
+            cluster_id,
+            key,
+            provisional,
+            bootstrapped: founded,
+            can_bootstrap: true,
+        };
+        return Ok(Some(founder));
+    }
+    // An earlier process was interrupted while bootstrapping or abandoning its bootstrap.
+    if let Some(file) = file::read(config, role)? {
+        return Ok(Some(Bootstrapper::of(file, key, provisional)));
+    }
+    let Some(token) = provisional.token()? else {
+        provisional.finalize()?;
+        return Ok(None);
+    };
+    let cluster_id = known.map(|known| cluster_id_of(&known.ca)).transpose()?;
+    let (founded, can_found) = (false, false);
+    Ok(Some(Bootstrapper {
+        file: None,
+        token,
+        cluster_id,
+        key,
+        provisional,
+        bootstrapped: founded,
+        can_bootstrap: can_found,
+    }))
+}
+
+impl Bootstrapper {
+    fn of(file: BootstrapFile, key: NodeKey, provisional: Provisional) -> Bootstrapper {
+        let (token, cluster_id) = (file.token.clone(), Some(file.cluster_id.clone()));
+        let (founded, can_found) = (false, true);
+        Bootstrapper {
+            file: Some(file),
+            token,
+            cluster_id,
+            key,
+            provisional,
+            bootstrapped: founded,
+            can_bootstrap: can_found,
+        }
+    }
+
+    /// The id of the cluster, if it is known.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.cluster_id.clone()
+    }
+
+    /// Bootstraps or joins the cluster. After a bootstrap, keep the returned announcement until the
+    /// node itself is announced: other candidates wait as long as they receive it.
+    ///
+    /// # Errors
+    /// The cluster rejects this node, or a write fails.
+    pub async fn keys(
+        self,
+        config: &NodeConfig,
+        role: NodeRole,
+        finder: &PeerFinder,
+        port: u16,
+        signals: &mut ShutdownSignals,
+    ) -> Result<(Keys, Option<AnnouncementGuard>)> {
+        let own = BootstrapCandidate {
+            cluster: self.cluster_id.clone().unwrap_or_default(),
+            node_id: self.key.node_id(),
+            bootstrapped: self.bootstrapped,
+        };
+        let nobody_else = async {
+            match self.can_bootstrap {
+                true => quiet_period::wait_until_quiet(finder, &own, port).await,
+                false => std::future::pending().await,
+            }
+        };
+        let (token, key, may) = (&self.token, self.key.clone(), self.can_bootstrap);
+        tokio::select! {
+            joined = joining::request_admission(config, role, finder, token, key, signals, may) => {
+                let (identity, name) = joined?;
+                joining::save_name(config, &name)?;
+                if self.bootstrapped {
+                    tracing::warn!("cluster already exists; abandoning this node's bootstrap, which no \
+                         node had joined");
+                }
+                self.abandon(config, &identity)?;
+                Ok((Keys::joined(identity)?, None))
+            }
+            standing = nobody_else => {
+                if let Some(file) = &self.file {
+                    tracing::info!(cluster = %file.cluster_id, name = %file.name,
+                        "no existing cluster found, bootstrapping");
+                    self.provisional.begin(file, &self.key)?;
+                }
+                Ok((Keys::load_or_create(&config.data_dir, role)?, standing))
+            }
+        }
+    }
+
+    fn abandon(&self, config: &NodeConfig, joined: &Identity) -> Result<()> {
+        if self.provisional.is_active() {
+            return Ok(self.provisional.abandon(joined)?);
+        }
+        Ok(joined.save(&bootstrap::identity_dir(&config.data_dir))?)
+    }
+}
+
+/// Resolves when a node of the same cluster is found that has not joined this node, as long as the
+/// bootstrap can still be abandoned.
+pub async fn superseded(master: &Master, finder: &PeerFinder, own: &NodeId) -> NodeId {
+    let directory = finder.directory();
+    let mut changes = directory.changes();
+    let mut asked = Instant::now();
+    while master.provisional().is_active() {
+        changes.mark_unchanged();
+        if asked.elapsed() >= REQUERY_INTERVAL {
+            asked = Instant::now();
+            finder.requery().await;
+        }
+        let seen = directory.observations().into_iter().map(|sighting| sighting.node_id);
+        if let Some(stranger) = seen.into_iter().find(|id| id != own && !master.knows(id)) {
+            return stranger;
+        }
+        // The timeout is needed because `changes` does not report that the bootstrap became final.
+        let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+    }
+    std::future::pending().await
+}
+
+/// Re-executes the process with the same arguments, which closes all open files.
+///
+/// Removes `seen_file`: it lists this node and possibly another node that abandoned its bootstrap,
+/// and trying those addresses would delay the next bootstrap.
+pub fn reexec(seen_file: &Path) -> anyhow::Error {
+    let _ = std::fs::remove_file(seen_file);
+    let arguments = std::env::args_os().skip(1);
+    let failed = Command::new("/proc/self/exe").args(arguments).exec();
+    anyhow::Error::new(failed).context("failed to restart the node")
+}
+
+/// Keep the candidacy until all other candidates have had time to find the cluster.
+pub fn retire(standing: Option<AnnouncementGuard>) {
+    let Some(standing) = standing else { return };
+    tokio::spawn(async move {
+        tokio::time::sleep(quiet_period::QUIET_PERIOD).await;
+        drop(standing);
+    });
+}
+
+#[cfg(test)]
+mod tests;

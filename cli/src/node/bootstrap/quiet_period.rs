@@ -1,0 +1,263 @@
+//! Waits before bootstrapping, to detect an existing cluster or another candidate.
+
+use crate::node::agent::is_container_link;
+use crate::node::peer_finder::PeerFinder;
+use bramble_net::{AnnouncementGuard, BootstrapCandidate, BootstrapCandidates};
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::{AddressFamily, SockaddrLike};
+use std::time::{Duration, Instant};
+
+/// Time without any other node before bootstrapping. A bootstrapping node is found within two or
+/// three seconds; mDNS sends four queries in this period.
+pub const QUIET_PERIOD: Duration = Duration::from_secs(10);
+/// Pause between two checks.
+const TICK: Duration = Duration::from_millis(250);
+/// Interval between checks that a higher-priority candidate still exists.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Required rounds without a response from any known address; the first may have started early.
+const ROUNDS: u64 = 2;
+/// Pause before the reason for waiting is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The state of the network as seen by a bootstrap candidate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Observation {
+    /// No wired or wireless network is connected, so finding no node proves nothing.
+    NoNetwork,
+    /// This node is not announced yet, so the others cannot know of it.
+    NotAnnounced,
+    /// Another candidate has priority.
+    Rival,
+    /// A node of the cluster.
+    Cluster,
+    Nobody,
+}
+
+/// Tracks how long no other node has been found.
+#[derive(Debug, Default)]
+struct QuietPeriod {
+    since: Option<(Instant, u64)>,
+}
+
+impl QuietPeriod {
+    /// Whether it has lasted long enough, with `rounds` of trying all addresses so far. It begins
+    /// again whenever something is found.
+    fn lasted(&mut self, heard: Observation, now: Instant, rounds: u64) -> bool {
+        if heard != Observation::Nobody {
+            self.since = None;
+            return false;
+        }
+        let (since, first) = *self.since.get_or_insert((now, rounds));
+        now.duration_since(since) >= QUIET_PERIOD && rounds >= first + ROUNDS
+    }
+}
+
+/// Resolves after the quiet period. Returns this node's candidacy if mDNS is available.
+pub async fn wait_until_quiet(
+    finder: &PeerFinder,
+    own: &BootstrapCandidate,
+    port: u16,
+) -> Option<AnnouncementGuard> {
+    let (mut standing, mut candidates) = announce_candidacy(finder, own, port).await;
+    let (mut silence, mut report) = (QuietPeriod::default(), WaitLogger::default());
+    let mut doubted = Instant::now();
+    loop {
+        let now = Instant::now();
+        let heard = observe(finder, own, standing.is_some(), candidates.as_ref());
+        report.log(heard, now, finder);
+        if heard == Observation::Cluster {
+            // The other node may have abandoned its bootstrap and be a candidate again. Withdraw,
+            // or each node would wait for the other.
+            standing = None;
+        }
+        if silence.lasted(heard, now, finder.probe_results().rounds) {
+            return standing;
+        }
+        let Some(candidates) = &mut candidates else {
+            tokio::time::sleep(TICK).await;
+            continue;
+        };
+        if heard == Observation::Rival && now.duration_since(doubted) >= RECHECK_INTERVAL {
+            doubted = now;
+            candidates.verify().await;
+        }
+        let _ = tokio::time::timeout(TICK, candidates.changed()).await;
+    }
+}
+
+/// Announce that this node is a candidate, and look for others.
+async fn announce_candidacy(
+    finder: &PeerFinder,
+    own: &BootstrapCandidate,
+    port: u16,
+) -> (Option<AnnouncementGuard>, Option<BootstrapCandidates>) {
+    let Some(discovery) = finder.discovery() else { return (None, None) };
+    let standing = match discovery.announce_candidacy(own, port).await {
+        Ok(standing) => Some(standing),
+        Err(error) => {
+            tracing::warn!(%error, "failed to announce bootstrap candidacy");
+            None
+        }
+    };
+    let candidates = match discovery.candidates().await {
+        Ok(candidates) => Some(candidates),
+        Err(error) => {
+            tracing::warn!(%error, "failed to browse for other bootstrap candidates");
+            None
+        }
+    };
+    (standing, candidates)
+}
+
+fn observe(
+    finder: &PeerFinder,
+    own: &BootstrapCandidate,
+    stands: bool,
+    candidates: Option<&BootstrapCandidates>,
+) -> Observation {
+    let is_other = |id| id != own.node_id;
+    let network = Network::now();
+    let said =
+        finder.discovery().is_some_and(|discovery| discovery.announced_at().borrow().is_some());
+    if finder.probe_results().found_cluster
+        || finder.directory().observations().into_iter().any(|s| is_other(s.node_id))
+    {
+        Observation::Cluster
+    } else if candidates.is_some_and(|candidates| candidates.ahead_of(own).is_some()) {
+        Observation::Rival
+    } else if !network.connected {
+        Observation::NoNetwork
+    } else if stands && network.multicast && !said {
+        Observation::NotAnnounced
+    } else {
+        Observation::Nobody
+    }
+}
+
+/// Connections of this machine to a network.
+#[derive(Clone, Copy, Debug, Default)]
+struct Network {
+    /// An interface has a carrier and an address.
+    connected: bool,
+    /// One of these interfaces supports multicast.
+    multicast: bool,
+}
+
+impl Network {
+    fn now() -> Network {
+        let mut network = Network::default();
+        // If the kernel query fails, treat the host as disconnected.
+        let Ok(addresses) = getifaddrs() else { return network };
+        for one in addresses {
+            let up = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING;
+            let family = one.address.as_ref().and_then(SockaddrLike::family);
+            let is_ip = matches!(family, Some(AddressFamily::Inet | AddressFamily::Inet6));
+            let leads_out = one.flags.contains(up)
+                && !one.flags.contains(InterfaceFlags::IFF_LOOPBACK)
+                && !is_container_link(&one.interface_name);
+            if is_ip && leads_out {
+                network.connected = true;
+                network.multicast |= one.flags.contains(InterfaceFlags::IFF_MULTICAST);
+            }
+        }
+        network
+    }
+}
+
+/// Logs what this node waits for, when that changes and then at intervals.
+#[derive(Debug, Default)]
+struct WaitLogger {
+    last_logged: Option<(Observation, Instant)>,
+}
+
+impl WaitLogger {
+    fn log(&mut self, heard: Observation, now: Instant, finder: &PeerFinder) {
+        let again = match self.last_logged {
+            Some((last, at)) if last == heard => {
+                if now.duration_since(at) < LOG_INTERVAL {
+                    return;
+                }
+                true
+            }
+            _ => false,
+        };
+        self.last_logged = Some((heard, now));
+        match heard {
+            Observation::NoNetwork => tracing::warn!(
+                "no network; waiting to check for an existing cluster before bootstrapping. \
+                 For a single-node cluster, start without --founding"
+            ),
+            Observation::NotAnnounced if again => {
+                tracing::warn!("cannot send multicast announcements; bootstrap is waiting")
+            }
+            Observation::NotAnnounced => {}
+            Observation::Rival => tracing::warn!(
+                "another node with the same bootstrap file has priority; waiting to join \
+                 it. Use the file on only one node"
+            ),
+            Observation::Cluster if again => tracing::warn!(
+                "cluster exists but has not admitted this node. If the join token was \
+                 rotated, pass the new one with --token and omit --founding. If all other \
+                 nodes are permanently lost, restart this node"
+            ),
+            Observation::Cluster => tracing::info!("cluster already exists, joining"),
+            Observation::Nobody if finder.listens() => {
+                tracing::info!(
+                    seconds = QUIET_PERIOD.as_secs(),
+                    "checking for an existing cluster"
+                );
+            }
+            Observation::Nobody => tracing::warn!(
+                seconds = QUIET_PERIOD.as_secs(),
+                "mDNS is unavailable; checking only --join addresses for an existing cluster"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bootstrap_requires_an_uninterrupted_quiet_period() {
+        use Observation::*;
+        let all: &[(u64, Observation, u64, bool)] = &[
+            (0, NoNetwork, 0, false),
+            (60, NoNetwork, 60, false),
+            // A cable is connected.
+            (61, NotAnnounced, 61, false),
+            (62, Nobody, 62, false),
+            (71, Nobody, 71, false),
+            // The cable is removed and connected again.
+            (72, NoNetwork, 72, false),
+            (73, Nobody, 73, false),
+            (82, Nobody, 82, false),
+            (82, Rival, 82, false),
+            (83, Nobody, 83, false),
+            (92, Cluster, 92, false),
+            (93, Nobody, 93, false),
+            // Trying addresses that do not answer takes longer.
+            (103, Nobody, 94, false),
+            (104, Nobody, 95, true),
+        ];
+        let (mut silence, start) = (QuietPeriod::default(), Instant::now());
+        for (at, heard, rounds, founds) in all {
+            let now = start + Duration::from_secs(*at);
+            assert_eq!(silence.lasted(*heard, now, *rounds), *founds, "at {at}: {heard:?}");
+        }
+    }
+
+    #[test]
+    fn host_with_only_loopback_is_not_connected() {
+        use nix::sched::{CloneFlags, unshare};
+        let inside = std::thread::spawn(|| {
+            // Without the right to create namespaces there is nothing to test.
+            unshare(CloneFlags::CLONE_NEWNET).ok().map(|()| Network::now())
+        });
+        if let Some(network) = inside.join().expect("no panic") {
+            assert!(!network.connected && !network.multicast, "{network:?}");
+        }
+    }
+}

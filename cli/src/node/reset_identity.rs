@@ -1,0 +1,111 @@
+//! `bramble reset-identity`: removes this node's identity, for example after its disk was cloned.
+
+use super::agent::stop_tasks;
+use super::directories::try_claim;
+use crate::config::NodeConfig;
+use crate::output::print;
+use anyhow::{Context, Error, Result, anyhow, bail};
+use bramble_master::membership::bootstrap;
+use clap::Args;
+use std::path::{Path, PathBuf};
+
+/// File beside the identity: another machine runs with the same key.
+const CLONED_FILE: &str = "cloned";
+/// The directories that belong to one node of one cluster. Images, fetched files and volumes are
+/// kept.
+const IDENTITY_DIRS: [&str; 3] = ["identity", "master", "agent"];
+
+#[derive(Args, Debug)]
+pub struct ResetArgs {
+    /// The node's data directory [default: /var/lib/bramble]
+    #[command(flatten)]
+    pub node: crate::config::NodeArgs,
+    /// Confirm leaving the cluster and deleting this node's Raft log
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// Records that another node uses this node's key, and returns the error to exit with.
+pub fn mark_cloned(data_dir: &Path) -> Error {
+    let path = marker_path(data_dir);
+    if let Err(error) = std::fs::write(&path, b"") {
+        tracing::error!(%error, path = %path.display(), "failed to write clone marker");
+    }
+    cloned_error(&path)
+}
+
+/// Refuse to run with a key that another machine uses: a copied log must never vote.
+///
+/// # Errors
+/// The file exists.
+pub fn check(data_dir: &Path) -> Result<()> {
+    let path = marker_path(data_dir);
+    if path.exists() { Err(cloned_error(&path)) } else { Ok(()) }
+}
+
+fn marker_path(data_dir: &Path) -> PathBuf {
+    bootstrap::identity_dir(data_dir).join(CLONED_FILE)
+}
+
+fn cloned_error(mark: &Path) -> Error {
+    anyhow!(
+        "another node is using this node's key (cloned disk?). Run `bramble reset-identity` \
+         here, then join with a token. To keep this node instead, shut down the other one \
+         and delete {}",
+        mark.display()
+    )
+}
+
+/// Remove the node's identity, its log and its ledger, after its tasks were stopped.
+///
+/// # Errors
+/// The node runs, or something cannot be removed.
+pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
+    if !config.data_dir.exists() {
+        print(&format!("nothing to reset: {} does not exist\n", config.data_dir.display()))?;
+        return Ok(0);
+    }
+    let claim = match try_claim(&config.data_dir)? {
+        Ok(claim) => claim,
+        Err(pid) => bail!("bramble is running (pid {pid}). Stop it with `bramble down` first"),
+    };
+    if !yes {
+        bail!(
+            "this removes the node from its cluster and deletes its cluster state in {}. \
+             Images and volumes are preserved. Rerun with --yes to confirm",
+            config.data_dir.display()
+        );
+    }
+    let stopped = stop_tasks(&config).await?;
+    for name in IDENTITY_DIRS {
+        let path = config.data_dir.join(name);
+        match std::fs::remove_dir_all(&path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                return Err(error).with_context(|| format!("failed to remove {}", path.display()));
+            }
+            _ => {}
+        }
+    }
+    drop(claim);
+    print(&format!(
+        "stopped {stopped} tasks and reset the node's identity. Run `bramble up --token` to \
+         join a cluster\n"
+    ))?;
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marked_clone_refuses_to_start() {
+        let dir = std::env::temp_dir().join(format!("bramble-clone-{}", std::process::id()));
+        std::fs::create_dir_all(bootstrap::identity_dir(&dir)).expect("made");
+        check(&dir).expect("no mark yet");
+        let told = mark_cloned(&dir).to_string();
+        assert!(told.contains("reset-identity"), "{told}");
+        assert_eq!(check(&dir).expect_err("marked").to_string(), told);
+        std::fs::remove_dir_all(&dir).expect("removed");
+    }
+}

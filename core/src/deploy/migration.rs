@@ -1,0 +1,129 @@
+//! Selects the tasks to migrate, because their agent no longer suits them or to rebalance.
+//! Migrations respect the app's bounds and are limited to the tasks that fit elsewhere.
+//!
+//! A draining agent is emptied as fast as the bounds allow. Tasks that violate a constraint or are
+//! being rebalanced migrate one at a time per app.
+
+use super::Moves;
+use super::instance_sets::{InstanceSets, count};
+use super::restart;
+use super::select::age_order;
+use super::upgrade::Bounds;
+use crate::model::{AgentId, App, Instance, InstanceId, PPM, State};
+use crate::scheduler::{CapacityPlan, Reason};
+use std::collections::BTreeSet;
+
+/// Why tasks move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// Their agent is drained, or does not suit their app any more.
+    Misplaced,
+    /// Another agent has more free capacity. The current placement is valid, so the move must not
+    /// reduce the number of ready tasks.
+    Rebalance,
+}
+
+/// Tasks of an app that move now.
+pub(super) struct Migration<'a> {
+    pub going: Vec<&'a Instance>,
+    /// Tasks that should move but fit nowhere else.
+    pub staying: Vec<&'a Instance>,
+    /// Why they fit nowhere else, for each agent.
+    pub in_the_way: Vec<(AgentId, Vec<Reason>)>,
+    /// All instances of the app that count.
+    all: Vec<&'a Instance>,
+    cause: Cause,
+}
+
+/// Selects the tasks of an app that migrate now; `None` if none needs to or may. The capacity that
+/// they need is subtracted from `plan`, which is created lazily.
+pub(super) fn plan_migration<'a>(
+    state: &'a State,
+    app: &'a App,
+    sets: &InstanceSets<'a>,
+    plan: &mut Option<CapacityPlan<'a>>,
+) -> Option<Migration<'a>> {
+    // Data cannot move, and the state does not know which other agents have the device, so these
+    // tasks stay.
+    if app.is_resident() || app.wants_devices() {
+        return None;
+    }
+    let (mut wanted, cause) = migration_candidates(state, sets)?;
+    // After an interrupted change, instances of both configurations belong to the app.
+    let all: Vec<&Instance> = sets.new.iter().chain(&sets.old).copied().collect();
+    let tasks = all.iter().filter(|i| i.task.is_some()).count();
+    let good = u32::try_from(tasks - wanted.len()).unwrap_or(u32::MAX);
+    // The plan already counts the room for waiting instances, and for those that are still missing.
+    let have = count(&all);
+    let waiting = have.saturating_sub(good.saturating_add(count(&wanted)));
+    let asked = waiting.saturating_add(app.instances.saturating_sub(have));
+    let more = app.instances.saturating_sub(good.saturating_add(asked)).min(count(&wanted));
+    let promise = plan.get_or_insert_with(|| CapacityPlan::of(state)).reserve(app, more);
+    // Nothing is stopped or added for a task that fits nowhere else: a misplaced task is better
+    // than none. As many stay as the app needs in addition to its well-placed and migrated tasks.
+    let stay = app.instances.saturating_sub(good.saturating_add(promise.landing));
+    wanted.sort_by_key(|i| (sets.is_ready(i), age_order(app, i), &i.id));
+    let staying = wanted.split_off(wanted.len().saturating_sub(stay as usize));
+    Some(Migration { going: wanted, staying, in_the_way: promise.blockers, all, cause })
+}
+
+/// The tasks that should move next, and why.
+fn migration_candidates<'a>(
+    state: &State,
+    sets: &InstanceSets<'a>,
+) -> Option<(Vec<&'a Instance>, Cause)> {
+    let agent = |i: &Instance| {
+        let task = i.task.as_ref().filter(|task| task.misplaced.is_some())?;
+        state.agents.get(&task.agent_id).filter(|agent| agent.reachable)
+    };
+    let drained = |i: &&Instance| agent(i).is_some_and(|agent| state.is_draining(&agent.id));
+    let drained: Vec<&Instance> =
+        sets.new.iter().chain(&sets.old).copied().filter(drained).collect();
+    if !drained.is_empty() {
+        return Some((drained, Cause::Misplaced));
+    }
+    // An interrupted app update takes priority, because the user requested it. Only a drain cannot
+    // wait for it.
+    if !sets.old.is_empty() {
+        return None;
+    }
+    let misplaced: Vec<&Instance> =
+        sets.new.iter().copied().filter(|i| agent(i).is_some()).collect();
+    let evens = |i: &Instance| i.task.as_ref().is_some_and(|task| task.rebalanced.is_some());
+    match misplaced.iter().find(|i| !evens(i)) {
+        Some(one) => Some((vec![*one], Cause::Misplaced)),
+        None => Some((vec![*misplaced.first()?], Cause::Rebalance)),
+    }
+}
+
+/// The next starts and stops that move tasks; `None` when no task needs to, or can, move now.
+pub(super) fn moves<'a>(
+    state: &'a State,
+    app: &'a App,
+    sets: &InstanceSets<'a>,
+    plan: &mut Option<CapacityPlan<'a>>,
+) -> Option<Moves> {
+    let movers = plan_migration(state, app, sets, plan)?;
+    if movers.going.is_empty() {
+        return None;
+    }
+    let going: BTreeSet<&InstanceId> = movers.going.iter().map(|going| &going.id).collect();
+    let mut moving = sets.clone();
+    moving.new = movers.all;
+    moving.new.retain(|instance| !going.contains(&instance.id));
+    moving.old = movers.going;
+    Some(match movers.cause {
+        Cause::Misplaced => restart::moves(app, &moving, moving.new_ready_count()),
+        Cause::Rebalance => {
+            // All instances are kept working, even if the app allows fewer.
+            let mut all = app.clone();
+            all.upgrade.min_health_ppm = PPM;
+            restart::moves(&all, &moving, moving.new_ready_count())
+        }
+    })
+}
+
+/// Whether an app may have one instance more than its count for a while.
+pub(super) fn allows_surge(app: &App) -> bool {
+    Bounds::of(app).max_capacity > app.instances
+}

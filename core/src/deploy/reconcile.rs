@@ -1,0 +1,74 @@
+//! Reconciles apps with their definitions between deployments.
+
+use super::instance_sets::InstanceSets;
+use super::select::is_well_placed;
+use super::{IdSource, Moves, migration, scale, to_commands};
+use crate::command::Command;
+use crate::model::{AppId, Deployment, Goal, Instance, State};
+use crate::scheduler::CapacityPlan;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maintains the instance count of every app that no deployment touches, and migrates its misplaced
+/// tasks. Stopping instances do not count. Leftover instances of removed apps are stopped.
+///
+/// Tasks also migrate once their app's deployment steps are done, because another app in the
+/// deployment may await promotion indefinitely.
+pub fn reconcile(state: &State, ids: &mut dyn IdSource) -> Vec<Command> {
+    let touched = touched(state);
+    // One pass over all instances finds the few apps that need a closer look.
+    let mut wanted: BTreeMap<&AppId, u32> = BTreeMap::new();
+    let active = |i: &&Instance| i.goal == Goal::Running && !state.is_inactive(&i.id);
+    for instance in state.instances.values().filter(active) {
+        *wanted.entry(&instance.app_id).or_default() += 1;
+    }
+    let misplaced: BTreeSet<&AppId> = state.misplaced().map(|(id, _)| id).collect();
+    let have = |id: &AppId| wanted.get(id).copied().unwrap_or_default();
+    let free = |id: &AppId| {
+        !touched.contains(id) || (misplaced.contains(id) && held_by(state, id).next().is_none())
+    };
+    let off =
+        state.apps.iter().filter(|(id, r)| have(id) != r.app.instances || misplaced.contains(id));
+    let off = off.map(|(id, _)| id);
+    let mut plan = None;
+    off.chain(state.leaving.keys())
+        .filter(|id| free(id))
+        .flat_map(|id| to_commands(state, id, moves(state, id, &mut plan), ids))
+        .collect()
+}
+
+fn touched(state: &State) -> BTreeSet<&AppId> {
+    let deployments = state.deployments.values();
+    deployments.flat_map(|d| d.original.apps.keys().chain(d.target.apps.keys())).collect()
+}
+
+/// Deployments that touch an app and have not finished its steps.
+pub(super) fn held_by<'a>(
+    state: &'a State,
+    app_id: &'a AppId,
+) -> impl Iterator<Item = &'a Deployment> {
+    state.deployments_touching(app_id).filter(move |deployment| {
+        let to_come = deployment.plan.steps.iter().skip(deployment.current_step as usize);
+        to_come.flat_map(|step| &step.actions).any(|action| action.app_id == *app_id)
+    })
+}
+
+/// Returns the moves that maintain an app's count while later steps of its deployment run. If a
+/// task has to migrate, [`reconcile`] handles both the count and the migration.
+pub(super) fn maintain_count(state: &State, app_id: &AppId) -> Moves {
+    let sets = InstanceSets::of(state, app_id);
+    let moves = |i: &Instance| i.goal == Goal::Running && !is_well_placed(i);
+    match sets.app {
+        Some(_) if state.instances_of(app_id).any(moves) => Moves::default(),
+        Some(app) => scale::to_count(state, app, &sets),
+        None => sets.stop_all(),
+    }
+}
+
+fn moves<'a>(state: &'a State, app_id: &'a AppId, plan: &mut Option<CapacityPlan<'a>>) -> Moves {
+    let sets = InstanceSets::of(state, app_id);
+    match sets.app {
+        Some(app) => migration::moves(state, app, &sets, plan)
+            .unwrap_or_else(|| scale::to_count(state, app, &sets)),
+        None => sets.stop_all(),
+    }
+}

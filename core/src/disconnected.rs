@@ -1,0 +1,215 @@
+//! Decides when a disconnected agent (one that reaches no master) restarts or stops a task.
+//!
+//! The rules are stateless: the caller passes times in milliseconds on the agent's boot clock. A
+//! restart reuses the task, so the cluster sees no new task after the agent reconnects. A task is
+//! left as it is if the cluster knows of its exit or must decide on it.
+
+use crate::labels::duration_ms;
+use crate::model::{
+    App, BackoffStrategy, DisconnectPolicy, ExitPolicy, LABEL_ON_PARTITION, LaunchDelay, TaskState,
+    Time,
+};
+use crate::state_machine::after_failure;
+
+/// How long a disconnected agent leaves an exited task to the masters. In that time a new leader
+/// may take over, and would also replace the task.
+pub const DISCONNECTED_GRACE_MS: u64 = 3_000;
+
+/// The agent's view of an exited task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExitedTask {
+    /// The assignment says that the task should run.
+    pub wanted: bool,
+    /// A master has committed the exit, so the cluster decides what follows.
+    pub acknowledged: bool,
+    /// The agent stopped it because the node was shut down.
+    pub went_down: bool,
+    /// The agent stopped it because the node was disconnected for longer than the app allows.
+    pub cut_off: bool,
+    /// The terminal state, and the number of earlier local restarts.
+    pub state: TaskState,
+    pub restarts: u32,
+    /// The earliest restart time, from the backoff after earlier failures.
+    pub not_before_ms: u64,
+}
+
+/// Returns when an agent disconnected since `without_ms` should restart an exited task, or `None`
+/// if it should not.
+///
+/// A leased task is not restarted, even while the lease lasts: a master may have recorded its exit
+/// without the agent's knowledge, and a replacement may already be running. An irreplaceable task
+/// can run nowhere else, so it is restarted for as long as it is assigned.
+pub fn restart_at(policy: &DisconnectPolicy, ended: &ExitedTask, without_ms: u64) -> Option<u64> {
+    let over = match policy.after_end {
+        ExitPolicy::Again => false,
+        ExitPolicy::Retry { times } => {
+            ended.state == TaskState::Finished || ended.restarts >= times
+        }
+    };
+    let cluster_decides = (ended.acknowledged || ended.went_down) && !policy.irreplaceable;
+    let no = !ended.wanted || cluster_decides || ended.cut_off || policy.leased || over;
+    let at = without_ms.saturating_add(DISCONNECTED_GRACE_MS).max(ended.not_before_ms);
+    let stopped_before = stop_at(policy, without_ms).is_some_and(|stop| stop <= at);
+    (!no && !stopped_before).then_some(at)
+}
+
+/// Returns when an agent disconnected since `without_ms` must stop a task; `None` means never.
+pub fn stop_at(policy: &DisconnectPolicy, without_ms: u64) -> Option<u64> {
+    policy.stop_after_ms.map(|after| without_ms.saturating_add(after))
+}
+
+/// Returns the launch delay after an exit at `now_ms`, computed as on the masters (Marathon,
+/// section 8: every exit except a kill delays the next launch).
+pub fn delay_after(
+    earlier: LaunchDelay,
+    state: TaskState,
+    strategy: &BackoffStrategy,
+    now_ms: u64,
+) -> LaunchDelay {
+    match state.delays_launch() {
+        true => after_failure(earlier, strategy, Time(now_ms)),
+        false => earlier,
+    }
+}
+
+/// Parses the label that sets after how many milliseconds without a master the app's tasks stop.
+/// `None` means that they keep running.
+///
+/// # Errors
+/// Returns a description of the valid format.
+pub fn on_partition(app: &App) -> Result<Option<u64>, String> {
+    let Some(value) = app.labels.get(LABEL_ON_PARTITION).map(|value| value.trim()) else {
+        return Ok(None);
+    };
+    if value == "keep" {
+        return Ok(None);
+    }
+    let after = value.strip_prefix("stop:").and_then(|time| duration_ms(time.trim()).ok());
+    after.map(Some).ok_or_else(|| {
+        "must be keep, or stop: followed by a duration from 1s to 7d, for example stop:60s"
+            .to_string()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::AppId;
+    use proptest::prelude::*;
+
+    const ENDED: ExitedTask = ExitedTask {
+        wanted: true,
+        acknowledged: false,
+        went_down: false,
+        cut_off: false,
+        state: TaskState::Failed,
+        restarts: 0,
+        not_before_ms: 0,
+    };
+
+    fn policy(leased: bool, stop_after_ms: Option<u64>) -> DisconnectPolicy {
+        DisconnectPolicy { leased, stop_after_ms, ..DisconnectPolicy::default() }
+    }
+
+    fn job(times: u32) -> DisconnectPolicy {
+        DisconnectPolicy { after_end: ExitPolicy::Retry { times }, ..DisconnectPolicy::default() }
+    }
+
+    #[test]
+    fn a_task_is_restarted_only_where_nobody_else_can_decide() {
+        let plain = policy(false, None);
+        let stateful = DisconnectPolicy { irreplaceable: true, ..plain };
+        let shut_down = ExitedTask { went_down: true, acknowledged: true, ..ENDED };
+        let cases = [
+            ("ended", plain, ENDED, Some(13_000)),
+            ("waits after failures", plain, ExitedTask { not_before_ms: 50_000, ..ENDED }, {
+                Some(50_000)
+            }),
+            ("a delay within the grace", plain, ExitedTask { not_before_ms: 11_000, ..ENDED }, {
+                Some(13_000)
+            }),
+            ("unwanted", plain, ExitedTask { wanted: false, ..ENDED }, None),
+            ("the cluster knows", plain, ExitedTask { acknowledged: true, ..ENDED }, None),
+            ("bramble down", plain, ExitedTask { went_down: true, ..ENDED }, None),
+            ("a database after a shutdown", stateful, shut_down, Some(13_000)),
+            ("a database that was cut off", stateful, ExitedTask { cut_off: true, ..ENDED }, None),
+            ("a removed database", stateful, ExitedTask { wanted: false, ..ENDED }, None),
+            ("leased", policy(true, None), ENDED, None),
+            ("a run of a job", job(0), ENDED, None),
+            ("a run that may be tried again", job(1), ENDED, Some(13_000)),
+            ("a run that was", job(1), ExitedTask { restarts: 1, ..ENDED }, None),
+            (
+                "a run that succeeded",
+                job(1),
+                ExitedTask { state: TaskState::Finished, ..ENDED },
+                None,
+            ),
+            ("would be stopped at once", policy(false, Some(3_000)), ENDED, None),
+            ("runs until it is stopped", policy(false, Some(3_001)), ENDED, Some(13_000)),
+            (
+                "would wait until it is stopped",
+                policy(false, Some(60_000)),
+                ExitedTask { not_before_ms: 70_000, ..ENDED },
+                None,
+            ),
+        ];
+        for (name, policy, ended, expected) in cases {
+            assert_eq!(restart_at(&policy, &ended, 10_000), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn exits_back_off_as_on_the_masters() {
+        let strategy = BackoffStrategy { initial_ms: 1000, factor_ppm: 2_000_000, max_ms: 3000 };
+        let mut delay = LaunchDelay::default();
+        let ends = [
+            (TaskState::Finished, 10_000, 11_000),
+            (TaskState::Failed, 12_000, 14_000),
+            (TaskState::Killed, 15_000, 14_000),
+            (TaskState::Failed, 14_500, 17_500),
+            (TaskState::Failed, 60_000, 61_000),
+        ];
+        for (state, now, until) in ends {
+            delay = delay_after(delay, state, &strategy, now);
+            assert_eq!(delay.until, Time(until), "{state:?} at {now}");
+        }
+    }
+
+    #[test]
+    fn the_label_is_keep_or_a_time() {
+        let read = |value: &str| {
+            let mut app = App::with_defaults(AppId::new("/a"));
+            app.labels.insert(LABEL_ON_PARTITION.into(), value.into());
+            on_partition(&app)
+        };
+        assert_eq!(on_partition(&App::with_defaults(AppId::new("/a"))), Ok(None));
+        assert_eq!(read("keep"), Ok(None));
+        assert_eq!(read("stop:60s"), Ok(Some(60_000)));
+        assert_eq!(read(" stop: 5m "), Ok(Some(300_000)));
+        for bad in ["", "stop", "stop:", "stop:0s", "stop:60", "stop:8d", "Keep", "60s"] {
+            assert!(read(bad).is_err_and(|told| told.contains("stop:60s")), "{bad}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+
+        /// A task is never restarted before the grace period and its backoff have passed, only to
+        /// be stopped immediately, or when the decision is not this agent's.
+        #[test]
+        fn restarts_respect_grace_backoff_and_stop_time(
+            wanted: bool, acknowledged: bool, went_down: bool, leased: bool,
+            not_before_ms in 0u64..1_000_000,
+            stop_after_ms in proptest::option::of(0u64..1_000_000),
+            without_ms in 0u64..1_000_000,
+        ) {
+            let ended = ExitedTask { wanted, acknowledged, went_down, not_before_ms, ..ENDED };
+            let policy = policy(leased, stop_after_ms);
+            if let Some(at) = restart_at(&policy, &ended, without_ms) {
+                prop_assert!(wanted && !acknowledged && !went_down && !leased);
+                prop_assert!(at >= without_ms + DISCONNECTED_GRACE_MS && at >= not_before_ms);
+                prop_assert!(stop_at(&policy, without_ms).is_none_or(|stop| at < stop));
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Agents as the state stores them. Values that change every second are in offers instead.
+
+use crate::model::{AgentId, PortRange, Resources};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The role of resources that every app may use.
+pub const ROLE_ANY: &str = "*";
+/// Largest number of attributes, and of roles, that users may set for one agent.
+pub const AGENT_SETTINGS_MAX: u32 = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Agent {
+    pub id: AgentId,
+    /// The node's name, also the `hostname` of constraints.
+    pub name: String,
+    /// The total resources that the agent offers to tasks.
+    pub total: Resources,
+    pub ports: Vec<PortRange>,
+    /// As the agent reported them; [`super::State::attributes_of`] includes the changes of users.
+    pub attributes: BTreeMap<String, String>,
+    pub reachable: bool,
+    #[serde(default)]
+    pub reach: AdvertisedAddress,
+}
+
+/// The address at which clients on other hosts reach an agent's tasks. Both fields are empty while
+/// the agent has no network. Nodes never use it to reach each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvertisedAddress {
+    /// Marathon's `host`: the IP address, or the configured host name.
+    pub host: String,
+    pub ip: String,
+}
+
+/// The name under which [`State::place_attributes`](super::State::place_attributes) gives
+/// [`AdvertisedAddress::host`]: constraints by `hostname` match both names of an agent.
+pub const ADVERTISED_HOST_ATTRIBUTE: &str = "@host";
+
+/// User-defined agent settings. They override what the agent reports and survive its restarts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentSettings {
+    /// `None`: the agent has no such attribute, whatever it reports.
+    pub attributes: BTreeMap<String, Option<String>>,
+    /// The roles to which the agent offers resources; empty = all.
+    pub roles: BTreeSet<String>,
+}
+
+/// A partial update of [`AgentSettings`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentChange {
+    pub attributes: BTreeMap<String, Option<String>>,
+    pub roles: Option<BTreeSet<String>>,
+}

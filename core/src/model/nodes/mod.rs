@@ -1,0 +1,9 @@
+//! Nodes: their membership, resources and health.
+
+pub(super) mod agent;
+pub(super) mod drain;
+pub(super) mod host_alert;
+pub(super) mod node;
+pub(super) mod offer;
+pub(super) mod subnet;
+pub(super) mod vitals;

@@ -1,0 +1,35 @@
+//! Which addresses the containers of an agent have: two agents never share an address.
+
+use crate::model::{AgentId, State};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// An agent's part of the address range for containers in this cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubnetShare {
+    /// Counted from 0; different for every agent.
+    pub number: u16,
+    /// How many parts have been given out so far: smaller numbers may belong to other agents.
+    pub given: u16,
+}
+
+impl State {
+    /// Returns an agent's subnet; `None` if the agent has not registered since subnets were
+    /// introduced.
+    pub fn subnet_share(&self, agent_id: &AgentId) -> Option<SubnetShare> {
+        let number = *self.subnets.get(agent_id)?;
+        let given = self.subnets.values().max().map_or(0, |last| last.saturating_add(1));
+        Some(SubnetShare { number, given })
+    }
+
+    /// Allocates the lowest free subnet to an agent, unless it already has one.
+    pub(crate) fn allocate_subnet(&mut self, agent_id: &AgentId) {
+        if self.subnets.contains_key(agent_id) {
+            return;
+        }
+        let taken: BTreeSet<u16> = self.subnets.values().copied().collect();
+        if let Some(free) = (0..u16::MAX).find(|number| !taken.contains(number)) {
+            self.subnets.insert(agent_id.clone(), free);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Hardware health readings of a host. Sent with offers, never stored.
+
+use crate::model::HostAlert;
+use serde::{Deserialize, Serialize};
+
+/// A host's readings; `None` where it has no such sensor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vitals {
+    /// The temperature of its hottest thermal zone, in whole degrees Celsius.
+    pub temperature_c: Option<i32>,
+    /// Whether its supply voltage is too low.
+    pub undervoltage: Option<Occurrence>,
+    /// Whether its CPU is slowed down because of heat or low voltage.
+    pub throttled: Option<Occurrence>,
+    /// How much of its SD card's life is used, in percent, as the card estimates it.
+    pub wear_percent: Option<u8>,
+    /// GiB written to its disks since boot.
+    pub written_gib: Option<u64>,
+    /// Bytes of a memory page; 0 = not known.
+    pub page_bytes: u64,
+    /// Whether memory limits of tasks are enforced.
+    pub memory_limits: bool,
+    /// MiB left on the disk of the node's data; `None` while there is enough.
+    #[serde(default)]
+    pub disk_left_mib: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<HostAlert>,
+}
+
+/// Whether a problem exists now, or existed earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Occurrence {
+    Never,
+    /// At some time since boot, but not now.
+    Earlier,
+    Now,
+}
+
+impl Occurrence {
+    /// The text shown to users.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Occurrence::Never => "never",
+            Occurrence::Earlier => "earlier",
+            Occurrence::Now => "now",
+        }
+    }
+}

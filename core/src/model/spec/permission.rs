@@ -1,0 +1,122 @@
+//! Host access that a node's operator must explicitly allow.
+
+use crate::docker::{DEFAULT_CAPABILITIES, Parameters};
+use crate::model::{App, Fetch, PodVolume, Volume, VolumeSource};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// By default a node allows none of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Permission {
+    /// Containers with full root privileges on the host.
+    Privileged,
+    /// Host files, directories and devices.
+    HostVolumes,
+}
+
+impl Permission {
+    /// The node's setting that gives this permission.
+    pub fn setting(self) -> &'static str {
+        match self {
+            Permission::Privileged => "allow-privileged",
+            Permission::HostVolumes => "allow-host-volumes",
+        }
+    }
+
+    /// What apps may do with this permission.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Permission::Privileged => "privileged apps",
+            Permission::HostVolumes => "apps that use host files or devices",
+        }
+    }
+}
+
+fn is_host_file(fetch: &Fetch) -> bool {
+    fetch.uri.starts_with('/') || fetch.uri.starts_with("file:")
+}
+
+impl App {
+    /// Returns the permissions that the app needs from a node.
+    pub fn permissions(&self) -> BTreeSet<Permission> {
+        let mut needs = BTreeSet::new();
+        let mut files = self.fetch.iter().any(is_host_file);
+        if let Some(pod) = &self.pod {
+            let mounts = || pod.containers.iter().flat_map(|container| &container.volume_mounts);
+            let host = |v: &&PodVolume| matches!(v.source, VolumeSource::Host(_));
+            files |= pod.volumes.iter().filter(host).any(|v| mounts().any(|m| m.name == v.name));
+            files |= pod.containers.iter().flat_map(|c| &c.artifacts).any(is_host_file);
+        }
+        if let Some(container) = &self.container {
+            files |= container.volumes.iter().any(|volume| match volume {
+                // A relative path mounts another volume of the app a second time.
+                Volume::Host { host_path, .. } => host_path.starts_with('/'),
+                _ => false,
+            });
+            let docker = container.docker.as_ref();
+            // Parameters that cannot be parsed are refused elsewhere.
+            let given = docker.and_then(|docker| Parameters::parse(&docker.parameters).ok());
+            let given = given.unwrap_or_default();
+            files |= !given.volumes.is_empty() || !given.devices.is_empty();
+            let more = |name: &String| !DEFAULT_CAPABILITIES.contains(&name.as_str());
+            let privileged = docker.is_some_and(|docker| docker.privileged)
+                || given.privileged
+                || given.unconfined
+                || given.cap_add.iter().any(more);
+            if privileged {
+                needs.insert(Permission::Privileged);
+            }
+        }
+        if files {
+            needs.insert(Permission::HostVolumes);
+        }
+        needs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{AppId, Container, ContainerKind, DockerImage, VolumeMode};
+
+    fn app(parameters: &[(&str, &str)], volumes: Vec<Volume>) -> App {
+        let parameters = parameters.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        let docker = DockerImage {
+            image: "a".into(),
+            privileged: false,
+            force_pull: false,
+            parameters,
+            pull_config_secret: None,
+        };
+        let container = Container {
+            kind: ContainerKind::Docker,
+            docker: Some(docker),
+            port_mappings: None,
+            volumes,
+            linux_info: None,
+        };
+        App { container: Some(container), ..App::with_defaults(AppId::new("/a")) }
+    }
+
+    #[test]
+    fn required_permissions_follow_from_the_definition() {
+        let host = |host_path: &str| {
+            let (container_path, mode) = ("/data".into(), VolumeMode::ReadWrite);
+            vec![Volume::Host { container_path, host_path: host_path.into(), mode }]
+        };
+        let (privileged, files) = (Permission::Privileged, Permission::HostVolumes);
+        for (app, expected) in [
+            (app(&[], vec![]), vec![]),
+            (app(&[], host("/srv")), vec![files]),
+            (app(&[], host("kept")), vec![]),
+            (app(&[("volume", "/a:/b")], vec![]), vec![files]),
+            (app(&[("device", "/dev/ttyUSB0")], vec![]), vec![files]),
+            (app(&[("cap-add", "CHOWN")], vec![]), vec![]),
+            (app(&[("cap-add", "SYS_TIME")], vec![]), vec![privileged]),
+            (app(&[("security-opt", "seccomp=unconfined")], vec![]), vec![privileged]),
+            (app(&[("privileged", "true")], host("/srv")), vec![privileged, files]),
+        ] {
+            assert_eq!(app.permissions(), BTreeSet::from_iter(expected), "{:?}", app.container);
+        }
+    }
+}

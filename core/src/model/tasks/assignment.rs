@@ -1,0 +1,225 @@
+//! The tasks that an agent is to run, with everything that it needs to start them.
+
+use crate::model::{
+    AppId, BACKOFF_DEFAULT, BackoffStrategy, Check, Fetch, HealthCheck, InstanceId, LocalVolume,
+    ReadinessCheck, Resources, SubnetShare, TaskDevice, TaskId, TaskSecret, Time, Volume, VolumeId,
+    VolumeMode,
+};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    pub task_id: TaskId,
+    pub instance_id: InstanceId,
+    pub app_id: AppId,
+    pub app_version: Time,
+    pub spec: TaskSpec,
+    /// False once the task is to stop.
+    pub run: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskSpec {
+    pub command: TaskCommand,
+    /// `None`: a command that runs with the host's programs.
+    pub image: Option<TaskImage>,
+    pub user: Option<String>,
+    /// The complete environment, except `MESOS_SANDBOX`, in order.
+    pub env: Vec<(String, String)>,
+    pub resources: Resources,
+    /// Hard CPU ceiling in millicpu; `None` = no ceiling.
+    pub cpu_limit_milli: Option<u64>,
+    /// Hard memory ceiling in bytes; `None` = no ceiling.
+    pub mem_limit_bytes: Option<u64>,
+    pub network: TaskNetwork,
+    pub volumes: Vec<Volume>,
+    pub kill_grace_ms: u64,
+    pub privileged: bool,
+    pub health_checks: Vec<HealthCheck>,
+    /// Host ports in definition order, for checks by index.
+    pub host_ports: Vec<u16>,
+    pub tty: bool,
+    /// Files to bring into the sandbox before start, in order.
+    #[serde(default)]
+    pub fetch: Vec<Fetch>,
+    #[serde(default)]
+    pub readiness: Vec<ReadinessProbe>,
+    /// The generic check: its result is only shown.
+    #[serde(default)]
+    pub check: Option<Check>,
+    /// The persistent volumes among `volumes`: with the agent's directory for each one.
+    #[serde(default)]
+    pub local_volumes: Vec<LocalVolume>,
+    /// Containers of a pod, in definition order; empty for an app. If there are any, this
+    /// specification holds what they share (network, ports, sum of resources, grace time), and each
+    /// container holds the rest.
+    #[serde(default)]
+    pub pod: Vec<PodTask>,
+    /// Secrets that the task gets besides `env` and `volumes`.
+    #[serde(default)]
+    pub secrets: Vec<TaskSecret>,
+    /// How the agent treats the task while disconnected.
+    #[serde(default)]
+    pub alone: DisconnectPolicy,
+    /// Devices of the agent that the task gets.
+    #[serde(default)]
+    pub devices: Vec<TaskDevice>,
+    /// The ports on which the task listens, for checks by index: of the host's network, or of its
+    /// own. Empty if the master is of an older version: then checks use `host_ports`.
+    #[serde(default)]
+    pub check_ports: Vec<u16>,
+    /// Clients are waiting for the task, so its checks also run between their intervals until they
+    /// succeed.
+    #[serde(default)]
+    pub probe_early: bool,
+    /// The address range of the containers on the agent.
+    #[serde(default)]
+    pub subnet: Option<SubnetShare>,
+}
+
+impl TaskSpec {
+    /// The persistent volumes of the task, including those of a pod's containers.
+    pub fn volume_ids(&self) -> impl Iterator<Item = &VolumeId> {
+        let of_pod = self.pod.iter().flat_map(|container| &container.spec.local_volumes);
+        self.local_volumes.iter().chain(of_pod).map(|volume| &volume.id)
+    }
+
+    /// Whether both tasks mount the same persistent volume.
+    pub fn shares_volume_with(&self, other: &TaskSpec) -> bool {
+        self.volume_ids().any(|own| other.volume_ids().any(|id| id == own))
+    }
+
+    /// Lets the task and its containers run without a lease.
+    pub fn waive_lease(&mut self) {
+        self.alone.leased = false;
+        self.pod.iter_mut().for_each(|container| container.spec.waive_lease());
+    }
+}
+
+/// How an agent treats a task while it cannot reach a master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DisconnectPolicy {
+    /// Delays between restarts by the agent itself.
+    pub backoff: BackoffStrategy,
+    /// The task must not run twice: it runs only while its agent holds a lease.
+    pub leased: bool,
+    /// Only an operator replaces the task, so the agent waives the lease. `leased` stays set for
+    /// older agents, which do not keep two tasks off one volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub irreplaceable: bool,
+    /// Stop the task after this long; `None` = keep it running.
+    pub stop_after_ms: Option<u64>,
+    /// Whether the task is restarted when it exits.
+    #[serde(default)]
+    pub after_end: ExitPolicy,
+    /// The executor enforces `stop_after_ms` too, by a longer lease, so that the task ends even
+    /// without its agent. Older agents ignore this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fenced: bool,
+}
+
+impl DisconnectPolicy {
+    pub fn needs_lease(&self) -> bool {
+        self.leased || self.fenced
+    }
+
+    /// The task's deadline while its agent holds a lease until `until_ms`; 0 stands for no lease.
+    pub fn deadline(&self, until_ms: u64) -> u64 {
+        let longer = self.stop_after_ms.filter(|_| !self.leased && until_ms != 0);
+        until_ms.saturating_add(longer.unwrap_or_default())
+    }
+}
+
+/// Whether a task is restarted when it exits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExitPolicy {
+    /// Always restart (apps).
+    #[default]
+    Again,
+    /// Retry up to this many times on failure (jobs).
+    Retry { times: u32 },
+}
+
+impl Default for DisconnectPolicy {
+    fn default() -> Self {
+        Self {
+            backoff: BACKOFF_DEFAULT,
+            leased: false,
+            irreplaceable: false,
+            stop_after_ms: None,
+            after_end: ExitPolicy::Again,
+            fenced: false,
+        }
+    }
+}
+
+/// One container of a pod: a task beside the others, on the pod's network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodTask {
+    /// Name in the pod's definition.
+    pub name: String,
+    /// `<instance>.<name>.<incarnation>`: names its sandbox, its logs and its status.
+    pub task_id: TaskId,
+    /// Its `network`, `host_ports` and `pod` are unused: the pod's apply.
+    pub spec: TaskSpec,
+    /// The pod's shared directories that the container mounts.
+    pub shared: Vec<SharedMount>,
+}
+
+/// A directory of the pod, as one container sees it: empty at first and removed with the pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedMount {
+    /// Name of the volume: containers with the same name here share the directory.
+    pub volume: String,
+    pub container_path: String,
+    pub mode: VolumeMode,
+}
+
+/// A readiness check and the port to which its port name resolves for this task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadinessProbe {
+    pub check: ReadinessCheck,
+    /// The host port, or the container's port if it has no host port.
+    pub port: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskCommand {
+    /// `/bin/sh -c LINE`.
+    Shell(String),
+    /// Arguments: to the image's entrypoint, or the whole command line without an image.
+    Args(Vec<String>),
+    /// The image's own command.
+    ImageDefault,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskImage {
+    pub reference: String,
+    pub force_pull: bool,
+    /// `docker run` options the app gave, in order.
+    pub parameters: Vec<(String, String)>,
+    /// Start in the sandbox if the image names no directory, as Mesos' own containerizer does;
+    /// Docker starts in the root directory.
+    #[serde(default)]
+    pub in_sandbox: bool,
+    /// The digests that the name stands for in this cluster, one for each platform; empty = any
+    /// image of that name.
+    #[serde(default)]
+    pub digests: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskNetwork {
+    Host,
+    /// The agent's bridge, with these ports published.
+    Bridge(Vec<PublishedPort>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishedPort {
+    pub host_port: u16,
+    pub container_port: u16,
+    pub tcp: bool,
+    pub udp: bool,
+}

@@ -1,0 +1,109 @@
+//! An app's history: task exits, the nodes on which it failed, and the configurations that worked.
+
+use crate::model::{AgentId, App, AppRecord, RollbackReason, TaskId, TaskState, Time};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Number of recent task exits retained per app.
+pub const EXITS_MAX: u32 = 5;
+/// After this many failures in a row on one agent, others are preferred: a single failure may be
+/// chance.
+pub const FAILURES_TO_AVOID: u32 = 2;
+/// For how long an agent is avoided after the last failure there.
+const AVOIDED_FOR_MS: u64 = 10 * 60 * 1000;
+/// A task that ran for so long did not fail because of its agent.
+const STABLE_RUNTIME_MS: u64 = 60 * 1000;
+
+/// The exit of a task that no user or master had stopped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskExit {
+    pub task_id: TaskId,
+    pub agent_id: AgentId,
+    pub host: String,
+    pub state: TaskState,
+    pub message: String,
+    /// Exit code, or 128 + signal.
+    pub exit_code: Option<i32>,
+    /// `None`: it never ran.
+    pub started_at: Option<Time>,
+    pub at: Time,
+    /// How often the agent had restarted the task by itself.
+    pub restarts: u32,
+    /// The last lines that the task wrote to its standard error.
+    pub last_words: String,
+}
+
+/// Failures of an app's present configuration on one agent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failures {
+    /// In a row.
+    pub count: u32,
+    pub last: Time,
+}
+
+/// A change that was rolled back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollbackRecord {
+    /// The version that was rolled back.
+    pub version: Time,
+    /// The version that replaced it.
+    pub by: Time,
+    pub at: Time,
+    pub reason: RollbackReason,
+}
+
+impl AppRecord {
+    /// A new app.
+    pub fn new(app: impl Into<Arc<App>>) -> Self {
+        Self {
+            app: app.into(),
+            versions: Vec::new(),
+            delay: <_>::default(),
+            last_failure: None,
+            ends: Vec::new(),
+            failures: BTreeMap::new(),
+            worked: <_>::default(),
+            taken_back: None,
+            notes: <_>::default(),
+            sleeps: false,
+        }
+    }
+
+    /// Records the exit of a task that should have kept running.
+    pub(crate) fn record_exit(&mut self, end: TaskExit) {
+        if end.state != TaskState::Finished {
+            let failures = self.failures.entry(end.agent_id.clone()).or_default();
+            let ran_well =
+                end.started_at.is_some_and(|at| end.at.since_ms(at) >= STABLE_RUNTIME_MS);
+            let before = if ran_well { 0 } else { failures.count };
+            *failures = Failures { count: before.saturating_add(1), last: end.at };
+        }
+        self.ends.push(end);
+        let surplus = self.ends.len().saturating_sub(EXITS_MAX as usize);
+        self.ends.drain(..surplus);
+    }
+
+    /// Agents where the app failed so often lately that other agents are preferred, with the number
+    /// of failures.
+    pub fn avoided(&self, now: Time) -> BTreeMap<AgentId, u32> {
+        let avoided = |failures: &Failures| {
+            failures.count >= FAILURES_TO_AVOID && now.since_ms(failures.last) < AVOIDED_FOR_MS
+        };
+        let there = self.failures.iter().filter(|(_, failures)| avoided(failures));
+        there.map(|(agent_id, failures)| (agent_id.clone(), failures.count)).collect()
+    }
+
+    /// Returns the latest version with a different configuration that worked. If no configuration
+    /// is known to have worked, returns the latest different one.
+    pub fn rollback_target(&self) -> Option<&App> {
+        // A restart also makes a version, but with the same configuration.
+        let config = self.app.last_config_change;
+        let others = || {
+            let earlier = self.versions.iter().map(Arc::as_ref).rev();
+            earlier.filter(|v| v.last_config_change != config && !v.has_config_of(&self.app))
+        };
+        let worked = others().find(|version| self.worked.contains(&version.last_config_change));
+        worked.or_else(|| others().next().filter(|_| self.worked.is_empty()))
+    }
+}

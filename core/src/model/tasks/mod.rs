@@ -1,0 +1,10 @@
+//! Instances and tasks: their assignments, status and history.
+
+pub(super) mod assignment;
+pub(super) mod history;
+pub(super) mod instance;
+pub mod lease;
+pub(super) mod pod_status;
+pub(super) mod probing;
+pub(super) mod reservation;
+pub(super) mod unreachable;

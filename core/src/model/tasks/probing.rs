@@ -1,0 +1,153 @@
+//! Probe results, as reported by the agent and as stored in the state.
+//!
+//! To keep the log small, an agent reports only when a check's result changes. Counters and times
+//! therefore refer to the last change, and the times are cluster time.
+
+use crate::model::Time;
+use serde::{Deserialize, Serialize};
+
+/// An agent's report on all probes of one task. Lists follow the definitions' order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbeReport {
+    pub health: Vec<HealthReport>,
+    pub readiness: Vec<ReadinessResult>,
+    pub check: Option<CheckResult>,
+}
+
+/// One health check at the last change of its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// `None` until a probe has counted.
+    pub alive: Option<bool>,
+    pub consecutive_failures: u32,
+    /// The cause, if the result changed to a failure.
+    pub cause: Option<String>,
+}
+
+/// One readiness check (Marathon's `readinessCheckResults`). Once ready, it stays ready.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadinessResult {
+    pub name: String,
+    pub ready: bool,
+    /// Only if the check asks to preserve it.
+    pub last_response: Option<ProbeResponse>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbeResponse {
+    pub status: u16,
+    pub content_type: String,
+    /// Cut to a bounded length.
+    pub body: String,
+}
+
+/// The last result of a generic check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CheckResult {
+    /// `None`: it did not end in time, or could not be run.
+    Exit(Option<i32>),
+    /// `None`: no response.
+    Http(Option<u16>),
+    Tcp(bool),
+}
+
+/// The results of a task's probes, as the state stores them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskProbes {
+    pub health: Vec<HealthResult>,
+    pub readiness: Vec<ReadinessResult>,
+    pub check: Option<CheckResult>,
+}
+
+/// Marathon's `healthCheckResults`, one for each definition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthResult {
+    pub alive: Option<bool>,
+    pub consecutive_failures: u32,
+    pub first_success: Option<Time>,
+    pub last_success: Option<Time>,
+    pub last_failure: Option<Time>,
+    pub last_failure_cause: Option<String>,
+}
+
+impl TaskProbes {
+    /// Apply an agent's report at `now`.
+    pub fn apply_report(&mut self, report: &ProbeReport, now: Time) {
+        self.health.resize_with(report.health.len(), HealthResult::default);
+        for (known, told) in self.health.iter_mut().zip(&report.health) {
+            known.apply_report(told, now);
+        }
+        self.readiness.clone_from(&report.readiness);
+        self.check = report.check;
+    }
+
+    /// Whether all `wanted` readiness checks have succeeded.
+    pub fn are_ready(&self, wanted: usize) -> bool {
+        self.readiness.iter().filter(|result| result.ready).count() >= wanted
+    }
+}
+
+impl HealthResult {
+    fn apply_report(&mut self, told: &HealthReport, now: Time) {
+        let turned = self.alive != told.alive;
+        self.alive = told.alive;
+        self.consecutive_failures = told.consecutive_failures;
+        match told.alive {
+            Some(true) if turned => {
+                self.first_success = self.first_success.or(Some(now));
+                self.last_success = Some(now);
+            }
+            Some(false) if turned => {
+                self.last_failure = Some(now);
+                self.last_failure_cause.clone_from(&told.cause);
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(alive: Option<bool>, failures: u32, cause: Option<&str>) -> ProbeReport {
+        let cause = cause.map(str::to_string);
+        let health = vec![HealthReport { alive, consecutive_failures: failures, cause }];
+        ProbeReport { health, ..ProbeReport::default() }
+    }
+
+    #[test]
+    fn times_record_transitions() {
+        let mut probes = TaskProbes::default();
+        let steps = [
+            (report(None, 0, None), 1),
+            (report(Some(true), 0, None), 2),
+            (report(Some(true), 0, None), 3),
+            (report(Some(false), 1, Some("refused")), 4),
+            (report(Some(false), 2, Some("timed out")), 5),
+            (report(Some(true), 0, None), 6),
+        ];
+        for (report, at) in steps {
+            probes.apply_report(&report, Time(at));
+        }
+        let expected = HealthResult {
+            alive: Some(true),
+            consecutive_failures: 0,
+            first_success: Some(Time(2)),
+            last_success: Some(Time(6)),
+            last_failure: Some(Time(4)),
+            last_failure_cause: Some("refused".into()),
+        };
+        assert_eq!(probes.health, [expected]);
+    }
+
+    #[test]
+    fn readiness_needs_every_check() {
+        let result = |ready| ReadinessResult { name: "r".into(), ready, last_response: None };
+        let of = |readiness| TaskProbes { readiness, ..TaskProbes::default() };
+        assert!(of(vec![]).are_ready(0));
+        assert!(!of(vec![]).are_ready(1));
+        assert!(!of(vec![result(false)]).are_ready(1));
+        assert!(of(vec![result(true)]).are_ready(1));
+    }
+}

@@ -1,0 +1,91 @@
+//! Unreachable agents, and how long an app tolerates them (Marathon's `unreachableStrategy`).
+//!
+//! An unreachable agent may still be running its tasks. The master only knows when it lost contact,
+//! and everything here derives from that time. The time is replicated, so a new leader keeps the
+//! same deadlines.
+
+use super::lease::certainly_expired_at;
+use crate::model::{AgentId, Goal, Instance, InstanceId, State, Task, Time, UnreachableStrategy};
+
+/// Mesos' name for the state of a task on an unreachable agent.
+pub const TASK_UNREACHABLE: &str = "TASK_UNREACHABLE";
+
+/// Label that sets how a disconnected agent treats a task.
+pub const LABEL_ON_PARTITION: &str = "BRAMBLE_ON_PARTITION";
+
+/// The deadlines for an instance on an unreachable agent. `None` means never.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Toleration {
+    /// From this time the instance does not count: another one is launched.
+    pub inactive: Option<Time>,
+    /// From this time the instance is forgotten, and its task is killed if the agent returns.
+    pub expunge: Option<Time>,
+}
+
+/// The feature level from which a killed run on an unreachable agent blocks the next one.
+const FENCED_RUNS_LEVEL: u32 = 5;
+
+const FOREVER: Toleration = Toleration { inactive: None, expunge: None };
+
+impl State {
+    /// Returns whether a task's agent is unreachable.
+    pub fn is_unreachable(&self, task: &Task) -> bool {
+        self.away.contains_key(&task.agent_id)
+    }
+
+    /// Returns whether an instance has been unreachable for so long that it no longer counts.
+    pub fn is_inactive(&self, id: &InstanceId) -> bool {
+        self.inactive.contains(id)
+    }
+
+    /// Mesos' name of a task's state, as far as the master can know it.
+    pub fn state_name(&self, task: &Task) -> &'static str {
+        let unknown = self.is_unreachable(task) && !task.state.is_terminal();
+        if unknown { TASK_UNREACHABLE } else { task.state.as_str() }
+    }
+
+    /// Returns the deadlines of an unreachable instance; `None` while its agent is reachable.
+    ///
+    /// An instance that must not run twice (a singleton, or one with volumes) never gets a
+    /// concurrent replacement. A singleton is expunged once its lease has certainly expired, or
+    /// later if its app says so. An instance with volumes waits for the agent that has them.
+    pub fn toleration(&self, instance: &Instance) -> Option<Toleration> {
+        let task = instance.task.as_ref()?;
+        let since = *self.away.get(&task.agent_id)?;
+        let now = Toleration { inactive: Some(since), expunge: Some(since) };
+        let Some(app) = self.app_of(instance) else { return Some(now) };
+        if instance.reservation.is_some() || app.is_resident() {
+            return Some(FOREVER);
+        }
+        let single = app.is_singleton();
+        let over = if single { certainly_expired_at(since) } else { since };
+        // The next run must wait for such a run, even after it was killed.
+        let fenced = self.level >= FENCED_RUNS_LEVEL
+            && !instance.owner.is_app()
+            && app.labels.contains_key(LABEL_ON_PARTITION);
+        if instance.goal != Goal::Running && !fenced {
+            // The instance should stop, but its agent cannot be told so.
+            return Some(Toleration { inactive: (!single).then_some(since), expunge: Some(over) });
+        }
+        Some(match app.unreachable {
+            UnreachableStrategy::Disabled => FOREVER,
+            UnreachableStrategy::After { inactive_ms, expunge_ms } => Toleration {
+                inactive: (!single).then_some(since.plus_ms(inactive_ms)),
+                expunge: Some(since.plus_ms(expunge_ms).max(over)),
+            },
+        })
+    }
+
+    /// Returns the instances on unreachable agents with their tolerations, in id order.
+    pub fn unreachable_instances(&self) -> impl Iterator<Item = (&Instance, Toleration)> {
+        // Skip the scan in the common case that all agents are reachable.
+        let some = !self.away.is_empty();
+        let all = self.instances.values().filter(move |_| some);
+        all.filter_map(|instance| Some((instance, self.toleration(instance)?)))
+    }
+
+    /// Instances with a task on an agent.
+    pub(crate) fn ids_on(&self, agent_id: &AgentId) -> Vec<InstanceId> {
+        self.tasks_on(agent_id).map(|(instance, _)| instance.id.clone()).collect()
+    }
+}

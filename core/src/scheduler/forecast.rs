@@ -1,0 +1,150 @@
+//! Predicts where an app's instances would be placed, and what blocks the others.
+//!
+//! This module answers "where would it run?" and "why is it not running?". It uses only the
+//! scheduler's rules and changes nothing.
+
+use super::{Offer, Policy, Reason, enrich_offers, place, without_reserved};
+use crate::model::{
+    AgentId, App, AppId, Demand, Goal, Instance, InstanceId, PortRange, Reservation, State,
+    TaskPlace,
+};
+use std::collections::BTreeMap;
+
+/// Largest number of instances considered: a mistyped count of millions must not keep the leader
+/// busy.
+pub const INSTANCES_CONSIDERED_MAX: u32 = 1000;
+
+/// The prediction for the instances of an app that are not placed yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Forecast {
+    /// Instances that need a place.
+    pub desired: u32,
+    /// How many of them each agent would get.
+    pub placements: BTreeMap<AgentId, u32>,
+    /// Instances that would get no place.
+    pub unplaced: u32,
+    /// Why one more does not fit on each agent, in the order of [`Reason::FUNNEL`]; empty if all
+    /// get a place.
+    pub blockers: Vec<(AgentId, Vec<Reason>)>,
+    /// Agents without a current offer, because they are unreachable or reconnecting.
+    pub silent: Vec<AgentId>,
+}
+
+/// Predicts where the instances of this definition of `app` would run. Resources of the tasks that
+/// it replaces count as free.
+pub fn forecast(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
+    let (kept, replaced) = split(state, app);
+    let wanted = app.instances.saturating_sub(count(&kept));
+    simulate(state, offers, app, (kept, replaced), wanted)
+}
+
+/// Predict where the instances that wait now would be placed. Tasks that a change replaces keep
+/// their resources until they are stopped: the new instances wait at the same time.
+pub fn forecast_pending(state: &State, offers: Vec<Offer>, app: &App) -> Forecast {
+    let placed = state.instances_of(&app.id).filter(|i| i.task.is_some());
+    let (kept, stopping): (Vec<_>, Vec<_>) = placed.partition(|i| i.goal == Goal::Running);
+    let waiting = state.instances_of(&app.id).filter(|i| i.is_waiting()).count();
+    let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
+    let wanted = waiting.max(app.instances.saturating_sub(count(&kept)));
+    simulate(state, offers, app, (kept, stopping), wanted)
+}
+
+fn simulate(
+    state: &State,
+    offers: Vec<Offer>,
+    app: &App,
+    (kept, going): (Vec<&Instance>, Vec<&Instance>),
+    wanted: u32,
+) -> Forecast {
+    let mut offers = without_reserved(state, offers);
+    let silent = state.agents.keys().filter(|id| !offers.iter().any(|o| o.agent_id == **id));
+    let silent = silent.cloned().collect();
+    let mut forecast = Forecast { silent, desired: wanted, ..Forecast::default() };
+    return_resources(&mut offers, &going);
+    // Like the scheduler, consider only tasks of this configuration for constraints.
+    let moves = |i: &Instance| i.task.as_ref().is_some_and(|task| task.misplaced.is_some());
+    let current = kept.iter().copied().filter(|i| state.is_current(i) && !moves(i));
+    let current: Vec<&Instance> = current.collect();
+    let placed = places(state, &current);
+    let mut reservations = idle(state, app, &kept);
+    let (missing, closed) = (state.missing_secrets(app), state.ineligible_agents(&app.id));
+    let demands: Vec<Demand<'_>> = (0..forecast.desired.min(INSTANCES_CONSIDERED_MAX))
+        .map(|number| Demand {
+            instance_id: InstanceId::compose(&app.id, &number.to_string()),
+            app,
+            reservation: reservations.next(),
+            placed: placed.clone(),
+            missing_secrets: missing.clone(),
+            closed: closed.clone(),
+            avoided: BTreeMap::new(),
+        })
+        .collect();
+    let offers = enrich_offers(&without(state, &app.id, &kept), offers, &demands);
+    let placement = place(&offers, &demands, &Policy::default());
+    for decision in &placement.decisions {
+        *forecast.placements.entry(decision.agent_id.clone()).or_default() += 1;
+    }
+    forecast.unplaced = u32::try_from(placement.refused.len()).unwrap_or(u32::MAX);
+    // When the last instance was refused, the cluster was at its fullest.
+    forecast.blockers =
+        placement.refused.into_iter().last().map(|r| r.per_agent).unwrap_or_default();
+    forecast
+}
+
+/// Placed instances that this definition keeps, and those that it replaces.
+fn split<'a>(state: &'a State, app: &'a App) -> (Vec<&'a Instance>, Vec<&'a Instance>) {
+    let current = state.apps.get(&app.id).map(|record| &record.app);
+    let same = current.filter(|current| current.has_config_of(app));
+    let placed = state.instances_of(&app.id).filter(|i| i.task.is_some());
+    placed.partition(|i| i.goal == Goal::Running && same.is_some() && state.is_current(i))
+}
+
+/// Reservations of the app that none of `kept` uses: its next tasks go there.
+fn idle<'a>(
+    state: &'a State,
+    app: &'a App,
+    kept: &[&Instance],
+) -> impl Iterator<Item = &'a Reservation> {
+    let kept: Vec<InstanceId> = kept.iter().map(|i| i.id.clone()).collect();
+    state
+        .instances_of(&app.id)
+        .filter(move |i| i.goal != Goal::Decommissioned && !kept.contains(&i.id))
+        .filter_map(|i| i.reservation.as_ref())
+        .filter(|r| r.fits(app))
+}
+
+fn return_resources(offers: &mut [Offer], instances: &[&Instance]) {
+    for task in instances.iter().filter_map(|i| i.task.as_ref()) {
+        let Some(offer) = offers.iter_mut().find(|o| o.agent_id == task.agent_id) else { continue };
+        offer.free = offer.free.plus(&task.resources);
+        offer.ports.extend(task.ports.iter().map(|port| PortRange { begin: *port, end: *port }));
+        offer.ports.sort_unstable();
+        offer.mark_devices(&task.devices, false);
+    }
+}
+
+/// Where instances run, in the order of placing.
+fn places(state: &State, instances: &[&Instance]) -> Vec<TaskPlace> {
+    let mut tasks: Vec<_> = instances.iter().filter_map(|i| i.task.as_ref()).collect();
+    tasks.sort_by_key(|task| task.staged_at);
+    tasks.into_iter().map(|task| state.place_of(task)).collect()
+}
+
+/// The part of the state on which ports depend, without the replaced instances of an app.
+fn without(state: &State, app_id: &AppId, kept: &[&Instance]) -> State {
+    let others = state.instances.values().filter(|i| i.app_id != *app_id);
+    let instances = others.chain(kept.iter().copied());
+    State {
+        agents: state.agents.clone(),
+        agent_settings: state.agent_settings.clone(),
+        instances: instances.map(|i| (i.id.clone(), i.clone())).collect(),
+        ..State::default()
+    }
+}
+
+fn count<T>(list: &[T]) -> u32 {
+    u32::try_from(list.len()).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests;

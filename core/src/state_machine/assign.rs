@@ -1,0 +1,146 @@
+//! Assigns waiting instances to agents, if the assignment is still valid.
+//!
+//! Offers are not in the log, so each placement is revalidated against the replicated state. This
+//! prevents overcommitting even if the scheduler had stale data.
+
+use crate::command::InstancePlacement;
+use crate::event::{Event, RefusedAssignment};
+use crate::model::{
+    Agent, AgentId, App, Goal, HeldDevice, Protocol, Reservation, State, Task, TaskContainer,
+    TaskId, Usage,
+};
+use crate::scheduler;
+use std::collections::BTreeMap;
+
+pub(super) fn assign(state: &mut State, assignments: &[InstancePlacement]) -> Vec<Event> {
+    let mut usage: BTreeMap<AgentId, Usage> = BTreeMap::new();
+    let mut events = Vec::new();
+    for placed in assignments {
+        let agent_id = placed.agent_id.clone();
+        let used = usage.entry(agent_id.clone()).or_insert_with(|| state.used_on(&agent_id));
+        match check(state, placed, used) {
+            Ok((task, reservation)) => {
+                used.resources = used.resources.plus(&task.resources);
+                let volumes = reservation.as_ref().map(Reservation::resources);
+                used.resources = used.resources.plus(&volumes.unwrap_or_default());
+                used.ports.extend(task.ports.iter().copied());
+                used.devices.extend(task.devices.iter().cloned());
+                let task_id = task.id.clone();
+                if let Some(instance) = state.instances.get_mut(&placed.instance_id) {
+                    instance.task = Some(task);
+                    instance.reservation = reservation.or(instance.reservation.take());
+                    let instance = Box::new(instance.clone());
+                    events.push(Event::TaskAssigned { task_id, agent_id, instance });
+                }
+            }
+            Err(reason) => events.push(Event::AssignmentRefused {
+                instance_id: placed.instance_id.clone(),
+                agent_id,
+                reason,
+            }),
+        }
+    }
+    events
+}
+
+/// The task that an instance gets, and the reservation, if this is its first task.
+fn check(
+    state: &State,
+    placed: &InstancePlacement,
+    used: &Usage,
+) -> Result<(Task, Option<Reservation>), RefusedAssignment> {
+    let instance =
+        state.instances.get(&placed.instance_id).ok_or(RefusedAssignment::InstanceGone)?;
+    if instance.task.is_some() {
+        return Err(RefusedAssignment::AlreadyPlaced);
+    }
+    let app = state.app_to_place(instance).ok_or(RefusedAssignment::InstanceGone)?;
+    if instance.goal != Goal::Running {
+        return Err(RefusedAssignment::InstanceGone);
+    }
+    let agent = state.agents.get(&placed.agent_id).ok_or(RefusedAssignment::AgentUnknown)?;
+    if !agent.reachable {
+        return Err(RefusedAssignment::AgentUnreachable);
+    }
+    if state.is_draining(&agent.id) {
+        return Err(RefusedAssignment::AgentDraining);
+    }
+    if state.delay_of(instance).until > state.now || state.waits_for_run(instance) {
+        return Err(RefusedAssignment::Delayed);
+    }
+    if !state.missing_secrets(app).is_empty() {
+        return Err(RefusedAssignment::SecretMissing);
+    }
+    let mut judge =
+        scheduler::AgentFit::new(state.place_attributes(&agent.id), state.roles_of(&agent.id));
+    if judge.first_violation(app, &agent.name).is_some() {
+        return Err(RefusedAssignment::Unsuitable);
+    }
+    let fresh = match &instance.reservation {
+        Some(kept) if kept.agent_id != agent.id => return Err(RefusedAssignment::NotReserved),
+        Some(_) => None,
+        None => Reservation::of(app, &instance.id, agent),
+    };
+    let volumes = fresh.as_ref().map(Reservation::resources).unwrap_or_default();
+    // Same accounting as the scheduler: an agent that now offers less than its tasks hold has none
+    // of that resource left, but may still take a task that does not need it.
+    if !agent.total.minus(&used.resources).holds(&app.resources.plus(&volumes)) {
+        return Err(RefusedAssignment::NotEnough);
+    }
+    if !ports_are_valid(app, agent, used, &placed.ports) {
+        return Err(RefusedAssignment::PortTaken);
+    }
+    if !devices_are_valid(app, used, &placed.devices) {
+        return Err(RefusedAssignment::DeviceTaken);
+    }
+    let id = match app.pod {
+        Some(_) => instance.id.pod_task(instance.incarnation),
+        None => instance.id.task(instance.incarnation),
+    };
+    Ok((task(state, id, agent, app, placed), fresh))
+}
+
+fn task(state: &State, id: TaskId, agent: &Agent, app: &App, placed: &InstancePlacement) -> Task {
+    let containers = app.pod.iter().flat_map(|pod| &pod.containers);
+    Task {
+        ports: placed.ports.clone(),
+        devices: placed.devices.clone(),
+        resources: app.resources,
+        containers: containers.map(|c| TaskContainer::staging(&c.name, state.now)).collect(),
+        reach: agent.reach.clone(),
+        ..Task::staging(id, agent.id.clone(), &agent.name, state.now)
+    }
+}
+
+/// Checks that there is one device per request, and that none is held by another task or twice by
+/// this one. The state does not list an agent's devices, so the agent rejects a task whose device
+/// is gone.
+fn devices_are_valid(app: &App, used: &Usage, devices: &[HeldDevice]) -> bool {
+    let free = |(at, device): (usize, &HeldDevice)| {
+        let own = devices.iter().take(at);
+        !used.devices.iter().chain(own).any(|held| held.excludes(device))
+    };
+    app.devices().len() == devices.len() && devices.iter().enumerate().all(free)
+}
+
+/// Checks that there is one port per request (the fixed port, or one from the agent's ranges) and
+/// that no other task holds it. Two ports of one task may be equal only with different protocols.
+fn ports_are_valid(app: &App, agent: &Agent, used: &Usage, ports: &[u16]) -> bool {
+    let requests = app.port_requests();
+    if requests.len() != ports.len() {
+        return false;
+    }
+    let mut own: Vec<(u16, Protocol)> = Vec::new();
+    for (request, &port) in requests.iter().zip(ports) {
+        let allowed = match request.fixed {
+            Some(fixed) => fixed == port,
+            None => agent.ports.iter().any(|range| range.contains(port)),
+        };
+        let twice = own.iter().any(|(p, proto)| *p == port && proto.overlaps(request.protocol));
+        if port == 0 || !allowed || twice || used.ports.contains(&port) {
+            return false;
+        }
+        own.push((port, request.protocol));
+    }
+    true
+}

@@ -1,0 +1,177 @@
+//! Adds, stops and removes instances. An instance with volumes is parked between tasks, so that its
+//! data is kept.
+
+use super::{retention, runs};
+use crate::command::Rejection;
+use crate::event::Event;
+use crate::level;
+use crate::missing::{addable, current};
+use crate::model::{
+    AgentId, AppId, AppRecord, Goal, Instance, InstanceId, Reservation, State, Time, VolumeId,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Add waiting instances, at most as many as the app's current configuration still lacks. Parked
+/// instances are used before new ones are made.
+///
+/// The deployer counts before it proposes; before the command is applied a user may have scaled
+/// down. So the limit is checked here, where no other change can come between, and surplus ids stay
+/// unused.
+pub(super) fn add(
+    state: &mut State,
+    app_id: &AppId,
+    ids: &[InstanceId],
+) -> Result<Vec<Event>, Rejection> {
+    let record = state.apps.get(app_id).ok_or_else(|| Rejection::AppUnknown(app_id.clone()))?;
+    let (version, wanted) = current(state, record);
+    add_of(state, app_id, version, wanted, ids)
+}
+
+/// Adds waiting instances of the stable version during a rollout, at most as many as it lacks. Adds
+/// none once the rollout is over.
+pub(super) fn add_stable(
+    state: &mut State,
+    app_id: &AppId,
+    ids: &[InstanceId],
+) -> Result<Vec<Event>, Rejection> {
+    if !state.apps.contains_key(app_id) {
+        return Err(Rejection::AppUnknown(app_id.clone()));
+    }
+    let Some(rollout) = state.staged_rollout(app_id) else { return Ok(Vec::new()) };
+    let (version, wanted) = (rollout.stable, rollout.stable_instances);
+    add_of(state, app_id, version, wanted, ids)
+}
+
+/// Add instances of a version until there are `wanted` of its configuration.
+fn add_of(
+    state: &mut State,
+    app_id: &AppId,
+    version: Time,
+    wanted: u32,
+    ids: &[InstanceId],
+) -> Result<Vec<Event>, Rejection> {
+    let mut seen = BTreeSet::new();
+    if let Some(taken) = ids.iter().find(|id| state.instances.contains_key(id) || !seen.insert(*id))
+    {
+        return Err(Rejection::InstanceExists(taken.clone()));
+    }
+    let prefix = InstanceId::prefix(app_id);
+    if let Some(id) = ids.iter().find(|id| !id.0.starts_with(&prefix)) {
+        return Err(Rejection::InstanceMisnamed(id.clone(), app_id.clone()));
+    }
+    let (woken, fresh) = addable(state, &state.apps[app_id], version, wanted, ids.len());
+    let mut events = Vec::new();
+    for id in woken.iter().chain(ids.iter().take(fresh)) {
+        let now = state.now;
+        retention::revive(state, id);
+        let instance = state
+            .instances
+            .entry(id.clone())
+            .or_insert_with(|| Instance::waiting(id.clone(), app_id.clone(), version, now));
+        (instance.version, instance.goal, instance.since) = (version, Goal::Running, now);
+        let (instance_id, app_id) = (id.clone(), app_id.clone());
+        events.push(Event::InstanceAdded { instance_id, app_id, version });
+    }
+    Ok(events)
+}
+
+/// Stop instances. An instance with volumes is kept while its app exists; any other is forgotten
+/// once its task has ended. Unknown ids are skipped: their instances are gone already.
+pub(super) fn decommission(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
+    stop(state, ids, false)
+}
+
+/// Stop instances and forget them with their volumes, also those that are parked or gone already.
+pub(super) fn wipe(state: &mut State, ids: &[InstanceId]) -> Vec<Event> {
+    stop(state, ids, true)
+}
+
+fn stop(state: &mut State, ids: &[InstanceId], wipe: bool) -> Vec<Event> {
+    let mut events = Vec::new();
+    for id in ids {
+        if wipe {
+            retention::forget(state, id);
+        }
+        let Some(instance) = state.instances.get_mut(id) else { continue };
+        if !instance.owner.is_app() {
+            events.extend(runs::stop(state, std::slice::from_ref(id), false));
+            continue;
+        }
+        instance.wiped |= wipe && state.level >= level::RETAINED_DATA;
+        let parks = !wipe && keeps_volumes(instance, &state.apps);
+        let goal = if parks { Goal::Stopped } else { Goal::Decommissioned };
+        if instance.goal == Goal::Decommissioned || instance.goal == goal {
+            continue;
+        }
+        instance.goal = goal;
+        events.push(Event::InstanceDecommissioned {
+            instance_id: id.clone(),
+            app_id: instance.app_id.clone(),
+        });
+        if instance.task.is_none() && !parks {
+            remove(state, id, &mut events);
+        }
+    }
+    events
+}
+
+fn keeps_volumes(instance: &Instance, apps: &BTreeMap<AppId, AppRecord>) -> bool {
+    instance.reservation.is_some() && apps.contains_key(&instance.app_id)
+}
+
+/// The last task of an instance that is not to run again has ended: park it, or forget it.
+pub(super) fn retire(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
+    match state.instances.get_mut(id) {
+        Some(instance)
+            if instance.goal != Goal::Decommissioned && keeps_volumes(instance, &state.apps) =>
+        {
+            instance.goal = Goal::Stopped;
+        }
+        _ => remove(state, id, events),
+    }
+}
+
+/// Forget an instance, and also its app if the app was removed and this was its last instance.
+pub(super) fn remove(state: &mut State, id: &InstanceId, events: &mut Vec<Event>) {
+    let Some(instance) = state.instances.remove(id) else { return };
+    state.inactive.remove(id);
+    let app_id = instance.app_id.clone();
+    retention::retain_or_release(state, instance);
+    events.push(Event::InstanceRemoved { instance_id: id.clone(), app_id: app_id.clone() });
+    if state.leaving.contains_key(&app_id) && state.instances_of(&app_id).next().is_none() {
+        state.leaving.remove(&app_id);
+        events.push(Event::AppTerminated { app_id });
+    }
+}
+
+/// Releases a volume by id, unless a task uses it or is about to.
+pub(super) fn release_volume(
+    state: &mut State,
+    agent_id: &AgentId,
+    id: &VolumeId,
+) -> Result<Vec<Event>, Rejection> {
+    let owns = |r: &Reservation| r.volumes.iter().any(|volume| volume.id == *id);
+    let owner = state.instances.values().find(|i| i.reservation.as_ref().is_some_and(owns));
+    let owner = owner.map(|instance| (instance.id.clone(), instance.is_parked()));
+    match owner.or_else(|| Some((retention::owner(state, id)?, true))) {
+        Some((_, false)) => Err(Rejection::VolumeInUse(id.clone())),
+        Some((instance_id, true)) => Ok(wipe(state, &[instance_id])),
+        None if !state.agents.contains_key(agent_id) => {
+            Err(Rejection::AgentUnknown(agent_id.clone()))
+        }
+        None => {
+            // Its size on disk was never counted.
+            state.given_up.entry(agent_id.clone()).or_default().entry(id.clone()).or_insert(0);
+            Ok(Vec::new())
+        }
+    }
+}
+
+/// The data of these volumes is gone; the disk space that they took is free again.
+pub(super) fn forget_volumes(state: &mut State, agent_id: &AgentId, ids: &[VolumeId]) {
+    let Some(given_up) = state.given_up.get_mut(agent_id) else { return };
+    given_up.retain(|id, _| !ids.contains(id));
+    if given_up.is_empty() {
+        state.given_up.remove(agent_id);
+    }
+}

@@ -1,0 +1,116 @@
+//! Cluster membership: bootstrap, nodes, the join token and agents.
+
+use super::{agents, drain, unreachable};
+use crate::command::Rejection;
+use crate::event::Event;
+use crate::level;
+use crate::model::{
+    AdvertisedAddress, Agent, AgentId, Cluster, Node, NodeId, Sealed, SealedToken, State,
+};
+
+pub(super) fn bootstrap(
+    state: &mut State,
+    cluster: &Cluster,
+    founder: &Node,
+) -> Result<Vec<Event>, Rejection> {
+    if state.cluster.is_some() {
+        return Err(Rejection::AlreadyFounded);
+    }
+    state.cluster = Some(cluster.clone());
+    state.nodes.insert(founder.id.clone(), founder.clone());
+    Ok(vec![
+        Event::ClusterFounded { cluster_id: cluster.id.clone() },
+        Event::NodeAdmitted { node_id: founder.id.clone() },
+    ])
+}
+
+pub(super) fn admit(state: &mut State, node: &Node) -> Result<Vec<Event>, Rejection> {
+    // A node that knows the present join secret got it after the removal.
+    state.removed.remove(&node.id);
+    match state.nodes.get_mut(&node.id) {
+        // The key cannot differ (the id is its hash), and the time of the first admission is kept.
+        Some(known) if known.name == node.name && known.role == node.role => return Ok(Vec::new()),
+        Some(known) => {
+            known.name = node.name.clone();
+            known.role = node.role;
+        }
+        None => {
+            state.nodes.insert(node.id.clone(), node.clone());
+        }
+    }
+    Ok(vec![Event::NodeAdmitted { node_id: node.id.clone() }])
+}
+
+pub(super) fn rotate_token(
+    state: &mut State,
+    digest: &str,
+    sealed: Option<&SealedToken>,
+) -> Result<Vec<Event>, Rejection> {
+    let key = state.data_key.as_ref().map(|key| key.id.as_str());
+    if sealed.is_some_and(|sealed| key != Some(sealed.key_id.as_str())) {
+        return Err(Rejection::OtherDataKey);
+    }
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
+    cluster.join_secret_sha256 = digest.to_string();
+    cluster.join_token = sealed.map(|sealed| sealed.token.clone());
+    Ok(vec![Event::TokenRotated])
+}
+
+/// Stores the encrypted CA key and join token, which masters use to admit nodes.
+pub(super) fn store_ca(
+    state: &mut State,
+    key_id: &str,
+    authority: &Sealed,
+    join_token: &Sealed,
+) -> Result<Vec<Event>, Rejection> {
+    if state.data_key.as_ref().is_none_or(|known| known.id != key_id) {
+        return Err(Rejection::OtherDataKey);
+    }
+    let cluster = state.cluster.as_mut().ok_or(Rejection::NotFounded)?;
+    cluster.authority = Some(authority.clone());
+    cluster.join_token = Some(join_token.clone());
+    Ok(Vec::new())
+}
+
+pub(super) fn register_agent(state: &mut State, agent: &Agent) -> Result<Vec<Event>, Rejection> {
+    if !state.nodes.contains_key(&NodeId(agent.id.0.clone())) {
+        return Err(Rejection::NotAdmitted(agent.id.clone()));
+    }
+    let was_here = state.agents.get(&agent.id).is_none_or(|known| known.reachable);
+    let mut known = Agent { reachable: was_here, ..agent.clone() };
+    if state.level < level::REACH {
+        known.reach = AdvertisedAddress::default();
+    }
+    let earlier = state.agents.insert(agent.id.clone(), known);
+    if state.level >= level::SUBNETS {
+        state.allocate_subnet(&agent.id);
+    }
+    if state.level >= level::REACH {
+        rename_tasks(state, &agent.id);
+    }
+    if earlier.is_none() {
+        drain::arrive(state, &agent.id);
+    }
+    if earlier.is_some_and(|earlier| affects_constraints(&earlier, agent)) {
+        agents::mark_misplaced(state, &agent.id);
+    }
+    let mut events = vec![Event::AgentRegistered { agent_id: agent.id.clone() }];
+    events.extend(unreachable::set_reachable(state, &agent.id, true)?);
+    Ok(events)
+}
+
+/// Whether constraints may give another result for the agent than before.
+fn affects_constraints(earlier: &Agent, now: &Agent) -> bool {
+    let seen = |agent: &Agent| (agent.attributes.clone(), agent.name.clone(), agent.reach.clone());
+    seen(earlier) != seen(now)
+}
+
+/// Update the tasks of an agent to its present name and address.
+fn rename_tasks(state: &mut State, agent_id: &AgentId) {
+    let Some(Agent { name, reach, .. }) = state.agents.get(agent_id).cloned() else { return };
+    let tasks = state.instances.values_mut().filter_map(|instance| instance.task.as_mut());
+    for task in tasks.filter(|task| task.agent_id == *agent_id) {
+        task.host.clone_from(&name);
+        task.reach.clone_from(&reach);
+    }
+}

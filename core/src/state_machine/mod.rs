@@ -1,0 +1,163 @@
+//! The replicated state machine: the only code that changes a [`State`].
+//!
+//! Each family of commands has a file. Each command is checked before anything is changed, so that
+//! a rejection changes nothing; no command reads a clock, makes an id or panics.
+
+mod agents;
+mod apps;
+mod assign;
+mod audit;
+mod backoff;
+mod callbacks;
+mod deployments;
+mod draft;
+mod drain;
+mod groups;
+mod images;
+mod instances;
+mod jobs;
+mod membership;
+mod removal;
+mod resize;
+mod retention;
+mod rollback;
+mod rollouts;
+mod runs;
+mod scaling;
+mod scope;
+mod secrets;
+mod service_ports;
+mod status;
+mod unreachable;
+mod users;
+
+pub use apps::preview;
+pub(crate) use backoff::after_failure;
+pub use callbacks::CALLBACKS_MAX;
+pub use deployments::DEPLOYMENTS_MAX;
+pub use secrets::{SECRETS_BYTES_MAX, SECRETS_MAX};
+pub use service_ports::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
+
+use crate::command::{Command, Entry, Rejection};
+use crate::event::Event;
+use crate::level;
+use crate::model::State;
+use apps::{ChangeRequest, Unlocks};
+
+/// Apply one committed entry.
+///
+/// # Errors
+/// The command is refused; except for `applied_index` and `now` the state is unchanged.
+pub fn apply(state: &mut State, entry: &Entry) -> Result<Vec<Event>, Rejection> {
+    // Cluster time never goes back: a new leader's clock may be behind the last one's.
+    state.now = state.now.max(entry.now);
+    state.applied_index = entry.index;
+    let mut events = dispatch(state, &entry.command)?;
+    if let Some(requester) = &entry.requester {
+        audit::record_request(state, &entry.command, requester, &events);
+    }
+    if let (Some(requester), Command::ChangeApps { changes, .. }) =
+        (&entry.requester, &*entry.command)
+        && requester.of_one_app
+        && changes.len() == 1
+    {
+        let (requester, command) = (requester.clone(), entry.command.clone());
+        events.insert(0, Event::ChangeRequested { requester, command });
+    }
+    Ok(events)
+}
+
+fn dispatch(state: &mut State, command: &Command) -> Result<Vec<Event>, Rejection> {
+    match command {
+        Command::Found { cluster, founder } => membership::bootstrap(state, cluster, founder),
+        Command::AdmitNode { node } => membership::admit(state, node),
+        Command::RotateToken { join_secret_sha256, sealed } => {
+            membership::rotate_token(state, join_secret_sha256, sealed.as_ref())
+        }
+        Command::RemoveNode { node_id, join_secret_sha256, sealed } => {
+            removal::remove_node(state, node_id, join_secret_sha256, sealed.as_ref())
+        }
+        Command::ReplaceKeys { keys } => removal::replace_keys(state, keys),
+        Command::RegisterAgent { agent } => membership::register_agent(state, agent),
+        Command::SetReachable { agent_id, reachable } => {
+            unreachable::set_reachable(state, agent_id, *reachable)
+        }
+        Command::ChangeApps { deployment_id, changes, force } => {
+            apps::change(state, deployment_id, changes, *force)
+        }
+        Command::Scale { deployment_id, app_id, version, instances, reason } => {
+            scaling::scale(state, deployment_id, app_id, *version, (*instances, reason))
+        }
+        Command::ChangeGroup { deployment_id, group, groups, apps, force, replaces } => {
+            let (force, replaces) = (*force, replaces.as_ref());
+            let unlocks = Unlocks { replaces, unchanged: false };
+            let undoes = None;
+            let request = ChangeRequest { deployment_id, groups, apps, force, unlocks, undoes };
+            groups::change(state, group, &request)
+        }
+        Command::EnforceRole { group, enforce } => groups::enforce_role(state, group, *enforce),
+        Command::AdvanceDeployment { id, from_step } => deployments::advance(state, id, *from_step),
+        Command::CancelDeployment { id } => deployments::cancel(state, id),
+        Command::AddInstances { app_id, ids } => instances::add(state, app_id, ids),
+        Command::Decommission { ids } => Ok(instances::decommission(state, ids)),
+        Command::Assign { assignments } => Ok(assign::assign(state, assignments)),
+        Command::RecordStatus { statuses } => Ok(status::record(state, statuses)),
+        Command::ResetDelay { app_id } => deployments::reset_delay(state, app_id),
+        Command::AddCallback { url } => callbacks::add(state, url),
+        Command::RemoveCallback { url } => Ok(callbacks::remove(state, url)),
+        Command::KeepDataKey { id, node_id, copy } => {
+            secrets::store_data_key(state, id, node_id, copy)
+        }
+        Command::KeepAuthority { key_id, authority, join_token } => {
+            membership::store_ca(state, key_id, authority, join_token)
+        }
+        Command::PutSecret { name, key_id, value } => secrets::put(state, name, key_id, value),
+        Command::RemoveSecret { name } => secrets::remove(state, name),
+        Command::Deactivate { ids } => Ok(unreachable::deactivate(state, ids)),
+        Command::Expunge { ids } => Ok(unreachable::expunge(state, ids)),
+        Command::ChangeAgent { agent_id, change } => agents::change(state, agent_id, change),
+        Command::Resize { app_id, ids } => resize::begin(state, app_id, ids),
+        Command::Wipe { ids } => Ok(instances::wipe(state, ids)),
+        Command::GiveUpVolume { agent_id, id } => instances::release_volume(state, agent_id, id),
+        Command::ForgetVolumes { agent_id, ids } => {
+            instances::forget_volumes(state, agent_id, ids);
+            Ok(Vec::new())
+        }
+        Command::RollBack { id, deployment_id, reason } => {
+            rollback::roll_back(state, id, deployment_id, reason)
+        }
+        Command::ReviewRollouts { id } => rollouts::record(state, id),
+        Command::Promote { id } => rollouts::promote(state, id),
+        Command::Drain { agent_id } => drain::drain(state, agent_id),
+        Command::Undrain { agent_id } => drain::undrain(state, agent_id),
+        Command::Rebalance { task_id } => Ok(drain::rebalance(state, task_id)),
+        Command::EndRebalance { task_ids } => Ok(drain::end_rebalance(state, task_ids)),
+        Command::AddStable { app_id, ids } => instances::add_stable(state, app_id, ids),
+        Command::RaiseLevel { level } => level::raise(state, *level),
+        Command::NameImages { images } => Ok(images::name(state, images)),
+        Command::ChangeUser { name, change } => users::change(state, name, change),
+        Command::PutJob { job, next, left, counts } => {
+            jobs::put(state, job, (*next, *left), *counts)
+        }
+        Command::RemoveJob { name } => jobs::remove(state, name),
+        Command::StartRuns { due, at } => Ok(jobs::start_due(state, due, *at)),
+        Command::RunJob { name, app } => jobs::run_now(state, name, app.as_deref()),
+        Command::SucceedJob { name } => jobs::succeed(state, name),
+        Command::StopRuns { ids, overdue } => Ok(runs::stop(state, ids, *overdue)),
+        Command::ReportRun { name, task_id, report } => runs::report(state, name, task_id, *report),
+        Command::PutSettings { settings } => {
+            state.settings = settings.clone();
+            Ok(Vec::new())
+        }
+        Command::RecordDropout { agent_id } => {
+            if state.agents.contains_key(agent_id) {
+                state.dropouts.insert(agent_id.clone(), state.now);
+            }
+            Ok(Vec::new())
+        }
+        Command::StayStopped { app_id } => {
+            scaling::stay_stopped(state, app_id);
+            Ok(Vec::new())
+        }
+    }
+}

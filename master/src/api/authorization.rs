@@ -1,0 +1,327 @@
+//! Authorizes requests.
+//!
+//! Each endpoint declares the permission that it requires. Reads are filtered to the user's groups.
+//! Writes are authorized by their command, which identifies every app that it affects.
+
+use super::call::Call;
+use super::endpoint::{Requirement, RouteMatch};
+use super::error::ApiError;
+use super::login::{self, Login};
+use bramble_core::command::{AppChange, Command, GroupChange, UserChange};
+use bramble_core::labels::LABEL_CERTIFICATE;
+use bramble_core::model::{
+    App, AppId, DeploymentId, GroupId, InstanceId, JobName, Permissions, Role, State, TaskId,
+    role_at,
+};
+use bramble_protocol::is_cluster_secret;
+
+/// The scope of resources that belong to no group.
+const CLUSTER_SCOPE: &str = "/";
+
+/// A user's access to an endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Decision {
+    Allowed,
+    /// Allowed, with the state filtered to the user's groups.
+    Filtered,
+    /// The command has to be checked, too.
+    ByCommand,
+    /// Allowed once the serving node has verified the user's token.
+    NeedsToken,
+    Denied(Role, String),
+    LocalOnly,
+    RootOnly,
+}
+
+/// Checks that the client meets an endpoint's requirement. If the user may see only part of the
+/// cluster, returns a call with the filtered state for the handler to use.
+///
+/// # Errors
+/// The client lacks the permission.
+pub(super) fn check(
+    right: Requirement,
+    target: &RouteMatch,
+    call: &Call,
+) -> Result<Option<Call>, ApiError> {
+    let Some(login) = call.who.user() else { return right.check(call).map(|()| None) };
+    match decide(right, target, &login.rights) {
+        Decision::Allowed | Decision::ByCommand => Ok(None),
+        Decision::Filtered => {
+            let seen =
+                call.api().store.read(|state| state.filtered_for_user(&login.name, &login.rights));
+            Ok(Some(call.with_state(seen)))
+        }
+        Decision::NeedsToken if login::has_token_of(call, &login.name) => Ok(None),
+        Decision::NeedsToken => Err(ApiError::SocketOnly),
+        Decision::Denied(grade, path) => Err(permission_denied(login, grade, &path)),
+        Decision::LocalOnly => Err(ApiError::NodeOnly),
+        Decision::RootOnly => Err(ApiError::SocketOnly),
+    }
+}
+
+fn decide(right: Requirement, target: &RouteMatch, rights: &Permissions) -> Decision {
+    let need = |grade, path: String| match role_at(rights, &path) >= Some(grade) {
+        true => Decision::Allowed,
+        false => Decision::Denied(grade, path),
+    };
+    match right {
+        Requirement::View if rights.is_empty() => {
+            Decision::Denied(Role::View, CLUSTER_SCOPE.into())
+        }
+        Requirement::View if rights.contains_key(&GroupId::root()) => Decision::Allowed,
+        // Logs of exited tasks are stored on their nodes, where they cannot be filtered.
+        Requirement::View if names_task(target) => need(Role::View, target_path(target)),
+        Requirement::View => Decision::Filtered,
+        Requirement::ViewAll => need(Role::View, CLUSTER_SCOPE.into()),
+        Requirement::Own => Decision::Allowed,
+        Requirement::Change if rights.values().max() >= Some(&Role::Operate) => Decision::ByCommand,
+        Requirement::Change => Decision::Denied(Role::Operate, CLUSTER_SCOPE.into()),
+        // Task names can be abbreviated, and must not match other groups' tasks.
+        Requirement::Operate if target.resource.path.contains("{task+}") => {
+            match need(Role::Operate, target_path(target)) {
+                Decision::Allowed if !rights.contains_key(&GroupId::root()) => Decision::Filtered,
+                verdict => verdict,
+            }
+        }
+        Requirement::Operate => need(Role::Operate, target_path(target)),
+        Requirement::Admin | Requirement::Trusted => need(Role::Admin, CLUSTER_SCOPE.into()),
+        Requirement::Proven => match need(Role::Admin, CLUSTER_SCOPE.into()) {
+            Decision::Allowed => Decision::NeedsToken,
+            verdict => verdict,
+        },
+        // A user's password does not prove that the request is local.
+        Requirement::Machine => Decision::LocalOnly,
+        Requirement::Root => Decision::RootOnly,
+    }
+}
+
+/// Checks that the client may change everything that a command affects.
+///
+/// # Errors
+/// The user lacks the permission for an affected resource.
+pub(super) fn permit(call: &Call, command: &Command) -> Result<(), ApiError> {
+    let Some(login) = call.who.user() else { return Ok(()) };
+    if let Command::ChangeUser { name, change } = command {
+        let own = match change {
+            UserChange::PutToken { .. } | UserChange::RemoveToken { .. } => true,
+            UserChange::Put { rights, .. } => rights.is_none(),
+            UserChange::Remove => false,
+        };
+        return match *name == login.name && own {
+            true => Ok(()),
+            false => require_role(login, Role::Admin, CLUSTER_SCOPE),
+        };
+    }
+    if role_at(&login.rights, CLUSTER_SCOPE) >= Some(Role::Admin) {
+        return Ok(());
+    }
+    let touched = call.api().store.read(|state| affected_paths(state, command));
+    touched.iter().try_for_each(|path| permit_path(login, path))
+}
+
+/// Checks that the client may change a secret.
+///
+/// # Errors
+/// The user lacks the permission.
+pub(super) fn permit_secret(call: &Call, name: &str) -> Result<(), ApiError> {
+    call.who.user().map_or(Ok(()), |login| permit_path(login, name))
+}
+
+/// `path` is an app's or group's id, which begins with a slash, or the name of a secret.
+fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
+    match is_cluster_secret(path) {
+        true => require_role(login, Role::Admin, CLUSTER_SCOPE),
+        false => require_role(login, Role::Operate, path),
+    }
+}
+
+/// Checks that the client may change the task that its request resolved to.
+///
+/// # Errors
+/// The user lacks the permission.
+pub(super) fn permit_task(call: &Call, task: &TaskId) -> Result<(), ApiError> {
+    let Some(login) = call.who.user() else { return Ok(()) };
+    require_role(login, Role::Operate, &app_of(task.as_str()))
+}
+
+/// Returns the path of the app that a task id belongs to.
+fn app_of(task: &str) -> String {
+    let app = task.split_once(".instance-").map(|(app, _)| app.replace('_', "/"));
+    format!("/{}", app.as_deref().unwrap_or(task))
+}
+
+fn require_role(login: &Login, grade: Role, path: &str) -> Result<(), ApiError> {
+    match role_at(&login.rights, path) >= Some(grade) {
+        true => Ok(()),
+        false => Err(permission_denied(login, grade, path)),
+    }
+}
+
+fn permission_denied(login: &Login, grade: Role, path: &str) -> ApiError {
+    let needed = match grade {
+        Role::View => "view",
+        Role::Operate => "operate",
+        Role::Admin => "admin",
+    };
+    // Jobs belong to no group, so only a permission for the whole cluster covers them.
+    let place = if AppId::new(path).is_job() { CLUSTER_SCOPE } else { path };
+    ApiError::PermissionDenied { user: login.name.clone(), needed, place: place.to_string() }
+}
+
+/// Whether a request names a task by its whole id.
+fn names_task(target: &RouteMatch) -> bool {
+    target.resource.path.contains("{task+}") && target.params.text(0).contains(".instance-")
+}
+
+/// Returns the path of the resource that a request targets.
+fn target_path(target: &RouteMatch) -> String {
+    let text = target.params.text(0);
+    let named = |kinds: &[&str]| kinds.iter().any(|kind| target.resource.path.contains(kind));
+    if named(&["{app+}", "{pod+}", "{group*}", "{secret+}"]) {
+        return format!("/{text}");
+    }
+    if named(&["{job}"]) {
+        return JobName::new(text).path().0;
+    }
+    if named(&["{task+}"]) {
+        return app_of(text);
+    }
+    CLUSTER_SCOPE.into()
+}
+
+/// The paths of everything that a command changes or reads.
+fn affected_paths(state: &State, command: &Command) -> Vec<String> {
+    let of_deployment = |id: &DeploymentId| match state.deployments.get(id) {
+        Some(deployment) => deployment.affected().into_iter().map(|id| id.0).collect(),
+        // The state machine rejects the command anyway.
+        None => Vec::new(),
+    };
+    let of_instances = |ids: &[InstanceId]| {
+        let app = |id: &InstanceId| {
+            let known = state.instances.get(id).map(|instance| &instance.app_id);
+            let app = known.or_else(|| state.kept.get(id).map(|kept| &kept.app_id));
+            app.map(|app| app.0.clone())
+        };
+        ids.iter().filter_map(app).collect()
+    };
+    match command {
+        Command::ChangeApps { changes, force, .. } => {
+            let apps = changes.iter().flat_map(|change| paths_of_change(state, change));
+            apps.chain(cancelled_deployment_apps(state, changes, *force)).collect()
+        }
+        Command::ChangeGroup { groups, apps, force, .. } => {
+            let changed = groups.iter().filter_map(|change| match change {
+                // The unchanged parents of the target group need no permission.
+                GroupChange::Put { id, dependencies } => {
+                    let known = state.group(id).is_some_and(|g| g.dependencies == *dependencies);
+                    (!known).then(|| id.0.clone())
+                }
+                GroupChange::Create { id, .. } | GroupChange::Remove(id) => Some(id.0.clone()),
+            });
+            let apps_of = apps.iter().flat_map(|change| paths_of_change(state, change));
+            changed.chain(apps_of).chain(cancelled_deployment_apps(state, apps, *force)).collect()
+        }
+        Command::EnforceRole { group, .. } => vec![group.0.clone()],
+        Command::ResetDelay { app_id: AppId(id) }
+        | Command::StayStopped { app_id: AppId(id) }
+        | Command::Scale { app_id: AppId(id), .. } => {
+            vec![id.clone()]
+        }
+        Command::Decommission { ids } | Command::Wipe { ids } | Command::StopRuns { ids, .. } => {
+            of_instances(ids)
+        }
+        Command::CancelDeployment { id }
+        | Command::Promote { id }
+        | Command::RollBack { id, .. } => of_deployment(id),
+        Command::RemoveSecret { name } => vec![name.clone()],
+        Command::PutJob { job, .. } => {
+            let known = state.jobs.get(&job.name).map(|known| secrets(&known.job.app));
+            let known = known.unwrap_or_default();
+            let fresh = secrets(&job.app).into_iter().filter(|secret| !known.contains(secret));
+            [job.name.path().0].into_iter().chain(fresh).collect()
+        }
+        Command::RemoveJob { name }
+        | Command::RunJob { name, .. }
+        | Command::ReportRun { name, .. }
+        | Command::SucceedJob { name } => vec![name.path().0],
+        _ => vec![CLUSTER_SCOPE.into()],
+    }
+}
+
+/// Returns the apps of the deployments that a forced change cancels.
+fn cancelled_deployment_apps(state: &State, changes: &[AppChange], force: bool) -> Vec<String> {
+    let touched = changes.iter().filter(|_| force).map(AppChange::app_id);
+    let deployments = touched.flat_map(|id| state.deployments_touching(id));
+    deployments.flat_map(|one| one.affected()).map(|id| id.0).collect()
+}
+
+/// Returns the app's path and the secrets that the change newly references, for its tasks or as its
+/// certificate.
+fn paths_of_change(state: &State, change: &AppChange) -> Vec<String> {
+    let definition = match change {
+        AppChange::Create(app) | AppChange::Update(app) => Some(app),
+        AppChange::Reuse { id, version, .. } => state.definition(id, *version),
+        AppChange::Restart(_) | AppChange::Remove(_) => None,
+    };
+    let known = state.apps.get(change.app_id()).map(|record| secrets(&record.app));
+    let known = known.unwrap_or_default();
+    let own = definition.into_iter().flat_map(secrets).filter(|secret| !known.contains(secret));
+    [change.app_id().0.clone()].into_iter().chain(own).collect()
+}
+
+fn secrets(app: &App) -> Vec<String> {
+    let tasks = app.task_secrets().into_iter().map(|secret| secret.source);
+    tasks.chain(app.labels.get(LABEL_CERTIFICATE).cloned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::endpoint;
+    use crate::api::endpoints::RESOURCES;
+
+    /// The expected access of each test user to each endpoint. A new endpoint needs a line there.
+    const TABLE: &str = include_str!("authorization.txt");
+
+    fn rights(all: &[(&str, Role)]) -> Permissions {
+        all.iter().map(|(group, grade)| (GroupId::new(*group), *grade)).collect()
+    }
+
+    #[test]
+    fn each_endpoint_enforces_its_requirement() {
+        let users = [
+            rights(&[]),
+            rights(&[("/shop", Role::View)]),
+            rights(&[("/shop", Role::Operate)]),
+            rights(&[("/", Role::View)]),
+            rights(&[("/", Role::Operate)]),
+            rights(&[("/", Role::Admin)]),
+        ];
+        let mut table = String::new();
+        for resource in RESOURCES {
+            let mut path = resource.path.to_string();
+            while let (Some(begin), Some(end)) = (path.find('{'), path.find('}')) {
+                path.replace_range(
+                    begin..=end,
+                    if path[..begin].contains('!') { "x" } else { "shop!" },
+                );
+            }
+            let path = path.replace('!', "");
+            for endpoint in resource.endpoints {
+                let target = endpoint::find(&endpoint.method, &path).expect("its own path");
+                let got = users.each_ref().map(|rights| {
+                    match decide(endpoint.requirement, &target, rights) {
+                        Decision::Allowed | Decision::NeedsToken => "yes",
+                        Decision::Filtered => "part",
+                        Decision::ByCommand => "own",
+                        _ => "-",
+                    }
+                });
+                table += &format!("{} {} {}\n", endpoint.method, resource.path, got.join(" "));
+            }
+        }
+        let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
+        let expected: String = lines.map(|line| format!("{line}\n")).collect();
+        assert_eq!(table, expected, "the table should be:\n{table}");
+    }
+}

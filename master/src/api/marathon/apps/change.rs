@@ -1,0 +1,363 @@
+//! Changing apps: create, update, roll back, restart, delete.
+//!
+//! This module reads the request and builds the changes; `core` decides whether they are allowed.
+
+use crate::api::call::Call;
+use crate::api::error::ApiError;
+use crate::api::transport::reply::{self, Reply};
+use crate::api::transport::{accept, body};
+use crate::api::{change, native};
+use crate::normalize::{normalize, resolve_id};
+use crate::propose::ProposeError;
+use axum::body::Body;
+use bramble_core::command::{AppChange, Rejection};
+use bramble_core::model::{App, AppId, AppRecord, Time};
+use bramble_core::validate::{self, Violation};
+use bramble_protocol::rest::app::AppView;
+use bramble_protocol::rest::classic::{classic, is_classic};
+use bramble_protocol::rest::error::{FieldError, fields};
+use bramble_protocol::rest::parse;
+use bramble_protocol::rest::update::AppUpdate;
+use http::{HeaderValue, StatusCode, header};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// A request whose JSON body was read.
+struct Request<'a> {
+    call: &'a Call,
+    force: bool,
+    /// Keep fields that an update does not contain.
+    partial: bool,
+    body: Value,
+}
+
+impl<'a> Request<'a> {
+    async fn read(call: &'a Call, body: Body) -> Result<Request<'a>, ApiError> {
+        let body = call.definition(body::json(&call.headers, body).await?);
+        Ok(Request {
+            call,
+            force: call.query.flag("force", false),
+            partial: call.query.flag("partialUpdate", true),
+            body,
+        })
+    }
+
+    /// Returns the store's current time.
+    fn now(&self) -> Time {
+        self.call.api().store.now()
+    }
+
+    fn record(&self, id: &AppId) -> Option<AppRecord> {
+        self.call.api().store.read(|state| state.app(id).cloned())
+    }
+
+    /// Commits a change to one app and responds with its deployment.
+    async fn finish_one(&self, status: StatusCode, one: AppChange) -> Result<Reply, ApiError> {
+        let started = change::one(self.call, one, self.force).await?;
+        Ok(change::result(status, &started))
+    }
+
+    /// Commits changes to a list of apps and responds with their deployment.
+    async fn finish_many(&self, may_create: bool) -> Result<Reply, ApiError> {
+        let updates = parse::app_updates(&self.body).map_err(wrong_type)?;
+        let changes = changes_for_updates(self, &updates, may_create)?;
+        let stopped = updates.iter().zip(&changes).filter(|(update, _)| update.only_stops());
+        let stopped: Vec<AppId> = stopped.map(|(_, change)| change.app_id().clone()).collect();
+        let started = change::apps(self.call, changes, self.force).await?;
+        change::stay_stopped(self.call, stopped).await?;
+        Ok(change::result(StatusCode::OK, &started))
+    }
+}
+
+/// `POST /v2/apps`.
+pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body).await?;
+    let update = parse::app_update(&request.body).map_err(|mut details| {
+        if request.body.is_object() && request.body.get("id").is_none() {
+            details.push(no_id(""));
+        }
+        wrong_type(details)
+    })?;
+    if let Some(other) = wrong_kind_error(&request.body) {
+        return Err(ApiError::NotValid { details: vec![other] });
+    }
+    let app = new_app(&update, request.now())?;
+    let id = app.id.clone();
+    let api = request.call.api();
+    if call.query.flag("dryRun", false) {
+        if request.record(&id).is_some() {
+            return Err(ProposeError::Rejected(Rejection::AppExists(id)).into());
+        }
+        return Ok(native::dry_run(call, &app));
+    }
+    let started = change::one(call, AppChange::Create(app.clone()), request.force).await?;
+    // As stored: with its version and service ports.
+    let stored = api.store.read(|state| state.apps.get(&id).map(|record| record.app.clone()));
+    let app = stored.unwrap_or_else(|| App { version: started.version, ..app }.into());
+    let answer = if is_classic(&request.body) {
+        reply::typed(StatusCode::CREATED, accept::JSON, classic(&app, &request.body))
+    } else {
+        reply::json(StatusCode::CREATED, &AppView::created(&app, &started.id))
+    };
+    let mut answer = change::with_header(answer, &started);
+    if let Some(location) = location(&request, &id) {
+        answer.headers_mut().insert(header::LOCATION, location);
+    }
+    Ok(answer)
+}
+
+/// The app's URL, with the host name that the client used for this node.
+fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
+    HeaderValue::try_from(format!("http://{}/v2/apps{id}", request.call.host())).ok()
+}
+
+/// `PUT /v2/apps/{id}`: creates or updates the app, or rolls it back if the body has only
+/// `version`.
+pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body).await?;
+    let update = parse::app_update(&request.body).map_err(wrong_type)?;
+    // The app must not change between this read and the change, or another client's change would be
+    // lost.
+    let _turn = call.shared.edit_locks.lock_app(&id).await;
+    let record = request.record(&id);
+    let current = record.as_ref().map(|record| record.app.as_ref());
+    let change = change_for_update(
+        &update,
+        id,
+        record.as_ref(),
+        current,
+        (request.partial, request.now()),
+        "",
+    )?;
+    if call.query.flag("dryRun", false)
+        && let AppChange::Create(app) | AppChange::Update(app) = &change
+    {
+        return Ok(native::dry_run(call, app));
+    }
+    let status = match change {
+        AppChange::Create(_) => StatusCode::CREATED,
+        _ => StatusCode::OK,
+    };
+    change::stay_stopped(call, update.only_stops().then(|| change.app_id().clone())).await?;
+    request.finish_one(status, change).await
+}
+
+/// `PATCH /v2/apps/{id}`: never creates.
+pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body).await?;
+    let update = parse::app_update(&request.body).map_err(wrong_type)?;
+    let _turn = call.shared.edit_locks.lock_app(&id).await;
+    let record = request.record(&id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+    let change = change_for_update(
+        &update,
+        id,
+        Some(&record),
+        Some(&record.app),
+        (true, request.now()),
+        "",
+    )?;
+    change::stay_stopped(call, update.only_stops().then(|| change.app_id().clone())).await?;
+    request.finish_one(StatusCode::OK, change).await
+}
+
+/// `PUT /v2/apps`: many apps in one deployment.
+pub(crate) async fn put_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body).await?;
+    let _turn = call.shared.edit_locks.lock_all().await;
+    request.finish_many(true).await
+}
+
+/// `PATCH /v2/apps`: many apps, all of which must exist.
+pub(crate) async fn patch_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
+    let request = Request::read(call, body).await?;
+    let _turn = call.shared.edit_locks.lock_all().await;
+    request.finish_many(false).await
+}
+
+fn changes_for_updates(
+    request: &Request<'_>,
+    updates: &[AppUpdate],
+    may_create: bool,
+) -> Result<Vec<AppChange>, ApiError> {
+    let partial = request.partial || !may_create;
+    let mut changes: Vec<AppChange> = Vec::new();
+    let mut latest = BTreeMap::new();
+    let mut wrong = Vec::new();
+    for (index, update) in updates.iter().enumerate() {
+        let path = format!("/({index})");
+        if !update.id.is_given() {
+            return Err(ApiError::Argument("App Update must have app id set".into()));
+        }
+        let id = match own_id(update, &path) {
+            Err(ApiError::NotValid { details }) => {
+                wrong.extend(details);
+                continue;
+            }
+            id => id?,
+        };
+        let record = request.record(&id);
+        // An id that is given twice is changed twice, the second time from the result of the first
+        // change.
+        let drafted = latest.get(&id).and_then(|at: &usize| match &changes[*at] {
+            AppChange::Create(app) | AppChange::Update(app) => Some(app),
+            AppChange::Reuse { .. } => None,
+            _ => None,
+        });
+        let current = drafted.or(record.as_ref().map(|record| record.app.as_ref()));
+        if current.is_none() && !may_create {
+            return Err(ApiError::AppUnknown(id));
+        }
+        match change_for_update(
+            update,
+            id.clone(),
+            record.as_ref(),
+            current,
+            (partial, request.now()),
+            &path,
+        ) {
+            Ok(change) => {
+                latest.insert(id, changes.len());
+                changes.push(change);
+            }
+            Err(ApiError::NotValid { details }) => wrong.extend(details),
+            Err(other) => return Err(other),
+        }
+    }
+    if wrong.is_empty() { Ok(changes) } else { Err(ApiError::NotValid { details: wrong }) }
+}
+
+/// `POST /v2/apps/{id}/restart`.
+pub(crate) async fn restart(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+    let force = call.query.flag("force", false);
+    refuse_pod(call, &id)?;
+    let started = change::apps(call, vec![AppChange::Restart(id)], force).await?;
+    Ok(change::result(StatusCode::OK, &started))
+}
+
+/// `DELETE /v2/apps/{id}`; unlike elsewhere, `force` is true by default.
+pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
+    let force = call.query.flag("force", true);
+    refuse_pod(call, &id)?;
+    let started = change::apps(call, vec![AppChange::Remove(id.clone())], force).await?;
+    change::wipe(call, |app| *app == id).await?;
+    Ok(change::result(StatusCode::OK, &started))
+}
+
+/// Refuse the id of a pod: for these endpoints it is not an app.
+fn refuse_pod(call: &Call, id: &AppId) -> Result<(), ApiError> {
+    match call.api().store.read(|state| state.pod(id).is_some()) {
+        true => Err(ApiError::AppUnknown(id.clone())),
+        false => Ok(()),
+    }
+}
+
+/// The change that one update makes to the `current` app.
+fn change_for_update(
+    update: &AppUpdate,
+    id: AppId,
+    record: Option<&AppRecord>,
+    current: Option<&App>,
+    (partial, now): (bool, Time),
+    path: &str,
+) -> Result<AppChange, ApiError> {
+    if let Some(version) = update.rollback() {
+        let record = record.ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+        let earlier = record.at_version(version).cloned();
+        let earlier = earlier.ok_or(ApiError::VersionUnknown(id, version))?;
+        check_change(current, &earlier, path)?;
+        return Ok(AppChange::Update(earlier));
+    }
+    let base = current.filter(|_| partial);
+    let app = definition(update, id, (base, current), now, path)?;
+    check_change(current, &app, path)?;
+    Ok(if current.is_some() { AppChange::Update(app) } else { AppChange::Create(app) })
+}
+
+/// The whole definition that results from an update, normalised and checked. It is based on `base`
+/// and replaces `current`.
+fn definition(
+    update: &AppUpdate,
+    id: AppId,
+    (base, current): (Option<&App>, Option<&App>),
+    now: Time,
+    path: &str,
+) -> Result<App, ApiError> {
+    let app = normalize(update, id, base, now);
+    let app = app.map_err(|details| not_valid(details, path))?;
+    let mut broken = validate::validate(&app);
+    broken.extend(validate::validate_new(current, &app));
+    refuse(&broken, path)?;
+    Ok(app)
+}
+
+/// Refuse changes that an app with volumes may not make.
+fn check_change(current: Option<&App>, app: &App, path: &str) -> Result<(), ApiError> {
+    let broken = current.map(|current| validate::validate_change(current, app));
+    refuse(&broken.unwrap_or_default(), path)
+}
+
+fn refuse(broken: &[Violation], path: &str) -> Result<(), ApiError> {
+    if broken.is_empty() { Ok(()) } else { Err(not_valid(fields(broken), path)) }
+}
+
+fn not_valid(details: Vec<FieldError>, path: &str) -> ApiError {
+    ApiError::NotValid {
+        details: details.into_iter().map(|field| prefix_path(field, path)).collect(),
+    }
+}
+
+/// The new app from a definition that contains its id.
+fn new_app(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
+    match own_id(update, "") {
+        Err(ApiError::NotValid { mut details }) => {
+            // Report all errors in one response: validate the rest with a placeholder id.
+            let rest = definition(update, AppId::new("/x"), (None, None), now, "");
+            if let Err(ApiError::NotValid { details: rest }) = rest {
+                details.extend(rest);
+            }
+            Err(ApiError::NotValid { details })
+        }
+        id => definition(update, id?, (None, None), now, ""),
+    }
+}
+
+/// The error for a group or a pod that is sent to an endpoint for apps: a message on a missing
+/// command would not help.
+fn wrong_kind_error(body: &Value) -> Option<FieldError> {
+    let has = |key: &str| body.get(key).is_some_and(Value::is_array);
+    if ["cmd", "args", "container"].iter().any(|key| body.get(key).is_some()) {
+        return None;
+    }
+    let way = match (has("apps") || has("groups"), has("containers")) {
+        (true, _) => "this is a group definition. Send it to /v2/groups",
+        (_, true) => "this is a pod definition. Send it to /v2/pods",
+        _ => return None,
+    };
+    Some(FieldError::new("/", way))
+}
+
+fn no_id(path: &str) -> FieldError {
+    FieldError::new(format!("{path}/id"), "error.path.missing")
+}
+
+/// The id in a definition, relative to the root.
+fn own_id(update: &AppUpdate, path: &str) -> Result<AppId, ApiError> {
+    let Some(text) = update.id.given() else {
+        return Err(wrong_type(vec![no_id(path)]));
+    };
+    resolve_id(text, "/")
+        .map_err(|error| ApiError::NotValid { details: vec![prefix_path(error, path)] })
+}
+
+/// Add the app's place in a list to the path of an error.
+fn prefix_path(field: FieldError, path: &str) -> FieldError {
+    match (path, field.path.as_str()) {
+        ("", _) => field,
+        (_, "/") => FieldError { path: path.to_string(), ..field },
+        _ => FieldError { path: format!("{path}{}", field.path), ..field },
+    }
+}
+
+fn wrong_type(details: Vec<FieldError>) -> ApiError {
+    ApiError::WrongType { details }
+}

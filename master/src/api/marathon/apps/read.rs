@@ -1,0 +1,123 @@
+//! Reading apps: lists with filters, one app, its versions.
+
+use super::embed::{AppInfo, Embed, app_info};
+use crate::api::call::Call;
+use crate::api::error::ApiError;
+use crate::api::marathon::selector::Selector;
+use crate::api::transport::reply::{self, Reply};
+use bramble_core::model::{App, AppId, GroupId, State};
+use bramble_protocol::rest::app::canonical;
+use bramble_protocol::rest::error::ErrorBody;
+use bramble_protocol::rest::version as rest;
+use bramble_protocol::timestamp;
+use http::StatusCode;
+use serde::Serialize;
+
+// Structs rather than `json!`: a map of serde_json would sort the keys of the apps.
+#[derive(Serialize)]
+struct Apps {
+    apps: Vec<AppInfo>,
+}
+
+#[derive(Serialize)]
+struct GroupApps {
+    #[serde(rename = "*")]
+    apps: Vec<AppInfo>,
+}
+
+#[derive(Serialize)]
+struct SingleApp {
+    app: AppInfo,
+}
+
+/// `GET /v2/apps?cmd=&id=&label=&embed=`.
+pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
+    let filter = Filter::of(call)?;
+    let (embed, now) = (Embed::of_list(&call.query), call.api().store.now());
+    let body = call.api().store.read(|state| {
+        let wanted = state.only_apps().filter(|record| filter.matches(&record.app));
+        let apps: Vec<_> = wanted.map(|r| app_info(state, r, embed, now)).collect();
+        Apps { apps }
+    });
+    Ok(reply::json(StatusCode::OK, &body))
+}
+
+/// `GET /v2/apps/{group}/*`: always with tasks and last failures.
+pub(crate) fn below(call: &Call, prefix: &str) -> Result<Reply, ApiError> {
+    let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
+    let body = call.api().store.read(|state| {
+        group_exists(state, prefix)?;
+        let wanted = state.only_apps().filter(|r| r.app.id.as_str().starts_with(prefix));
+        let apps: Vec<_> = wanted.map(|r| app_info(state, r, embed, now)).collect();
+        Ok::<_, ApiError>(GroupApps { apps })
+    })?;
+    Ok(reply::json(StatusCode::OK, &body))
+}
+
+/// Fails if the group does not exist. `prefix` is the group's id with a trailing slash.
+pub(crate) fn group_exists(state: &State, prefix: &str) -> Result<(), ApiError> {
+    let path = prefix.trim_end_matches('/');
+    let group = if path.is_empty() { GroupId::root() } else { GroupId::new(path) };
+    match state.group(&group) {
+        Some(_) => Ok(()),
+        None => Err(ApiError::GroupUnknown(group.0)),
+    }
+}
+
+/// `GET /v2/apps/{id}?embed=`.
+pub(crate) fn get(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+    let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
+    let body = call.api().store.read(|state| {
+        let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+        Ok::<_, ApiError>(SingleApp { app: app_info(state, record, embed, now) })
+    })?;
+    Ok(reply::json(StatusCode::OK, &body))
+}
+
+/// `GET /v2/apps/{id}/versions`.
+pub(crate) fn versions(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+    let list = call.api().store.read(|state| {
+        let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+        let all = record.versions.iter().chain([&record.app]).map(|app| app.version);
+        Ok::<_, ApiError>(rest::versions(all))
+    })?;
+    Ok(reply::json(StatusCode::OK, &list))
+}
+
+/// `GET /v2/apps/{id}/versions/{ts}`: the app without additions.
+pub(crate) fn version(call: &Call, id: &AppId, at: &str) -> Result<Reply, ApiError> {
+    let time = timestamp::parse(at)
+        .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
+    let app = call.api().store.read(|state| {
+        let record = state.app(id).ok_or_else(|| ApiError::AppUnknown(id.clone()))?;
+        let app = record.at_version(time);
+        app.map(canonical).ok_or_else(|| ApiError::VersionUnknown(id.clone(), time))
+    })?;
+    Ok(reply::json(StatusCode::OK, &app))
+}
+
+/// The conditions of a list's filter; all must be true.
+struct Filter {
+    /// Lower-case.
+    cmd: Option<String>,
+    /// Lower-case.
+    id: Option<String>,
+    labels: Vec<Selector>,
+}
+
+impl Filter {
+    fn of(call: &Call) -> Result<Filter, ApiError> {
+        let text = |key| call.query.get(key).filter(|v| !v.is_empty()).map(str::to_lowercase);
+        let labels = call.query.all("label").filter(|v| !v.is_empty()).map(Selector::parse);
+        Ok(Filter { cmd: text("cmd"), id: text("id"), labels: labels.collect::<Result<_, _>>()? })
+    }
+
+    fn matches(&self, app: &App) -> bool {
+        let has = |text: Option<&str>, part: &Option<String>| {
+            part.as_ref().is_none_or(|p| text.is_some_and(|t| t.to_lowercase().contains(p)))
+        };
+        has(app.cmd.as_deref(), &self.cmd)
+            && has(Some(app.id.as_str()), &self.id)
+            && self.labels.iter().all(|selector| selector.selects(&app.labels))
+    }
+}

@@ -1,0 +1,198 @@
+//! Changing groups: create, replace, scale, roll back, delete, and dry runs.
+//!
+//! One request is one deployment. This module reads the request and builds the changes; `core`
+//! decides whether they are allowed.
+
+use super::read::{existing, require_version, unknown};
+use crate::api::authorization;
+use crate::api::call::Call;
+use crate::api::change::{self, Started};
+use crate::api::error::ApiError;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
+use crate::normalize::group::{
+    GroupChanges, check_exclusive, define, resolve_group_id, restore, scale,
+};
+use axum::body::Body;
+use bramble_core::command::{Command, GroupChange, Rejection};
+use bramble_core::event::Event;
+use bramble_core::model::{AppId, DeploymentId, GroupId, Plan, Time};
+use bramble_core::{level, state_machine};
+use bramble_protocol::rest::deployment::step;
+use bramble_protocol::rest::error::FieldError;
+use bramble_protocol::rest::event::EventBody;
+use bramble_protocol::rest::group::GroupUpdate;
+use bramble_protocol::rest::parse;
+use bramble_protocol::timestamp;
+use http::{HeaderValue, StatusCode, header};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+/// `POST /v2/groups/{base}`: the id in the body is relative to the path.
+pub(crate) async fn create(call: &Call, base: GroupId, body: Body) -> Result<Reply, ApiError> {
+    let update = read(call, body).await?;
+    let base = checked(&base)?;
+    let id = own_id(&update, &base)?.unwrap_or(base);
+    let _turn = call.shared.edit_locks.lock_all().await;
+    if call.api().store.read(|state| state.group(&id).is_some()) {
+        return Err(ApiError::from(crate::propose::ProposeError::from(Rejection::GroupExists(id))));
+    }
+    let mut work = compute_changes(call, &update, &id)?;
+    // If the group was created meanwhile, the state machine refuses the change.
+    for change in &mut work.groups {
+        if let GroupChange::Put { id: put, dependencies } = change
+            && *put == id
+        {
+            let dependencies = std::mem::take(dependencies);
+            *change = GroupChange::Create { id: id.clone(), dependencies };
+        }
+    }
+    let started = start(call, &id, work).await?;
+    let mut answer = change::result(StatusCode::CREATED, &started);
+    if let Ok(location) = HeaderValue::try_from(format!("http://{}/v2/groups{id}", call.host())) {
+        answer.headers_mut().insert(header::LOCATION, location);
+    }
+    Ok(answer)
+}
+
+/// `PUT /v2/groups/{id}`: create or replace a group, or scale it or roll it back if the body has
+/// only that key.
+pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply, ApiError> {
+    let update = read(call, body).await?;
+    let path = checked(&path)?;
+    // An id in the body names a group below the path: if it replaced the group of the path, all
+    // apps there would be stopped.
+    let id = own_id(&update, &path)?.unwrap_or(path);
+    let _turn = call.shared.edit_locks.lock_all().await;
+    let work = compute_changes(call, &update, &id)?;
+    if call.query.flag("dryRun", false) {
+        let none = DeploymentId::new("");
+        authorization::permit(call, &command(&none, &id, work.clone(), false))?;
+        let plan = call
+            .api()
+            .store
+            .read(|state| state_machine::preview(state, &work.groups, &work.apps))
+            .map_err(crate::propose::ProposeError::from)?;
+        return Ok(reply::json(StatusCode::OK, &steps(&plan)));
+    }
+    let started = start(call, &id, work).await?;
+    if update.scale_by_ppm.given() == Some(&0) {
+        let apps: Vec<AppId> = call
+            .api()
+            .store
+            .read(|state| state.apps_below(&id).map(|(app, _)| app.clone()).collect());
+        change::stay_stopped(call, apps).await?;
+    }
+    Ok(change::result(StatusCode::OK, &started))
+}
+
+/// `DELETE /v2/groups/{id}`: removes everything in it, and with `wipe` also the data.
+pub(crate) async fn delete(call: &Call, id: GroupId) -> Result<Reply, ApiError> {
+    let work = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
+    let started = start(call, &id, work).await?;
+    let prefix = id.prefix();
+    change::wipe(call, |app| app.0.starts_with(&prefix)).await?;
+    Ok(change::result(StatusCode::OK, &started))
+}
+
+/// `PATCH /v2/groups/{id}`: only `enforceRole`, and only for groups directly below the root.
+pub(crate) async fn enforce_role(call: &Call, id: GroupId, body: Body) -> Result<Reply, ApiError> {
+    let enforce = parse::enforce_role(&value(call, body).await?)
+        .map_err(|details| ApiError::WrongType { details })?;
+    if call.api().store.read(|state| state.group(&id).is_none()) {
+        return Err(unknown(&id));
+    }
+    if GroupId::parent_of(id.as_str()) != Some(GroupId::root()) {
+        let message = "enforceRole can only be set on groups directly below the root";
+        return Err(ApiError::NotValid { details: vec![FieldError::new("/enforceRole", message)] });
+    }
+    change::commit(call, Command::EnforceRole { group: id, enforce }).await?;
+    Ok(reply::empty(StatusCode::OK))
+}
+
+async fn value(call: &Call, body: Body) -> Result<Value, ApiError> {
+    Ok(call.definition(body::any_json(&call.headers, body).await?))
+}
+
+async fn read(call: &Call, body: Body) -> Result<GroupUpdate, ApiError> {
+    let value = value(call, body).await?;
+    parse::group_update(&value).map_err(|details| ApiError::WrongType { details })
+}
+
+/// The path as a group id, after a check: it may contain invalid characters.
+fn checked(path: &GroupId) -> Result<GroupId, ApiError> {
+    resolve_group_id(path.as_str(), &GroupId::root())
+        .map_err(|error| ApiError::NotValid { details: vec![error] })
+}
+
+/// The id in the body, if there is one, relative to the group in the path.
+fn own_id(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiError> {
+    let id = update.id.given().map(|text| resolve_group_id(text, base)).transpose();
+    id.map_err(|error| ApiError::NotValid { details: vec![error] })
+}
+
+/// Computes the changes that the request makes to the current state.
+fn compute_changes(
+    call: &Call,
+    update: &GroupUpdate,
+    id: &GroupId,
+) -> Result<GroupChanges, ApiError> {
+    let not_valid = |details| ApiError::NotValid { details };
+    check_exclusive(update).map_err(not_valid)?;
+    let store = &call.api().store;
+    let compact = |work: GroupChanges| {
+        if store.read(|state| state.level) < level::LARGE_INPUT {
+            return work;
+        }
+        let apps = work.apps.into_iter();
+        let apps = store.read(|state| apps.map(|change| change.compact(state)).collect());
+        GroupChanges { apps, groups: work.groups }
+    };
+    if let Some(version) = update.version.given() {
+        let (now, then) = store.read(|state| (state.root(), state.root_at(*version)));
+        let then =
+            require_version(&then, id, *version).map_err(|e| ApiError::Argument(e.to_string()))?;
+        return Ok(compact(restore(&now, id, &then)));
+    }
+    if let Some(factor) = update.scale_by_ppm.given() {
+        let root = store.read(|state| existing(state, id))?;
+        return scale(&root, id, *factor).map(compact).map_err(not_valid);
+    }
+    let root = store.read(|state| state.root());
+    define(update, id, &root, store.now()).map_err(not_valid)
+}
+
+fn command(id: &DeploymentId, group: &GroupId, work: GroupChanges, force: bool) -> Command {
+    Command::ChangeGroup {
+        deployment_id: id.clone(),
+        group: group.clone(),
+        groups: work.groups,
+        apps: work.apps,
+        force,
+        replaces: None,
+    }
+}
+
+async fn start(call: &Call, group: &GroupId, work: GroupChanges) -> Result<Started, ApiError> {
+    let (api, force) = (call.api(), call.query.flag("force", false));
+    let id = DeploymentId::new(Uuid::new_v4().to_string());
+    let committed =
+        change::commit(call, command(&id, group, work, force)).await.inspect_err(|error| {
+            api.events.publish(EventBody::GroupChangeFailed {
+                group_id: group.0.clone(),
+                version: timestamp::format(api.store.now()),
+                reason: error.to_string(),
+            });
+        })?;
+    let version = committed.events.iter().find_map(|event| match event {
+        Event::GroupChanged { version, .. } => Some(*version),
+        _ => None,
+    });
+    let version: Time = version.unwrap_or_else(|| api.store.read(|state| state.now));
+    tracing::info!(deployment_id = %id, group_id = %group, "group changed");
+    Ok(Started { id, version })
+}
+
+fn steps(plan: &Plan) -> Value {
+    json!({ "steps": plan.steps.iter().map(step).collect::<Vec<_>>() })
+}

@@ -1,0 +1,500 @@
+//! Read-only emulation of the Mesos master and mesos-dns APIs, for tools that discover nodes and
+//! tasks (dcos, mesos-dns clients, dashboards). bramble reports one framework, Marathon.
+
+use crate::api::call::Call;
+use crate::api::error::ApiError;
+use crate::api::native::LiveAgents;
+use crate::api::transport::reply::{self, Reply};
+use bramble_core::model::{
+    Agent, App, AppRecord, BYTES_PER_MIB, Instance, NodeId, NodeRole, Offer, PortRange, Resources,
+    State, Task, TaskExit, TaskState, Time,
+};
+use bramble_core::services::{self, DnsRecords, NodeAddress, ServiceTable};
+use http::StatusCode;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The emulated Mesos version, which some tools check.
+const MESOS_VERSION: &str = "1.9.0";
+const ROLE: &str = "*";
+
+/// The kinds of requests to a Mesos master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MasterEndpoint {
+    State,
+    Summary,
+    Slaves,
+    Frameworks,
+    Tasks,
+}
+
+impl MasterEndpoint {
+    /// The last part of a path, to which old tools add `.json`.
+    fn of(name: &str) -> Option<Self> {
+        match name.trim_end_matches(".json") {
+            "state" => Some(Self::State),
+            "state-summary" => Some(Self::Summary),
+            "slaves" => Some(Self::Slaves),
+            "frameworks" => Some(Self::Frameworks),
+            "tasks" => Some(Self::Tasks),
+            _ => None,
+        }
+    }
+}
+
+/// A master's name and address.
+struct Master {
+    is_leader: bool,
+    ip: String,
+}
+
+/// Serves a Mesos master endpoint.
+pub(crate) fn get(call: &Call, name: &str) -> Result<Reply, ApiError> {
+    let asked = MasterEndpoint::of(name).ok_or(ApiError::NoRoute)?;
+    let live = LiveAgents::of(call);
+    let (masters, address) = (masters(call), call.shared.advertised_address());
+    let body = call.api().store.read(|state| {
+        let view = View { call, state, offers: &live.offers, address: &address };
+        match asked {
+            MasterEndpoint::State => view.state(&masters),
+            MasterEndpoint::Summary => json!({
+                "hostname": leader(&masters),
+                "cluster": view.cluster(),
+                "slaves": view.slaves(),
+                "frameworks": [view.framework(false)],
+            }),
+            MasterEndpoint::Slaves => json!({ "slaves": view.slaves(), "recovered_slaves": [] }),
+            MasterEndpoint::Frameworks => json!({
+                "frameworks": [view.framework(true)],
+                "completed_frameworks": [],
+                "unregistered_frameworks": [],
+            }),
+            MasterEndpoint::Tasks => {
+                let mut all = view.tasks();
+                all.extend(view.ended());
+                json!({ "tasks": all })
+            }
+        }
+    });
+    Ok(reply::json(StatusCode::OK, &body))
+}
+
+/// Serves a mesos-dns endpoint below `/v1`. As in mesos-dns, an unknown name yields an empty entry.
+pub(crate) fn dns(call: &Call, kind: &str, name: &str) -> Result<Reply, ApiError> {
+    let name = name.trim_end_matches('.');
+    let host = format!("{name}.");
+    Ok(reply::json(
+        StatusCode::OK,
+        &match kind {
+            "hosts" => {
+                let found = addresses(call, name).into_iter();
+                let found: Vec<Value> = found.map(|ip| json!({ "host": host, "ip": ip })).collect();
+                or_empty(found, json!({ "host": "", "ip": "" }))
+            }
+            "services" => {
+                let found =
+                    names(call).targets(name).unwrap_or_default().into_iter().map(|target| {
+                        json!({
+                            "service": name,
+                            "host": format!("{}.", target.name),
+                            "ip": target.ip,
+                            "port": target.port.to_string(),
+                        })
+                    });
+                or_empty(
+                    found.collect(),
+                    json!({ "service": "", "host": "", "ip": "", "port": "" }),
+                )
+            }
+            "enumerate" => enumerate(&names(call)),
+            "version" => {
+                json!({ "Service": "bramble", "Version": env!("CARGO_PKG_VERSION"), "URL": "" })
+            }
+            _ => return Err(ApiError::NoRoute),
+        },
+    ))
+}
+
+fn or_empty(found: Vec<Value>, empty: Value) -> Value {
+    if found.is_empty() { json!([empty]) } else { found.into() }
+}
+
+/// Resolves a name. The master that the client contacted is listed at the address that the client
+/// used.
+fn addresses(call: &Call, name: &str) -> Vec<String> {
+    match name {
+        "master.mesos" => masters(call).into_iter().map(|master| master.ip).collect(),
+        "leader.mesos" | "marathon.mesos" => vec![leader(&masters(call)).to_string()],
+        _ => {
+            let found = names(call).addresses(name).unwrap_or_default();
+            found.iter().map(ToString::to_string).collect()
+        }
+    }
+}
+
+/// Returns the DNS names as the nodes' gateways resolve them.
+fn names(call: &Call) -> DnsRecords {
+    let now = call.api().store.now();
+    call.api().store.read(|state| {
+        let agents = state.agents.values().filter_map(|agent| {
+            let (name, ip) = (agent.name.clone(), services::address(state, &agent.id)?);
+            Some(NodeAddress { name, ip, agent: true, master: false, leads: false })
+        });
+        let nodes = Arc::new(agents.collect());
+        DnsRecords::of(ServiceTable {
+            services: services::services(state, &BTreeMap::new(), now).0,
+            nodes,
+            proof: None,
+        })
+    })
+}
+
+fn enumerate(names: &DnsRecords) -> Value {
+    let tasks = names.all().flat_map(|(id, name, tasks)| {
+        let label = services::label_of(id);
+        tasks.into_iter().map(move |(backend, own)| {
+            let record = |name: &str| json!({ "name": format!("{name}."), "host": backend.ip, "rtype": "A" });
+            json!({ "name": label, "id": backend.task_id, "records": [record(&name), record(&own)] })
+        })
+    });
+    json!({ "frameworks": [{ "name": "marathon", "tasks": tasks.collect::<Vec<_>>() }] })
+}
+
+fn leader(masters: &[Master]) -> &str {
+    masters.iter().find(|master| master.is_leader).map_or("", |master| &master.ip)
+}
+
+/// Masters with their addresses: the agent's address if the node is also an agent, else the one
+/// that the leader sees. For the leader itself it is then the address that the client used.
+fn masters(call: &Call) -> Vec<Master> {
+    let own = &call.api().node_id;
+    let views = call.api().store.read(|state| {
+        call.api().roster.as_ref().map(|roster| roster.views(state)).unwrap_or_default()
+    });
+    let seen: BTreeMap<&str, &String> =
+        views.iter().filter_map(|view| Some((view.id.as_str(), view.addresses.first()?))).collect();
+    call.api().store.read(|state| {
+        let known = state.nodes.values().filter(|node| node.role != NodeRole::Agent);
+        let leads = call.shared.is_leader();
+        let all: BTreeSet<&NodeId> =
+            known.map(|node| &node.id).chain(Some(own).filter(|_| leads)).collect();
+        let master = |id: &NodeId| {
+            let reached = state.agents.get(&id.agent()).map(|agent| agent.reach.ip.clone());
+            let address = match id == own {
+                true => call.host(),
+                false => {
+                    seen.get(id.as_str()).map(|address| (*address).clone()).unwrap_or_default()
+                }
+            };
+            let ip = reached.filter(|ip| !ip.is_empty()).unwrap_or_else(|| host_of(&address));
+            Master { is_leader: leads && id == own, ip }
+        };
+        all.into_iter().map(master).filter(|master| !master.ip.is_empty()).collect()
+    })
+}
+
+/// `HOST` of `HOST:PORT`, without brackets; `127.0.0.1` for `localhost`.
+fn host_of(address: &str) -> String {
+    let host = match address.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => host,
+        _ => address,
+    };
+    match host.trim_start_matches('[').trim_end_matches(']') {
+        "localhost" => "127.0.0.1".to_string(),
+        host => host.to_string(),
+    }
+}
+
+struct View<'a> {
+    call: &'a Call,
+    state: &'a State,
+    offers: &'a [Offer],
+    /// `HOST:PORT` of this API.
+    address: &'a str,
+}
+
+impl View<'_> {
+    fn cluster(&self) -> &str {
+        self.state.cluster.as_ref().map_or("", |cluster| &cluster.id)
+    }
+
+    fn state(&self, masters: &[Master]) -> Value {
+        let (ip, port) = (leader(masters), self.call.shared.port);
+        let pid = format!("master@{ip}:{port}");
+        let founded = self.state.cluster.as_ref().map(|cluster| cluster.founded_at);
+        let active = self.state.agents.values().filter(|agent| agent.reachable).count();
+        json!({
+            "id": self.call.api().node_id.as_str(),
+            "version": MESOS_VERSION,
+            "hostname": ip,
+            "pid": pid,
+            "leader": pid,
+            "leader_info": {
+                "id": self.call.api().node_id.as_str(),
+                "pid": pid,
+                "hostname": ip,
+                "port": port,
+            },
+            "cluster": self.cluster(),
+            "start_time": founded.map(seconds),
+            "elected_time": founded.map(seconds),
+            "activated_slaves": active,
+            "deactivated_slaves": 0,
+            "unreachable_slaves": self.state.agents.len() - active,
+            "flags": {},
+            "slaves": self.slaves(),
+            "recovered_slaves": [],
+            "frameworks": [self.framework(true)],
+            "completed_frameworks": [],
+            "unregistered_frameworks": [],
+            "orphan_tasks": [],
+        })
+    }
+
+    fn slaves(&self) -> Vec<Value> {
+        self.state.agents.values().map(|agent| self.slave(agent)).collect()
+    }
+
+    fn slave(&self, agent: &Agent) -> Value {
+        let used = self.state.used_on(&agent.id);
+        let offer = self.offers.iter().find(|offer| offer.agent_id == agent.id);
+        let total = resources(&agent.total, &ranges(&agent.ports));
+        let attributes = self.state.attributes_of(&agent.id);
+        let admitted = self.state.nodes.values().find(|node| node.id.agent() == agent.id);
+        let (host, ip) = match agent.reach.ip.is_empty() {
+            true => (&agent.name, &agent.name),
+            false => (&agent.reach.host, &agent.reach.ip),
+        };
+        let mut slave = json!({
+            "id": agent.id.as_str(),
+            "hostname": host,
+            "port": self.call.shared.port,
+            "pid": format!("slave(1)@{ip}:{}", self.call.shared.port),
+            "registered_time": admitted.map(|node| seconds(node.admitted_at)),
+            "active": agent.reachable && !self.state.is_draining(&agent.id),
+            "version": MESOS_VERSION,
+            "capabilities": [],
+            "resources": total,
+            "unreserved_resources": total,
+            "reserved_resources": {},
+            "used_resources": resources(&used.resources, &single_port_ranges(used.ports.iter().copied())),
+            "offered_resources":
+                resources(&offer.map(|offer| offer.free).unwrap_or_default(), ""),
+            "attributes": attributes,
+            "framework_ids": [self.cluster()],
+        });
+        let tasks = self.state.tasks_on(&agent.id).map(|(_, task)| task.state);
+        add(&mut slave, counts(tasks));
+        // A fault domain of Mesos is stored here in two attributes, with Marathon's names.
+        let field =
+            |name: &str| attributes.get(&format!("@{name}")).or_else(|| attributes.get(name));
+        if let (Some(region), Some(zone)) = (field("region"), field("zone")) {
+            let domain = json!({ "region": { "name": region }, "zone": { "name": zone } });
+            slave["domain"] = json!({ "fault_domain": domain });
+        }
+        slave
+    }
+
+    fn framework(&self, with_tasks: bool) -> Value {
+        let tasks = || self.state.instances.values().filter_map(|i| i.task.as_ref());
+        let running = || tasks().filter(|task| !task.state.is_terminal());
+        let used = running().fold(Resources::default(), |sum, task| sum.plus(&task.resources));
+        let ports = single_port_ranges(running().flat_map(|task| task.ports.iter().copied()));
+        let mut framework = json!({
+            "id": self.cluster(),
+            "name": "marathon",
+            "user": "root",
+            "hostname": host_of(self.address),
+            "webui_url": format!("http://{}", self.address),
+            "pid": format!("scheduler@{}", self.address),
+            "active": true,
+            "connected": true,
+            "role": ROLE,
+            "capabilities": [],
+            "checkpoint": true,
+            "resources": resources(&used, &ports),
+            "used_resources": resources(&used, &ports),
+            "offered_resources": resources(&Resources::default(), ""),
+        });
+        if with_tasks {
+            let lists = json!({
+                "tasks": self.tasks(),
+                "completed_tasks": self.ended(),
+                "unreachable_tasks": [],
+                "executors": [],
+                "offers": [],
+            });
+            add(&mut framework, lists);
+        } else {
+            add(&mut framework, counts(tasks().map(|task| task.state)));
+            let slaves: Vec<&str> = self.state.agents.keys().map(|id| id.as_str()).collect();
+            framework["slave_ids"] = json!(slaves);
+        }
+        framework
+    }
+
+    fn tasks(&self) -> Vec<Value> {
+        let tasks = self.state.instances.values().filter_map(|i| Some((i, i.task.as_ref()?)));
+        tasks
+            .filter(|(_, task)| !task.state.is_terminal())
+            .filter_map(|(instance, task)| self.task(instance, task))
+            .collect()
+    }
+
+    fn task(&self, instance: &Instance, task: &Task) -> Option<Value> {
+        let app = self.state.app_of(instance)?;
+        let since = task.started_at.unwrap_or(task.staged_at);
+        let address = task.ip.as_ref().unwrap_or(&task.reach.ip);
+        let protocol = if address.contains(':') { "IPv6" } else { "IPv4" };
+        let network = json!({ "ip_addresses": [{ "ip_address": address, "protocol": protocol }] });
+        let mut status = json!({
+            "state": self.state.state_name(task),
+            "timestamp": seconds(since),
+            "container_status": { "network_infos": [network] },
+        });
+        if let Some(healthy) = task.healthy {
+            status["healthy"] = healthy.into();
+        }
+        let labels: Vec<Value> =
+            app.labels.iter().map(|(key, value)| json!({ "key": key, "value": value })).collect();
+        Some(json!({
+            "id": task.id.as_str(),
+            "name": app.id.task_name(),
+            "framework_id": self.cluster(),
+            "executor_id": "",
+            "slave_id": task.agent_id.as_str(),
+            "state": self.state.state_name(task),
+            "role": ROLE,
+            "resources": resources(&task.resources, &single_port_ranges(task.ports.iter().copied())),
+            "labels": labels,
+            "discovery": {
+                "visibility": "FRAMEWORK",
+                "name": app.id.task_name(),
+                "ports": { "ports": ports(app, task) },
+            },
+            "statuses": [status],
+        }))
+    }
+
+    fn ended(&self) -> Vec<Value> {
+        let all = self
+            .state
+            .apps
+            .values()
+            .flat_map(|record| record.ends.iter().map(move |end| (record, end)));
+        all.map(|(record, end)| self.end(record, end)).collect()
+    }
+
+    fn end(&self, record: &AppRecord, end: &TaskExit) -> Value {
+        json!({
+            "id": end.task_id.as_str(),
+            "name": record.app.id.task_name(),
+            "framework_id": self.cluster(),
+            "executor_id": "",
+            "slave_id": end.agent_id.as_str(),
+            "state": end.state.as_str(),
+            "role": ROLE,
+            "resources": resources(&record.app.resources, ""),
+            "labels": [],
+            "statuses": [{ "state": end.state.as_str(), "timestamp": seconds(end.at) }],
+        })
+    }
+}
+
+/// The host ports of a task with their names from the definition.
+fn ports(app: &App, task: &Task) -> Vec<Value> {
+    let defined: Vec<_> = match app.is_host_network() {
+        true => app.port_definitions.iter().map(|p| (p.protocol, &p.name)).collect(),
+        false => {
+            let mapped = app.port_mappings().iter().filter(|m| m.host_port.is_some());
+            mapped.map(|m| (m.protocol, &m.name)).collect()
+        }
+    };
+    let named = task.ports.iter().zip(defined);
+    named
+        .map(|(number, (protocol, name))| {
+            let mut port = json!({ "number": number, "protocol": protocol.as_str() });
+            if let Some(name) = name {
+                port["name"] = name.as_str().into();
+            }
+            port
+        })
+        .collect()
+}
+
+/// How many tasks are in each of Mesos' states.
+fn counts(states: impl Iterator<Item = TaskState>) -> Value {
+    const COUNTED: [TaskState; 7] = [
+        TaskState::Staging,
+        TaskState::Starting,
+        TaskState::Running,
+        TaskState::Finished,
+        TaskState::Killed,
+        TaskState::Failed,
+        TaskState::Lost,
+    ];
+    let mut counts: BTreeMap<&str, u64> = COUNTED.iter().map(|state| (state.as_str(), 0)).collect();
+    for state in states {
+        *counts.entry(state.as_str()).or_default() += 1;
+    }
+    json!(counts)
+}
+
+fn resources(resources: &Resources, ports: &str) -> Value {
+    let mib = |bytes: u64| bytes as f64 / BYTES_PER_MIB as f64;
+    let mut all = json!({
+        "cpus": resources.cpus_milli as f64 / 1000.0,
+        "mem": mib(resources.mem_bytes),
+        "disk": mib(resources.disk_bytes),
+        "gpus": resources.gpus,
+    });
+    if !ports.is_empty() {
+        all["ports"] = ports.into();
+    }
+    all
+}
+
+/// `[31000-31009, 31020-31020]`, the only form that Mesos tools understand.
+fn ranges(ranges: &[PortRange]) -> String {
+    let texts: Vec<String> = ranges.iter().map(|r| format!("{}-{}", r.begin, r.end)).collect();
+    if texts.is_empty() { String::new() } else { format!("[{}]", texts.join(", ")) }
+}
+
+fn single_port_ranges(ports: impl Iterator<Item = u16>) -> String {
+    ranges(&ports.map(|port| PortRange { begin: port, end: port }).collect::<Vec<_>>())
+}
+
+fn add(object: &mut Value, more: Value) {
+    if let (Value::Object(object), Value::Object(more)) = (object, more) {
+        object.extend(more);
+    }
+}
+
+fn seconds(time: Time) -> f64 {
+    time.0 as f64 / 1000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_of_strips_the_port() {
+        let rows = [
+            ("10.0.0.1:8080", "10.0.0.1"),
+            ("[fd00::1]:8080", "fd00::1"),
+            ("[fd00::1]", "fd00::1"),
+            ("pi.lan", "pi.lan"),
+        ];
+        for (address, want) in rows {
+            assert_eq!(host_of(address), want);
+        }
+    }
+
+    #[test]
+    fn ports_are_ranges_in_text() {
+        assert_eq!(single_port_ranges([31000, 31005].into_iter()), "[31000-31000, 31005-31005]");
+        assert_eq!(ranges(&[]), "");
+    }
+}

@@ -1,0 +1,82 @@
+//! Info, leader, ping, settings, plugins (Marathon's contract, section 2.6).
+
+use crate::api::call::Call;
+use crate::api::error::ApiError;
+use crate::api::transport::accept::{self, HTML, JSON, TEXT};
+use crate::api::transport::reply::{self, Reply};
+use bramble_core::model::NodeRole;
+use bramble_core::state_machine::{SERVICE_PORT_BEGIN, SERVICE_PORT_END};
+use bramble_protocol::rest::system::{self as rest, LeaderJson, System};
+use http::StatusCode;
+use serde_json::json;
+
+/// `pong` in the format that the client accepts; a client that accepts none of them gets no body.
+pub(crate) fn ping(call: &Call) -> Reply {
+    match accept::negotiate(&call.headers, &[TEXT, JSON, HTML]) {
+        Some(JSON) => reply::typed(StatusCode::OK, JSON, "\"pong\""),
+        Some(form) => reply::typed(StatusCode::OK, if form == HTML { HTML } else { TEXT }, "pong"),
+        None => reply::empty(StatusCode::NO_CONTENT),
+    }
+}
+
+pub(crate) fn leader(call: &Call) -> Result<Reply, ApiError> {
+    if !call.shared.is_leader() {
+        return Err(ApiError::NoLeader);
+    }
+    Ok(reply::json(StatusCode::OK, &LeaderJson { leader: call.shared.advertised_address() }))
+}
+
+/// Steps down as leader shortly after responding.
+pub(crate) fn step_down(call: &Call) -> Result<Reply, ApiError> {
+    if !call.shared.is_leader() {
+        return Err(ApiError::NoLeader);
+    }
+    // In Marathon these options write the store to a backup, or restore it, while there is no
+    // leader.
+    if let Some(key) = ["backup", "restore"].into_iter().find(|key| call.query.get(key).is_some()) {
+        let message =
+            format!("{key} is not supported: the log is stored on the masters' local disks");
+        return Err(ApiError::Argument(message));
+    }
+    (call.api().step_down)();
+    Ok(reply::json(StatusCode::OK, &json!({ "message": "Leadership abdicated" })))
+}
+
+/// Every setting of this node, with where it comes from.
+pub(crate) fn config(call: &Call) -> Reply {
+    reply::json(StatusCode::OK, &call.shared.settings)
+}
+
+/// Plugins are not supported, so the list is always empty.
+pub(crate) fn plugins() -> Reply {
+    reply::json(StatusCode::OK, &json!({ "plugins": [] }))
+}
+
+/// There are no plugins, so every id is unknown.
+pub(crate) fn plugin(id: &str) -> Result<Reply, ApiError> {
+    Err(ApiError::PluginUnknown(id.into()))
+}
+
+pub(crate) fn info(call: &Call) -> Result<Reply, ApiError> {
+    let shared = &call.shared;
+    let elected = shared.is_leader();
+    let address = shared.advertised_address();
+    let (cluster, masters) = call.api().store.read(|state| {
+        let masters = state.nodes.values().filter(|node| node.role != NodeRole::Agent).count();
+        (state.cluster.as_ref().map(|cluster| cluster.id.clone()), masters as u32)
+    });
+    let system = System {
+        build: env!("CARGO_PKG_VERSION"),
+        elected,
+        leader: elected.then_some(address.as_str()),
+        framework_id: cluster.as_deref(),
+        hostname: &shared.hostname,
+        default_network_name: shared.default_network_name.as_deref(),
+        allow_origins: &shared.allow_origins,
+        http_port: shared.port,
+        service_ports: (SERVICE_PORT_BEGIN, SERVICE_PORT_END),
+        features: &["secrets"],
+        masters,
+    };
+    Ok(reply::json(StatusCode::OK, &rest::info(&system)))
+}

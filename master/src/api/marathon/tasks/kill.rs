@@ -1,0 +1,213 @@
+//! Killing tasks: without `scale` the deployer replaces them, with it the app's count is lowered.
+
+use super::active;
+use crate::api::call::Call;
+use crate::api::change;
+use crate::api::error::ApiError;
+use crate::api::transport::body;
+use crate::api::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{AppChange, Command, Rejection};
+use bramble_core::model::{App, AppId, Goal, Instance, InstanceId, State, Task, TaskId};
+use bramble_core::scaling::is_preemptible;
+use bramble_protocol::rest::error::FieldError;
+use bramble_protocol::rest::task::{OneTask, TaskJson, TaskList};
+use http::StatusCode;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The options of a kill request.
+#[derive(Clone, Copy)]
+struct KillOptions {
+    scale: bool,
+    /// Also release the volumes.
+    wipe: bool,
+    force: bool,
+}
+
+impl KillOptions {
+    fn of(call: &Call) -> Result<KillOptions, ApiError> {
+        let flag = |name| call.query.flag(name, false);
+        if flag("scale") && flag("wipe") {
+            return Err(ApiError::ScaleAndWipe);
+        }
+        Ok(KillOptions { scale: flag("scale"), wipe: flag("wipe"), force: flag("force") })
+    }
+}
+
+/// `DELETE /v2/apps/{id}/tasks`.
+pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
+    let manner = KillOptions::of(call)?;
+    let host = call.query.get("host").filter(|host| *host != "*");
+    let victims = call.api().store.read(|state| {
+        if state.app(id).is_none() {
+            return Err(ApiError::AppUnknown(id.clone()));
+        }
+        let is_it = |name: &str| host.is_none_or(|host| host == name);
+        let own = |instance: &Instance, task: &Task| {
+            instance.app_id == *id && (is_it(&task.host) || is_it(task.advertised_host()))
+        };
+        let mut victims = KillTargets::choose(state, own);
+        if manner.wipe {
+            // Instances without a task, which only keep their volumes.
+            let idle = state.instances_of(id).filter(|i| i.task.is_none());
+            let kept = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
+            let reached = |id| state.agents.get(id).is_some_and(|agent| is_it(&agent.reach.host));
+            let kept = kept.filter(|(_, kept)| is_it(&kept.host) || reached(&kept.agent_id));
+            victims.ids.extend(kept.map(|(i, _)| i.id.clone()));
+        }
+        Ok(victims)
+    })?;
+    kill_many(call, victims, manner).await
+}
+
+/// `DELETE /v2/apps/{id}/tasks/{task}`.
+pub(crate) async fn kill_one(call: &Call, id: &AppId, task: &str) -> Result<Reply, ApiError> {
+    let manner = KillOptions::of(call)?;
+    let victims = call.api().store.read(|state| {
+        if state.app(id).is_none() {
+            return Err(ApiError::AppUnknown(id.clone()));
+        }
+        Ok(KillTargets::choose(state, |i, t| i.app_id == *id && t.id.as_str() == task))
+    })?;
+    let Some(shown) = victims.shown.first().cloned() else {
+        return Err(ApiError::TaskUnknown(task.to_string()));
+    };
+    if manner.scale {
+        return kill_many(call, victims, manner).await;
+    }
+    victims.kill(call, manner).await?;
+    Ok(reply::json(StatusCode::OK, &OneTask { task: shown }))
+}
+
+/// `POST /v2/tasks/delete`.
+pub(crate) async fn delete(call: &Call, body: Body) -> Result<Reply, ApiError> {
+    let manner = KillOptions::of(call)?;
+    let ids = task_ids(&body::json(&call.headers, body).await?)?;
+    let victims =
+        call.api().store.read(|state| KillTargets::choose(state, |_, task| ids.contains(&task.id)));
+    kill_many(call, victims, manner).await
+}
+
+/// Read `{"ids":[...]}`. Ids of unknown tasks are accepted; text that is not a valid id is refused.
+fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
+    let wrong = |path: String, code: &str| ApiError::WrongType {
+        details: vec![FieldError::new(path, code)],
+    };
+    let ids = match body.get("ids") {
+        Some(Value::Array(ids)) => ids,
+        Some(_) => return Err(wrong("/ids".into(), "error.expected.jsarray")),
+        None => return Err(wrong("/ids".into(), "error.path.missing")),
+    };
+    let read = |(index, id): (usize, &Value)| {
+        let id = id
+            .as_str()
+            .ok_or_else(|| wrong(format!("/ids({index})"), "error.expected.jsstring"))?;
+        let formed =
+            id.rsplit_once(['.', '_']).is_some_and(|(a, b)| !a.is_empty() && !b.is_empty());
+        formed.then(|| TaskId::new(id)).ok_or_else(|| ApiError::TaskIdUnparsable(id.to_string()))
+    };
+    ids.iter().enumerate().map(read).collect()
+}
+
+async fn kill_many(
+    call: &Call,
+    victims: KillTargets,
+    manner: KillOptions,
+) -> Result<Reply, ApiError> {
+    if !manner.scale {
+        victims.kill(call, manner).await?;
+        return Ok(reply::json(StatusCode::OK, &TaskList { tasks: victims.shown }));
+    }
+    let _turn = call.shared.edit_locks.lock_all().await;
+    let smaller = call.api().store.read(|state| victims.scale_down(state, manner.force))?;
+    // Stop the tasks first: if the apps were scaled down before, the deployer would choose other
+    // tasks.
+    victims.kill(call, manner).await?;
+    let started = change::apps(call, smaller, manner.force).await?;
+    Ok(change::result(StatusCode::OK, &started))
+}
+
+/// Tasks to be killed, as they are now.
+struct KillTargets {
+    ids: Vec<InstanceId>,
+    by_app: BTreeMap<AppId, u32>,
+    shown: Vec<TaskJson>,
+}
+
+impl KillTargets {
+    fn choose(state: &State, wanted: impl Fn(&Instance, &Task) -> bool) -> KillTargets {
+        let mut victims = KillTargets { ids: vec![], by_app: BTreeMap::new(), shown: vec![] };
+        for (instance, task) in active(state).filter(|(i, t)| wanted(i, t)) {
+            victims.ids.push(instance.id.clone());
+            // A stopping instance was already subtracted from its app's count.
+            if instance.goal == Goal::Running {
+                *victims.by_app.entry(instance.app_id.clone()).or_default() += 1;
+            }
+            victims.shown.push(super::json(state, instance, task, false));
+        }
+        victims
+    }
+
+    async fn kill(&self, call: &Call, manner: KillOptions) -> Result<(), ApiError> {
+        let ids = self.ids.clone();
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let command = if manner.wipe {
+            tracing::info!(instances = ?ids, "wiping instances and their volumes");
+            Command::Wipe { ids }
+        } else {
+            Command::Decommission { ids }
+        };
+        change::commit(call, command).await.map(drop)
+    }
+
+    /// Returns the changes that scale the apps down by the killed tasks. Fails here if an app is
+    /// locked, so that a rejected request kills nothing.
+    fn scale_down(&self, state: &State, force: bool) -> Result<Vec<AppChange>, ApiError> {
+        let locks = state.locked_by(self.by_app.keys());
+        if !force && !locks.iter().all(|id| is_preemptible(state, id)) {
+            let locked = crate::propose::ProposeError::Rejected(Rejection::Locked(locks));
+            return Err(ApiError::Propose(locked));
+        }
+        let shrink = |(id, killed): (&AppId, &u32)| {
+            let app = &state.apps.get(id)?.app;
+            let instances = app.instances.saturating_sub(*killed);
+            Some(AppChange::Update(App { instances, ..(**app).clone() }))
+        };
+        Ok(self.by_app.iter().filter_map(shrink).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bodies_of_task_ids() {
+        let rows: [(&str, &str); 6] = [
+            (r#"{"ids":["a.instance-1._app.1","b_c.9"]}"#, "ok 2"),
+            (r#"{"ids":[]}"#, "ok 0"),
+            (
+                r#"{"ids":[7]}"#,
+                r#"[FieldError { path: "/ids(0)", errors: ["error.expected.jsstring"] }]"#,
+            ),
+            (
+                r#"{"ids":"x"}"#,
+                r#"[FieldError { path: "/ids", errors: ["error.expected.jsarray"] }]"#,
+            ),
+            (r#"[]"#, r#"[FieldError { path: "/ids", errors: ["error.path.missing"] }]"#),
+            (r#"{"ids":["x"]}"#, "unparsable x"),
+        ];
+        for (body, want) in rows {
+            let got = match task_ids(&serde_json::from_str(body).unwrap()) {
+                Ok(ids) => format!("ok {}", ids.len()),
+                Err(ApiError::WrongType { details }) => format!("{details:?}"),
+                Err(ApiError::TaskIdUnparsable(id)) => format!("unparsable {id}"),
+                Err(other) => panic!("{other}"),
+            };
+            assert_eq!(got, want, "{body}");
+        }
+    }
+}

@@ -1,0 +1,473 @@
+//! Sockets: binding them, identifying the client of each connection, and running HTTP/1 on it.
+//!
+//! Binding is separate from serving, so that a port already taken is reported before any other part
+//! of the node starts. `access` decides what a request may do, never this module.
+
+use crate::api::access::{self, Peer};
+use crate::api::call::Hangup;
+use crate::api::limits::{CONNECTIONS_MAX, HEADER_TIMEOUT, SHUTDOWN_TIMEOUT};
+use crate::api::local_access::{LocalAccess, LocalClient};
+use crate::api::relay::{self, Origin};
+use crate::api::{ApiConfig, ServeError, TlsSource};
+use crate::masters::Relayed;
+use axum::Router;
+use bramble_net::keep_alive;
+use http::HeaderMap;
+use hyper::body::Incoming;
+use hyper::service::Service as _;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use socket2::{Domain, Socket, Type};
+use std::fs;
+use std::future::{Future, ready};
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// File mode of the local socket: its owner may administer the node without further proof.
+const SOCKET_MODE: u32 = 0o600;
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// Pause after a failed accept (out of descriptors, mostly), so that the loop does not spin.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Listen backlog. When it is full, the kernel makes clients retry.
+const BACKLOG: i32 = 1024;
+
+#[derive(Debug, Error)]
+pub enum BindError {
+    #[error(
+        "the HTTP address {address} is in use by another process. Choose another with \
+         --http or --chronos"
+    )]
+    AddressInUse { address: SocketAddr },
+    #[error("failed to bind the HTTP address {address}")]
+    Tcp {
+        address: SocketAddr,
+        #[source]
+        source: io::Error,
+    },
+    #[error("the local socket {} is in use by another process", path.display())]
+    SocketInUse { path: PathBuf },
+    #[error("failed to create the local socket {}", path.display())]
+    Socket {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+}
+
+/// The bound sockets. Dropping them frees the port.
+#[derive(Debug)]
+pub struct Listeners {
+    pub(crate) tcp: TcpListener,
+    second: Option<TcpListener>,
+    pub(crate) unix: UnixListener,
+    socket: PathBuf,
+    http: SocketAddr,
+    open_to_external: bool,
+    locals: LocalAccess,
+}
+
+impl Listeners {
+    /// The address HTTP is bound to, with the real port if 0 was configured.
+    pub fn http(&self) -> SocketAddr {
+        self.http
+    }
+}
+
+/// Binds the TCP addresses and the local socket of `config`.
+///
+/// # Errors
+/// An address is in use or cannot be bound, another process is listening on the socket, or the
+/// socket's directory is not writable.
+pub async fn bind(config: &ApiConfig) -> Result<Listeners, BindError> {
+    let bound = |address: SocketAddr| {
+        bind_tcp(address).map_err(|source| match source.kind() {
+            io::ErrorKind::AddrInUse => BindError::AddressInUse { address },
+            _ => BindError::Tcp { address, source },
+        })
+    };
+    let address = config.http;
+    let tcp = bound(address)?;
+    let second = config.chronos.map(bound).transpose()?;
+    let http = tcp.local_addr().map_err(|source| BindError::Tcp { address, source })?;
+    let path = config.socket.as_path();
+    if std::os::unix::net::UnixStream::connect(path).is_ok() {
+        return Err(BindError::SocketInUse { path: path.to_path_buf() });
+    }
+    let unix = bind_private(path)
+        .map_err(|source| BindError::Socket { path: path.to_path_buf(), source })?;
+    let (open_to_far, locals) = (config.open_to_external, config.locals.clone());
+    Ok(Listeners {
+        tcp,
+        second,
+        unix,
+        socket: path.to_path_buf(),
+        http,
+        open_to_external: open_to_far,
+        locals,
+    })
+}
+
+/// Listens on an address. `[::]` also accepts IPv4, and falls back to IPv4 only if the host has no
+/// IPv6.
+fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    let listen = |address: SocketAddr| {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        if address.is_ipv6() {
+            // Do not rely on the host's default.
+            socket.set_only_v6(!address.ip().is_unspecified())?;
+        }
+        socket.set_reuse_address(true)?;
+        socket.set_nonblocking(true)?;
+        socket.bind(&address.into())?;
+        socket.listen(BACKLOG)?;
+        TcpListener::from_std(socket.into())
+    };
+    match listen(address) {
+        Err(error)
+            if error.raw_os_error() == Some(nix::Error::EAFNOSUPPORT as i32)
+                && address.ip() == Ipv6Addr::UNSPECIFIED =>
+        {
+            listen((Ipv4Addr::UNSPECIFIED, address.port()).into())
+        }
+        bound => bound,
+    }
+}
+
+/// Make the socket inside a fresh 0700 directory and rename it into place: another user can never
+/// connect, as would be possible between a plain bind and chmod, and an old socket is replaced.
+fn bind_private(path: &Path) -> io::Result<UnixListener> {
+    let parent = path.parent().unwrap_or(Path::new("."));
+    // The name is always the same, so that the next start removes the remains of a killed process.
+    let nest = parent.join(".api");
+    match fs::remove_dir_all(&nest) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => fs::DirBuilder::new().mode(0o700).create(&nest)?,
+    }
+    let fresh = nest.join("s");
+    let bound = UnixListener::bind(&fresh).and_then(|listener| {
+        fs::set_permissions(&fresh, fs::Permissions::from_mode(SOCKET_MODE))?;
+        fs::rename(&fresh, path)?;
+        Ok(listener)
+    });
+    fs::remove_dir_all(&nest)?;
+    bound
+}
+
+/// Serve `router` on both sockets, and to other nodes, until `shutdown`; then give open requests a
+/// short time.
+pub(crate) async fn run(
+    listeners: Listeners,
+    relayed: mpsc::Receiver<Relayed>,
+    (router, tls): (Router, TlsSource),
+    shutdown: CancellationToken,
+) -> Result<(), ServeError> {
+    let Listeners { tcp, second, unix, socket, http, open_to_external: open_to_far, locals } =
+        listeners;
+    let tracker = TaskTracker::new();
+    let server = Server {
+        router,
+        tls,
+        open_to_external: open_to_far,
+        locals,
+        shutdown: shutdown.clone(),
+        tracker: tracker.clone(),
+    };
+    tracing::info!(http = %http, socket = %socket.display(), "API listening");
+    let more = async {
+        if let Some(second) = second {
+            server.accept_tcp(second).await;
+        }
+    };
+    tokio::join!(
+        server.accept_tcp(tcp),
+        more,
+        server.accept_unix(unix),
+        server.accept_relayed(relayed)
+    );
+    tracker.close();
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, tracker.wait()).await.is_err() {
+        tracing::warn!(connections = tracker.len(), "shutdown timed out, closing open connections");
+    }
+    fs::remove_file(&socket).map_err(|source| ServeError::RemoveSocket { path: socket, source })
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy)]
+enum Source {
+    Client(Peer),
+    /// An HTTPS client.
+    Secure(Peer),
+    /// A node of the cluster, which identifies the original client of each request.
+    Node,
+}
+
+impl Source {
+    fn origin(self, headers: &mut HeaderMap) -> Option<Origin> {
+        match self {
+            Source::Client(peer) | Source::Secure(peer) => {
+                relay::strip_internal_headers(headers);
+                let secure = matches!(self, Source::Secure(_));
+                Some(Origin { peer, user: None, aim: None, secure })
+            }
+            Source::Node => relay::origin(headers),
+        }
+    }
+}
+
+struct Server {
+    router: Router,
+    tls: TlsSource,
+    open_to_external: bool,
+    locals: LocalAccess,
+    shutdown: CancellationToken,
+    tracker: TaskTracker,
+}
+
+impl Server {
+    async fn accept_tcp(&self, listener: TcpListener) {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Some(permit) = self.permit(&permits).await {
+            let accepted = tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, mut from)) => {
+                    // Convert a mapped IPv4 address, so that an IPv4 client is recognised on both
+                    // kinds of socket.
+                    from.set_ip(from.ip().to_canonical());
+                    set_socket_options(&stream);
+                    let far = !self.open_to_external
+                        && access::is_external(from.ip(), access::own_addresses);
+                    let locals = self.locals.clone();
+                    let source = async move {
+                        match (far, from.ip().is_loopback()) {
+                            (true, _) => Peer::External(from),
+                            (false, true) => identify_local_peer(locals, from).await,
+                            (false, false) => Peer::Tcp(from),
+                        }
+                    };
+                    self.spawn_http_or_https(stream, source, permit);
+                }
+                Err(error) => self.pause(&error).await,
+            }
+        }
+    }
+
+    async fn accept_unix(&self, listener: UnixListener) {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Some(permit) = self.permit(&permits).await {
+            let accepted = tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, _)) => self.spawn(stream, ready(Source::Client(Peer::Unix)), permit),
+                Err(error) => self.pause(&error).await,
+            }
+        }
+    }
+
+    async fn accept_relayed(&self, mut relayed: mpsc::Receiver<Relayed>) {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Some(permit) = self.permit(&permits).await {
+            let accepted = tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                accepted = relayed.recv() => accepted,
+            };
+            let Some(Relayed { pipe, .. }) = accepted else { return };
+            self.spawn(pipe, ready(Source::Node), permit);
+        }
+    }
+
+    /// Wait until one more connection is allowed; `None` on shutdown.
+    async fn permit(&self, permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+        tokio::select! {
+            () = self.shutdown.cancelled() => None,
+            permit = permits.clone().acquire_owned() => permit.ok(),
+        }
+    }
+
+    async fn pause(&self, error: &io::Error) {
+        tracing::warn!(%error, "failed to accept connection");
+        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+    }
+
+    /// Serves a connection as HTTPS or plain HTTP, depending on its first byte.
+    fn spawn_http_or_https<F>(&self, stream: TcpStream, source: F, permit: OwnedSemaphorePermit)
+    where
+        F: Future<Output = Peer> + Send + 'static,
+    {
+        let (router, tls, shutdown) =
+            (self.router.clone(), self.tls.clone(), self.shutdown.clone());
+        self.tracker.spawn(async move {
+            let _permit = permit;
+            let mut first = [0; 1];
+            let greeting = timeout(HEADER_TIMEOUT, stream.peek(&mut first));
+            let greeted = tokio::select! {
+                greeted = greeting => matches!(greeted, Ok(Ok(1))),
+                () = shutdown.cancelled() => false,
+            };
+            if !greeted {
+                return;
+            }
+            if first[0] != TLS_HANDSHAKE {
+                let source = Source::Client(source.await);
+                return serve_http(router, stream, source, shutdown).await;
+            }
+            // Without a certificate, close the connection.
+            let Some(config) = tls() else { return };
+            let accepting = TlsAcceptor::from(config).accept(stream);
+            if let Ok(Ok(stream)) = timeout(HEADER_TIMEOUT, accepting).await {
+                serve_http(router, stream, Source::Secure(source.await), shutdown).await;
+            }
+        });
+    }
+
+    fn spawn<S, F>(&self, stream: S, source: F, permit: OwnedSemaphorePermit)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        F: Future<Output = Source> + Send + 'static,
+    {
+        let (router, shutdown) = (self.router.clone(), self.shutdown.clone());
+        self.tracker.spawn(async move {
+            let _permit = permit;
+            serve_http(router, stream, source.await, shutdown).await;
+        });
+    }
+}
+
+/// Serves the requests of a connection until it closes.
+async fn serve_http<S>(router: Router, stream: S, source: Source, shutdown: CancellationToken)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let router = TowerToHyperService::new(router);
+    let hangup = Hangup::default();
+    let hung_up = hangup.0.clone();
+    let service = hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
+        if let Some(origin) = source.origin(request.headers_mut()) {
+            request.extensions_mut().insert(origin);
+        }
+        request.extensions_mut().insert(hangup.clone());
+        router.call(request)
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        // Marathon's replies write `Location` and `Content-Type` in this form.
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
+    let mut connection = std::pin::pin!(connection);
+    let ended = tokio::select! {
+        ended = connection.as_mut() => ended,
+        () = hung_up.cancelled() => return,
+        () = shutdown.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "connection closed with an error");
+    }
+}
+
+/// Identifies a client that connected over loopback.
+async fn identify_local_peer(locals: LocalAccess, from: SocketAddr) -> Peer {
+    match tokio::task::spawn_blocking(move || locals.identify(from)).await {
+        Ok(LocalClient::Trusted) => Peer::Tcp(from),
+        Ok(stranger) => Peer::UntrustedLocal(from, stranger),
+        Err(_) => Peer::UntrustedLocal(from, LocalClient::Unknown),
+    }
+}
+
+/// Set the options that every connection needs; ignore errors, because a closed connection fails at
+/// the next read.
+fn set_socket_options(stream: &TcpStream) {
+    // Small responses must not wait for earlier ones to be acknowledged.
+    let _ = stream.set_nodelay(true);
+    // Otherwise a followed log would never end if its client lost power.
+    keep_alive(stream);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(directory: &Path, http: SocketAddr) -> ApiConfig {
+        ApiConfig {
+            chronos: None,
+            http,
+            socket: directory.join("bramble.sock"),
+            open_api: false,
+            open_to_external: false,
+            locals: LocalAccess { owner: None, tasks: "/none".into() },
+            hostname: "node".into(),
+            default_network_name: None,
+            allow_origins: Vec::new(),
+            artifacts: None,
+            settings: serde_json::Value::Null,
+            measured: std::sync::Arc::new(|| Box::pin(std::future::ready(<_>::default()))),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_port_in_use_is_reported_and_leaves_no_socket() {
+        let directory = tempfile::tempdir().unwrap();
+        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = taken.local_addr().unwrap();
+        let config = config(directory.path(), address);
+        let error = bind(&config).await.unwrap_err();
+        assert!(matches!(error, BindError::AddressInUse { address: a } if a == address));
+        assert!(error.to_string().contains(&address.to_string()), "{error}");
+        assert!(!config.socket.exists());
+    }
+
+    #[tokio::test]
+    async fn the_wildcard_address_accepts_ipv4_and_ipv6() {
+        let directory = tempfile::tempdir().unwrap();
+        let bound = bind(&config(directory.path(), "[::]:0".parse().unwrap())).await.unwrap();
+        let port = bound.http().port();
+        for local in ["127.0.0.1", "::1"] {
+            let local: std::net::IpAddr = local.parse().unwrap();
+            TcpStream::connect((local, port)).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_socket_is_private_replaces_a_stale_one_and_never_a_live_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = config(directory.path(), "127.0.0.1:0".parse().unwrap());
+        drop(std::os::unix::net::UnixListener::bind(&config.socket).unwrap());
+        assert!(config.socket.exists(), "a stale socket lies there");
+        let bound = bind(&config).await.unwrap();
+        assert_ne!(bound.http().port(), 0);
+        let mode = fs::metadata(&config.socket).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, SOCKET_MODE);
+        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
+        assert_eq!(left.len(), 1, "only the socket is left");
+        assert!(matches!(bind(&config).await, Err(BindError::SocketInUse { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_missing_run_directory_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = config(&directory.path().join("gone"), "127.0.0.1:0".parse().unwrap());
+        let error = bind(&config).await.unwrap_err();
+        assert!(matches!(error, BindError::Socket { .. }), "{error}");
+    }
+}

@@ -1,0 +1,10 @@
+//! HTTP mechanics: listeners, request parsing and response encoding.
+
+pub(super) mod accept;
+pub(super) mod body;
+pub(super) mod compress;
+pub(super) mod cors;
+pub(super) mod listen;
+pub(super) mod path;
+pub(super) mod query;
+pub(super) mod reply;

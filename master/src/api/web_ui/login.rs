@@ -1,0 +1,170 @@
+//! Web UI login: the form, the first user of a new cluster, and the session cookie.
+
+use super::{page, texts};
+use crate::api::call::{Call, Shared};
+use crate::api::change;
+use crate::api::error::ApiError;
+use crate::api::login::{self, SESSION_COOKIE, setup_code};
+use crate::api::native;
+use crate::api::relay::Origin;
+use crate::api::transport::accept::{self, HTML, JSON};
+use crate::api::transport::body;
+use crate::api::transport::query::Query;
+use crate::api::transport::reply::{self, Reply};
+use axum::body::Body;
+use bramble_core::command::{Command, UserChange};
+use bramble_core::model::{Time, UserToken};
+use bramble_protocol::secret::Secret;
+use bramble_ui::LoginForm;
+use http::header::{HOST, LOCATION, ORIGIN, SET_COOKIE};
+use http::{HeaderValue, Method, Request, StatusCode};
+
+/// Lifetime of a web UI session in days.
+const LOGIN_DAYS: u64 = 30;
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+fn redirect(path: &str) -> Option<Reply> {
+    let mut answer = reply::empty(StatusCode::SEE_OTHER);
+    answer.headers_mut().insert(LOCATION, HeaderValue::from_str(path).ok()?);
+    Some(answer)
+}
+
+/// Returns whether a browser is requesting an HTML page of the web UI.
+fn is_page_request(request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    let is_page = path == "/" || path == "/ui" || path.starts_with("/ui/");
+    let wants = || accept::negotiate(request.headers(), &[JSON, HTML]) == Some(HTML);
+    is_page && request.method() == Method::GET && wants()
+}
+
+/// Redirects an unauthenticated browser to the login form.
+pub(crate) fn redirect_to_login(request: &Request<Body>) -> Option<Reply> {
+    let path = request.uri().path();
+    let next = if path.starts_with("/ui/") { path } else { "/ui/" };
+    is_page_request(request).then(|| redirect(&format!("/ui/login?next={next}")))?
+}
+
+/// Redirects a remote browser to HTTPS, so that it does not send passwords in clear text.
+pub(crate) fn redirect_to_https(
+    shared: &Shared,
+    origin: &Origin,
+    request: &Request<Body>,
+) -> Option<Reply> {
+    let reads_openly = !origin.secure && origin.aim.is_none() && !origin.peer.is_local();
+    if !reads_openly || shared.open_api || !is_page_request(request) {
+        return None;
+    }
+    let has_users = || shared.api.store.read(|state| !state.users.is_empty());
+    // Nodes without the state have the certificate only while there are users.
+    if shared.api.has_state && !has_users() {
+        return None;
+    }
+    (shared.api.tls)()?;
+    let host = request.headers().get(HOST)?.to_str().ok()?;
+    redirect(&format!("https://{host}{}", request.uri().path_and_query()?))
+}
+
+fn render_form(call: &Call, next: &str, wrong: Option<(&str, &str)>) -> Result<String, ApiError> {
+    let first = setup_code::stored_code(&call.shared)?.is_some();
+    let texts = texts(&call.headers);
+    Ok(bramble_ui::login(texts, LoginForm { next, error: wrong, first }))
+}
+
+/// `GET /ui/login`.
+pub(crate) fn login_form(call: &Call) -> Result<Reply, ApiError> {
+    let next = call.query.get("next").unwrap_or("/ui/");
+    Ok(page(StatusCode::OK, render_form(call, next, None)?))
+}
+
+async fn fields(call: &Call, body: Body) -> Result<Query, ApiError> {
+    let bytes = body::read(&call.headers, body).await?;
+    Ok(Query::from_form(&String::from_utf8_lossy(&bytes)))
+}
+
+/// `POST /ui/login`: the fields of the form.
+pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
+    let form = fields(call, body).await?;
+    let field = |name| form.get(name).unwrap_or_default();
+    let next = field("next");
+    let (login, authentication) =
+        match login::verify_submitted(&call.shared, call.peer, field("user"), field("password"))
+            .await
+        {
+            Ok(login) => login,
+            Err(ApiError::InvalidCredentials) => {
+                let wrong = texts(&call.headers).wrong_login;
+                return Ok(page(
+                    StatusCode::FORBIDDEN,
+                    render_form(call, next, Some((wrong, field("user"))))?,
+                ));
+            }
+            Err(error) => return Err(error),
+        };
+    let (token, created_at) = (login::new_token(), call.api().store.now());
+    let sha256 = login::token_hash(&token);
+    let expires_at = authentication.limit(Some(Time(created_at.0 + LOGIN_DAYS * DAY_MS)));
+    let change = UserChange::PutToken {
+        name: format!("page-{}", &sha256[..8]),
+        token: UserToken { sha256, created_at, expires_at },
+    };
+    change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
+    // Never redirect to another site.
+    let next = if next.starts_with("/ui/") { next } else { "/ui/" };
+    let mut answer = redirect(next).ok_or(ApiError::NoRoute)?;
+    let token = String::from_utf8_lossy(token.expose()).into_owned();
+    set_session_cookie(call, &mut answer, &token, LOGIN_DAYS * DAY_MS / 1000);
+    Ok(answer)
+}
+
+/// `POST /ui/first-user`: creates an administrator from the setup code, then redirects to the login
+/// form.
+pub(crate) async fn first_user(call: &Call, body: Body) -> Result<Reply, ApiError> {
+    let form = fields(call, body).await?;
+    let field = |name| form.get(name).unwrap_or_default();
+    let made = match setup_code::check(&call.shared, call.peer, field("code")) {
+        Ok(()) => native::put_administrator(call, field("user"), field("password")).await,
+        Err(error) => Err(error),
+    };
+    match made {
+        Ok(()) => {
+            setup_code::delete_code(call).await?;
+            redirect("/ui/login").ok_or(ApiError::NoRoute)
+        }
+        Err(error @ (ApiError::InvalidCredentials | ApiError::Argument(_))) => {
+            let text = match &error {
+                ApiError::Argument(text) => text,
+                _ => texts(&call.headers).wrong_code,
+            };
+            Ok(page(StatusCode::FORBIDDEN, render_form(call, "/ui/", Some((text, field("user"))))?))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// `POST /ui/logout`.
+pub(crate) async fn log_out(call: &Call) -> Result<Reply, ApiError> {
+    let hash = login::cookie(&call.headers)
+        .map(|token| login::token_hash(&Secret::new(token.as_bytes().to_vec())));
+    if let (Some(login), Some(hash)) = (call.who.user(), hash) {
+        let name = format!("page-{}", &hash[..8]);
+        let change = UserChange::RemoveToken { name };
+        change::commit(call, Command::ChangeUser { name: login.name.clone(), change }).await?;
+    }
+    let mut answer = redirect("/ui/login").ok_or(ApiError::NoRoute)?;
+    set_session_cookie(call, &mut answer, "", 0);
+    Ok(answer)
+}
+
+/// Sets the session cookie, which scripts and other sites cannot access.
+fn set_session_cookie(call: &Call, answer: &mut Reply, token: &str, seconds: u64) {
+    // The request may have been forwarded, so only the Origin header shows whether the browser used
+    // HTTPS.
+    let origin = call.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
+    let secure = if origin.is_some_and(|o| o.starts_with("https://")) { "; Secure" } else { "" };
+    let cookie = format!(
+        "{SESSION_COOKIE}={token}; Path=/ui; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
+    );
+    if let Ok(cookie) = HeaderValue::from_str(&cookie) {
+        answer.headers_mut().insert(SET_COOKIE, cookie);
+    }
+}

@@ -1,0 +1,111 @@
+//! The scheduler: matches pending instances with current offers. Only this loop makes assignments.
+
+use super::{Control, RETRY_MS, sleep_or_never};
+use crate::offers::Pending;
+use bramble_core::command::{Command, InstancePlacement};
+use bramble_core::event::Event;
+use bramble_core::model::{InstanceId, Resources};
+use bramble_core::scheduler::{self, Placement, Policy};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Milliseconds between passes while an instance waits for resources that may be freed without an
+/// event, such as a port that another process closes.
+const POLL_INTERVAL_MS: u64 = 5_000;
+
+/// Milliseconds before the scheduler retries a rejected placement. By then the agent's offer or the
+/// state is up to date.
+const REJECTED_RETRY_MS: u64 = 50;
+
+pub(super) async fn run(control: &Control, stop: &CancellationToken) {
+    let mut changes = control.store.watch();
+    let mut offers = control.offers.watch();
+    let mut turn = 0u64;
+    loop {
+        changes.mark_unchanged();
+        offers.mark_unchanged();
+        turn += 1;
+        let look = schedule(control, turn);
+        if let Some(pause) = assign(control, look.placement.decisions, &look.needs).await {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(pause) => {}
+            }
+            continue;
+        }
+        let pause = look.next_ms.map(Duration::from_millis);
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = changes.changed() => if changed.is_err() { return },
+            changed = offers.changed() => if changed.is_err() { return },
+            () = sleep_or_never(pause) => {}
+        }
+    }
+}
+
+struct SchedulePass {
+    placement: Placement,
+    /// Resources of the instances placed, for the offer book.
+    needs: BTreeMap<InstanceId, Resources>,
+    next_ms: Option<u64>,
+}
+
+fn schedule(control: &Control, turn: u64) -> SchedulePass {
+    let offers = control.offers.current();
+    control.store.read(|state| {
+        // Use the clock, because a launch delay may end while no entry is applied.
+        let now = control.store.now();
+        let demands = state.demands(now);
+        let offers =
+            scheduler::without_reserved(state, scheduler::of_reachable_agents(state, offers));
+        let offers = scheduler::enrich_offers(state, offers, &demands);
+        let placement = scheduler::place(&offers, &demands, &Policy { port_seed: turn });
+        let needs = demands
+            .iter()
+            .map(|demand| (demand.instance_id.clone(), demand.app.resources))
+            .collect();
+        control.view.record_placement(&placement, &offers, now);
+        let delayed = state.next_wake(now).map(|at| at.since_ms(now).max(1));
+        let refused = (!placement.refused.is_empty()).then_some(POLL_INTERVAL_MS);
+        let next_ms = match (delayed, refused) {
+            (Some(a), Some(b)) => Some(a.min(b)),
+            (a, b) => a.or(b),
+        };
+        SchedulePass { placement, needs, next_ms }
+    })
+}
+
+/// Commit the decisions. Returns a pause if another pass at once would only repeat a failure.
+async fn assign(
+    control: &Control,
+    decisions: Vec<InstancePlacement>,
+    needs: &BTreeMap<InstanceId, Resources>,
+) -> Option<Duration> {
+    if decisions.is_empty() {
+        return None;
+    }
+    let retry = Some(Duration::from_millis(RETRY_MS));
+    match control.propose.propose(Command::Assign { assignments: decisions.clone() }).await {
+        Ok(committed) => {
+            let mut refused = false;
+            for event in &committed.events {
+                if let Event::AssignmentRefused { instance_id, reason, .. } = event {
+                    tracing::debug!(%instance_id, ?reason, "stale placement rejected");
+                    refused = true;
+                }
+            }
+            for placed in decisions {
+                let resources = needs.get(&placed.instance_id).copied().unwrap_or_default();
+                let (ports, devices) = (placed.ports, placed.devices);
+                let pending = Pending { index: committed.index, resources, ports, devices };
+                control.offers.spend(&placed.agent_id, pending);
+            }
+            refused.then_some(Duration::from_millis(REJECTED_RETRY_MS))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "failed to commit placements, will retry");
+            retry
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The masters for a node that is not a master itself: it can use any master that it has seen.
+
+use super::peer_masters::open;
+use super::{LeaderRoute, Masters, OpenFuture, UnavailableReasonFuture};
+use bramble_core::model::{NodeId, NodeRole};
+use bramble_net::{Alpn, Directory, Dismissal, Endpoint, Links};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Largest number of masters that are tried for one request.
+const MASTERS_TRIED_MAX: usize = 8;
+/// Delay before unidentified seed addresses are retried.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// How a node without its own master reaches the masters.
+pub struct RemoteMasters {
+    links: Arc<Links>,
+    lead: watch::Receiver<LeaderRoute>,
+    verdict: watch::Receiver<Option<Dismissal>>,
+    _asking: AbortOnDropHandle<()>,
+}
+
+impl RemoteMasters {
+    /// Follow the directory of `links` while there are receivers. Must be called inside a tokio
+    /// runtime.
+    pub fn new(endpoint: Arc<Endpoint>, links: Arc<Links>) -> Self {
+        let directory = links.directory().clone();
+        let (sender, lead) = watch::channel(LeaderRoute::Masters(masters(&directory)));
+        let verdict = endpoint.dismissal();
+        tokio::spawn(follow(directory.clone(), verdict.clone(), sender));
+        let asking = AbortOnDropHandle::new(tokio::spawn(resolve_seeds(endpoint, directory)));
+        Self { links, lead, verdict, _asking: asking }
+    }
+}
+
+/// Find out which masters are at the configured addresses, because requests are sent to node ids.
+async fn resolve_seeds(endpoint: Arc<Endpoint>, directory: Arc<Directory>) {
+    let mut changes = directory.changes();
+    loop {
+        changes.mark_unchanged();
+        let seeds = directory.masters().into_iter().filter(|(node, _)| node.is_none());
+        let mut unknown = 0;
+        for (_, address) in seeds {
+            match endpoint.connect(address, Alpn::Api, None).await {
+                Ok(link) => {
+                    // An outgoing link always has a peer: without one the handshake fails.
+                    let Some(peer) = &link.peer else { continue };
+                    directory.record(&peer.node_id, peer.role, address);
+                    link.connection.close(0u32.into(), b"known now");
+                }
+                Err(error) => {
+                    unknown += 1;
+                    let error: &dyn std::error::Error = &error;
+                    tracing::debug!(%address, error, "no master responds at seed address");
+                }
+            }
+        }
+        let again = async {
+            match unknown {
+                0 => std::future::pending().await,
+                _ => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        };
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() {
+                return;
+            },
+            () = again => {}
+        }
+    }
+}
+
+fn masters(directory: &Directory) -> Vec<NodeId> {
+    let seen = directory.observations().into_iter().filter(|seen| seen.role != NodeRole::Agent);
+    seen.map(|seen| seen.node_id).take(MASTERS_TRIED_MAX).collect()
+}
+
+async fn follow(
+    directory: Arc<Directory>,
+    mut verdict: watch::Receiver<Option<Dismissal>>,
+    sender: watch::Sender<LeaderRoute>,
+) {
+    let mut changes = directory.changes();
+    loop {
+        changes.mark_unchanged();
+        // Masters do not serve a node that the cluster has rejected.
+        let parted = verdict.borrow_and_update().is_some();
+        let now = LeaderRoute::Masters(if parted { Vec::new() } else { masters(&directory) });
+        sender.send_if_modified(|known| {
+            let news = *known != now;
+            *known = now;
+            news
+        });
+        tokio::select! {
+            () = sender.closed() => return,
+            changed = changes.changed() => if changed.is_err() {
+                return;
+            },
+            changed = verdict.changed() => if changed.is_err() {
+                return;
+            },
+        }
+    }
+}
+
+impl Masters for RemoteMasters {
+    fn leader_route(&self) -> watch::Receiver<LeaderRoute> {
+        self.lead.clone()
+    }
+
+    fn open<'a>(&'a self, node: &'a NodeId) -> OpenFuture<'a> {
+        open(&self.links, node)
+    }
+
+    fn unavailable_reason(&self) -> UnavailableReasonFuture<'_> {
+        let known = match &*self.lead.borrow() {
+            LeaderRoute::Masters(masters) => masters.len(),
+            _ => 0,
+        };
+        let verdict = *self.verdict.borrow();
+        let said = match (verdict, known) {
+            (Some(dismissal), _) => dismissal.message(),
+            (None, 0) => "this node has not discovered a master yet".to_string(),
+            (None, 1) => "the only master known to this node is unreachable".to_string(),
+            (None, more) => format!("all {more} masters known to this node are unreachable"),
+        };
+        Box::pin(std::future::ready(said))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_master_seen_before_the_directory_is_followed_is_known() {
+        let endpoint = Arc::new(Endpoint::bind("127.0.0.1:0".parse().unwrap(), None).unwrap());
+        let directory = Arc::new(Directory::default());
+        let links = Arc::new(Links::new(endpoint.clone(), directory.clone()));
+        let distant = RemoteMasters::new(endpoint, links);
+        // No async task has run yet, because the test has not awaited anything.
+        let master = NodeId::new("master");
+        directory.record(&master, NodeRole::Full, "127.0.0.1:1".parse().unwrap());
+        let mut lead = distant.leader_route();
+        let heard = lead.wait_for(|lead| lead.routes_to(&master));
+        let heard = tokio::time::timeout(Duration::from_secs(10), heard).await;
+        assert!(heard.is_ok(), "{:?}", distant.leader_route().borrow());
+    }
+}

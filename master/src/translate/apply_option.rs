@@ -1,0 +1,220 @@
+//! Applies one `docker run` option to an app. Compose keys are mapped to the same options.
+
+use crate::translate::amounts::{cpus, flag, mib, seconds};
+use crate::translate::app::{AppDraft, EnvValue};
+use crate::translate::error::TranslateError;
+use crate::translate::notes::Topic;
+use crate::translate::options::{Handling, handling};
+use crate::translate::ports::{self, Port, PortError};
+use crate::translate::volumes::Mount;
+
+/// Microseconds in which `--cpu-quota` counts unless `--cpu-period` says another time.
+const PERIOD: f64 = 100_000.0;
+/// Most ports of a container. More are a mistake.
+const PORTS_MAX: usize = 500;
+/// The port of bramble's own API on every machine.
+const API_PORT: u16 = 8080;
+
+impl AppDraft {
+    /// `place` names the option as it was written.
+    pub(crate) fn apply_option(
+        &mut self,
+        name: &str,
+        value: &str,
+        place: &str,
+    ) -> Result<(), TranslateError> {
+        match handling(name) {
+            None => return Err(TranslateError::UnknownOption(place.into())),
+            Some(Handling::NoOp) => return Ok(()),
+            Some(Handling::Unsupported(instead)) => {
+                let value = if value == "true" { "" } else { value };
+                self.notes.add(format!("{place} {value}").trim_end().to_string() + ": " + instead);
+                return Ok(());
+            }
+            Some(Handling::Parameter) => return self.parameter(name, value, place),
+            Some(Handling::Field) => {}
+        }
+        match name {
+            "name" => self.name = value.trim_start_matches('/').into(),
+            "env" => self.variable(value, place)?,
+            "tz" => drop(self.env.insert("TZ".into(), EnvValue::Text(value.into()))),
+            "label" => {
+                let (key, value) = value.split_once('=').unwrap_or((value, ""));
+                self.labels.insert(key.into(), value.into());
+            }
+            "publish" => {
+                let ports = self.ports(ports::published(value), &format!("{place} {value}"))?;
+                self.published.extend(ports);
+            }
+            "expose" => {
+                let ports = self.ports(ports::exposed(value), &format!("{place} {value}"))?;
+                self.exposed.extend(ports);
+            }
+            "volume" => self.mount(&Mount::short(value), place)?,
+            "mount" => self.mount(&Mount::long(value), place)?,
+            "link" => {
+                let (other, alias) = value.split_once(':').unwrap_or((value, value));
+                self.links.push((other.into(), alias.into()));
+            }
+            "net" | "network" => self.join(value),
+            "net-alias" | "network-alias" => self.aliases.push(value.into()),
+            "entrypoint" => self.parameters.push(("entrypoint".into(), value.into())),
+            _ => return self.apply_typed_option(name, value, place),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_image(&mut self, image: &str, place: &str) -> Result<(), TranslateError> {
+        let image = image.trim();
+        let broken = image.is_empty() || image.ends_with([':', '/', '@']) || image.starts_with(':');
+        if broken || image.contains(char::is_whitespace) || image.contains("//") {
+            return Err(TranslateError::at(place, format!("invalid image name {image:?}")));
+        }
+        self.image = image.into();
+        Ok(())
+    }
+
+    fn apply_typed_option(
+        &mut self,
+        name: &str,
+        value: &str,
+        place: &str,
+    ) -> Result<(), TranslateError> {
+        let wrong =
+            |form: &str| TranslateError::at(place, format!("invalid value {value:?}: use {form}"));
+        let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
+        let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
+        let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
+        // 0 stands for no limit.
+        let none = value.trim() == "0";
+        match name {
+            "memory" | "memory-reservation" | "cpus" | "cpu-quota" | "cpu-period" if none => {}
+            "memory" => self.mem.limit = Some(size()?),
+            "memory-reservation" => self.mem.reserved = Some(size()?),
+            "cpus" => self.cpus.limit = Some(cores()?),
+            "cpu-quota" | "cpu-period" => self.quota(name, value, place)?,
+            "stop-timeout" => self.kill_grace = Some(time()?),
+            "health-interval" => self.health.interval = Some(time()?),
+            "health-timeout" => self.health.timeout = Some(time()?),
+            "health-start-period" => self.health.start_period = Some(time()?),
+            "health-retries" => {
+                let retries = value.trim().parse().map_err(|_| wrong("a number"))?;
+                self.health.retries = Some(retries);
+            }
+            "health-cmd" => {
+                self.health.command = Some(value.into()).filter(|line: &String| !line.is_empty());
+            }
+            "pull" => self.pull = value == "always",
+            "restart" if value == "no" || value.starts_with("on-failure") => {
+                self.notes.list(Topic::OneOff, format!("{place} {value}"));
+            }
+            "restart" => {}
+            _ => self.switch(name, flag(value).ok_or_else(|| wrong("true or false"))?),
+        }
+        Ok(())
+    }
+
+    fn switch(&mut self, name: &str, on: bool) {
+        match name {
+            "tty" => self.tty = on,
+            "publish-all" if on => self.notes.add(
+                "--publish-all: an image's ports are not known before it runs. Publish each \
+                 port with --publish",
+            ),
+            "no-healthcheck" if on => self.health.command = None,
+            "privileged" => {
+                self.privileged = on;
+                if on {
+                    let item = format!("{} (privileged)", self.name);
+                    self.notes.list(Topic::Privileged, item);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Sets `NAME=VALUE`. A bare name refers to the author's shell, so it is reported as unset.
+    fn variable(&mut self, text: &str, place: &str) -> Result<(), TranslateError> {
+        match text.split_once('=') {
+            Some(("", _)) => {
+                return Err(TranslateError::at(place, format!("{text:?} has no name")));
+            }
+            Some((name, value)) => {
+                self.env.insert(name.into(), EnvValue::Text(value.into()));
+            }
+            None => self.notes.list(Topic::Unset, text),
+        }
+        Ok(())
+    }
+
+    fn ports(
+        &mut self,
+        read: Result<Vec<Port>, PortError>,
+        place: &str,
+    ) -> Result<Vec<Port>, TranslateError> {
+        match read {
+            Ok(ports) => {
+                if ports.iter().any(|port| port.host == API_PORT) {
+                    self.notes.list(Topic::ApiPortConflict, place);
+                }
+                match self.published.len() + self.exposed.len() > PORTS_MAX {
+                    true => Err(TranslateError::at(place, format!("more than {PORTS_MAX} ports"))),
+                    false => Ok(ports),
+                }
+            }
+            Err(PortError::Invalid(problem)) => Err(TranslateError::at(place, problem)),
+            Err(PortError::Unsupported(reason)) => {
+                self.notes.add(format!("{place}: ignored: {reason}"));
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    /// Join one of Docker's networks: its name, or `name=NAME,alias=OTHER`.
+    fn join(&mut self, value: &str) {
+        let mut name = value;
+        for (key, given) in value.split(',').filter_map(|part| part.split_once('=')) {
+            match key {
+                "name" => name = given,
+                "alias" => self.aliases.push(given.into()),
+                _ => {}
+            }
+        }
+        match name {
+            "host" => self.host_network = true,
+            "bridge" | "default" | "" => {}
+            "none" => self.notes.add(format!(
+                "network none of {}: containers always have a network. A container without \
+                 ports accepts no connections, but can still open them",
+                self.name
+            )),
+            _ if name.starts_with("container:") || name.starts_with("service:") => {
+                // This is often a VPN container, and traffic must not bypass it.
+                self.instances = Some(0);
+                self.notes.add(format!(
+                    "network {name} of {}: apps cannot share a network namespace, so \
+                     instances is set to 0. Use a pod for containers that share one",
+                    self.name
+                ));
+            }
+            _ => self.notes.list(Topic::Networks, format!("network {name}")),
+        }
+    }
+
+    /// Converts `--cpu-quota` and `--cpu-period` into a CPU limit.
+    fn quota(&mut self, name: &str, value: &str, place: &str) -> Result<(), TranslateError> {
+        let number = value.trim().parse::<i64>();
+        let number =
+            number.map_err(|_| TranslateError::at(place, format!("invalid number {value:?}")))?;
+        match name {
+            "cpu-quota" if number > 0 => self.quota = Some(number as f64),
+            "cpu-period" if number > 0 => self.period = Some(number as f64),
+            _ => {}
+        }
+        let cores = self.quota.map(|quota| quota / self.period.unwrap_or(PERIOD));
+        if let Some(cores) = cores.and_then(|cores| cpus(&format!("{cores:.3}"))) {
+            self.cpus.limit = Some(cores);
+        }
+        Ok(())
+    }
+}

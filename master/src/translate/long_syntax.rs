@@ -1,0 +1,198 @@
+//! Service keys that have both a short syntax, as in `docker run`, and a long syntax.
+
+use crate::translate::amounts::flag;
+use crate::translate::app::{AppDraft, EnvValue, Volume};
+use crate::translate::compose::ComposeFile;
+use crate::translate::error::TranslateError;
+use crate::translate::notes::Topic;
+use crate::translate::volumes::Mount;
+use crate::translate::yaml::{Node, Value};
+
+/// Where Docker puts secrets.
+const SECRETS: &str = "/run/secrets";
+
+impl AppDraft {
+    pub(crate) fn port(&mut self, port: &Node, place: &str) -> Result<(), TranslateError> {
+        if port.table().is_none() {
+            return self.apply_option("publish", text(port, place)?, place);
+        }
+        let get = |key: &str| port.get(key).and_then(Node::text).unwrap_or_default();
+        let outside = match (get("host_ip"), get("published")) {
+            ("", "") => String::new(),
+            ("", published) => format!("{published}:"),
+            (address, published) if address.contains(':') => format!("[{address}]:{published}:"),
+            (address, published) => format!("{address}:{published}:"),
+        };
+        let protocol = port.get("protocol").and_then(Node::text).unwrap_or("tcp");
+        self.apply_option("publish", &format!("{outside}{}/{protocol}", get("target")), place)
+    }
+
+    pub(crate) fn device(&mut self, device: &Node, place: &str) -> Result<(), TranslateError> {
+        if device.table().is_none() {
+            return self.apply_option("device", text(device, place)?, place);
+        }
+        let get = |key: &str| device.get(key).and_then(Node::text);
+        let parts = [get("source"), get("target"), get("permissions")];
+        let parts: Vec<&str> = parts.into_iter().flatten().collect();
+        self.apply_option("device", &parts.join(":"), place)
+    }
+
+    pub(crate) fn volume(
+        &mut self,
+        volume: &Node,
+        place: &str,
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
+        let mut mount = match volume.table() {
+            None => Mount::short(text(volume, place)?),
+            Some(_) => long_mount(volume),
+        };
+        // A named volume may stand for a directory of the machine.
+        let options = file.shared("volumes", &mount.source).and_then(|v| v.get("driver_opts"));
+        let option = |key: &str| options.and_then(|options| options.get(key)?.text());
+        if let Some(device) = option("device") {
+            if option("o").is_some_and(|o| o.split(',').any(|o| ["bind", "rbind"].contains(&o))) {
+                mount.source = device.into();
+            } else {
+                self.notes.add(format!(
+                    "{place}: bramble does not mount {device}. Mount it on the host and use \
+                     that directory as hostPath"
+                ));
+            }
+        }
+        self.mount(&mount, place)
+    }
+
+    /// Translates `secrets` and `configs` into files stored as cluster secrets.
+    pub(crate) fn secret_file(
+        &mut self,
+        kind: &str,
+        given: &Node,
+        place: &str,
+        file: &ComposeFile<'_>,
+    ) -> Result<(), TranslateError> {
+        let get = |key: &str| given.get(key).and_then(Node::text);
+        let source = given.text().or_else(|| get("source"));
+        let source = source.ok_or_else(|| TranslateError::at(place, "missing source"))?;
+        let usual =
+            if kind == "secrets" { format!("{SECRETS}/{source}") } else { format!("/{source}") };
+        let target = match get("target") {
+            Some(target) if target.starts_with('/') => target.into(),
+            Some(target) if kind == "secrets" => format!("{SECRETS}/{target}"),
+            Some(target) => format!("/{target}"),
+            None => usual,
+        };
+        let (key, stored) = self.secret(source);
+        let definition = file.shared(kind, source);
+        let from = definition.and_then(|definition| definition.get("file")?.text());
+        let content = definition.is_some_and(|definition| definition.get("content").is_some());
+        let how = match from {
+            Some(path) => format!("`bramble secret put {stored} {path}`"),
+            None if content => {
+                format!("`bramble secret put {stored}` with {kind}.{source}.content")
+            }
+            None => format!("`bramble secret put {stored}`"),
+        };
+        self.notes.list(Topic::RequiredSecrets, how);
+        self.volumes.insert(target, Volume::Secret(key));
+        Ok(())
+    }
+
+    /// Many images read `PASSWORD_FILE=/run/secrets/x` and `PASSWORD` alike. The variable is better
+    /// here: only the user that a task starts with can read the file, and such images change their
+    /// user.
+    pub(crate) fn secrets_as_variables(&mut self) {
+        for (name, setting) in std::mem::take(&mut self.env) {
+            let path = match &setting {
+                EnvValue::Text(path) => path.as_str(),
+                EnvValue::Secret(_) => "",
+            };
+            let plain = name.strip_suffix("_FILE").or_else(|| name.strip_prefix("FILE__"));
+            let plain = plain.map(|plain| plain.trim_end_matches('_'));
+            let (name, setting) = match (plain, self.volumes.get(path)) {
+                (Some(plain), Some(Volume::Secret(key))) if !plain.is_empty() => {
+                    self.notes.add(format!(
+                        "{name} of {}: replaced by {plain}, set to the secret's value. \
+                         Store the secret without a trailing newline",
+                        self.name
+                    ));
+                    (plain.to_string(), EnvValue::Secret(key.clone()))
+                }
+                _ => (name, setting),
+            };
+            self.env.insert(name, setting);
+        }
+    }
+}
+
+fn long_mount(volume: &Node) -> Mount {
+    let get = |key: &str| volume.get(key).and_then(Node::text);
+    let size = volume.get("tmpfs").and_then(|options| options.get("size")?.text());
+    let options = || size.map_or(String::new(), |size| format!("size={size}"));
+    Mount {
+        source: get("source").unwrap_or_default().into(),
+        target: get("target").unwrap_or_default().into(),
+        read_only: get("read_only").and_then(flag) == Some(true),
+        tmpfs: (get("type") == Some("tmpfs")).then(options),
+    }
+}
+
+pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, TranslateError> {
+    node.text().ok_or_else(|| {
+        TranslateError::at(place, format!("expected a string, found {}", node.kind()))
+    })
+}
+
+/// `NAME=VALUE` for each entry of a list or a table; a name alone if it has no value.
+pub(crate) fn pairs(
+    node: &Node,
+    place: &str,
+    separator: &str,
+) -> Result<Vec<String>, TranslateError> {
+    let mut pairs = Vec::new();
+    match &node.value {
+        Value::List(items) => {
+            for item in items {
+                pairs.push(text(item, place)?.to_string());
+            }
+        }
+        Value::Table(entries) => {
+            for (name, value) in entries {
+                pair(name, value, &format!("{place}.{name}"), separator, &mut pairs)?;
+            }
+        }
+        _ => {
+            let problem = format!("expected a mapping or a list, found {}", node.kind());
+            return Err(TranslateError::at(place, problem));
+        }
+    }
+    Ok(pairs)
+}
+
+fn pair(
+    name: &str,
+    value: &Node,
+    place: &str,
+    separator: &str,
+    pairs: &mut Vec<String>,
+) -> Result<(), TranslateError> {
+    match &value.value {
+        Value::Null => pairs.push(name.into()),
+        // Several addresses of a host.
+        Value::List(items) => {
+            for item in items {
+                pairs.push(format!("{name}{separator}{}", text(item, place)?));
+            }
+        }
+        // Both limits of `ulimits`.
+        Value::Table(_) => {
+            let get = |key: &str| value.get(key).and_then(Node::text);
+            let limits = get("soft").zip(get("hard"));
+            let (soft, hard) =
+                limits.ok_or_else(|| TranslateError::at(place, "expected `soft` and `hard`"))?;
+            pairs.push(format!("{name}{separator}{soft}:{hard}"));
+        }
+        Value::Text(text) => pairs.push(format!("{name}{separator}{text}")),
+    }
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! Watches the host's addresses through netlink notifications. Polling would notice a change
+//! seconds later, and would wake the CPU on hosts whose addresses never change.
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use rtnetlink::{MulticastGroup, new_multicast_connection};
+use std::collections::BTreeSet;
+use std::io;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The addresses of the watched interfaces, and a stream of change notifications.
+pub(crate) struct AddressWatcher<S> {
+    notifications: BoxStream<'static, ()>,
+    skip: S,
+    known: BTreeSet<String>,
+    _socket: AbortOnDropHandle<()>,
+}
+
+impl<S: Fn(&str) -> bool> AddressWatcher<S> {
+    /// Watches all interfaces except those that `skip` matches. Must be called inside a tokio
+    /// runtime.
+    ///
+    /// # Errors
+    /// When the netlink socket cannot be opened.
+    pub(crate) fn watch(skip: S) -> io::Result<Self> {
+        let groups = [MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv6Ifaddr, MulticastGroup::Link];
+        let (socket, _, messages) = new_multicast_connection(&groups)?;
+        let socket = AbortOnDropHandle::new(tokio::spawn(socket));
+        let known = addresses(&skip);
+        Ok(Self { notifications: messages.map(drop).boxed(), skip, known, _socket: socket })
+    }
+
+    /// Resolves when a usable address was added or removed. `None` if no more changes will be
+    /// reported.
+    pub(crate) async fn changed(&mut self) -> Option<()> {
+        loop {
+            self.notifications.next().await?;
+            let now = addresses(&self.skip);
+            if now != self.known {
+                self.known = now;
+                return Some(());
+            }
+        }
+    }
+}
+
+fn addresses(skip: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    let all = getifaddrs().into_iter().flatten().filter(|own| !skip(&own.interface_name));
+    // An interface without a carrier keeps its address but is unusable.
+    let runs = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_RUNNING);
+    let all = all.filter(|own| runs(own.flags));
+    all.filter_map(|own| Some(format!("{} {}", own.interface_name, own.address?))).collect()
+}

@@ -1,0 +1,311 @@
+//! Inspects the host's firewall, to find out whether it drops the traffic of containers.
+//!
+//! bramble never edits an administrator's firewall. The one exception is `DOCKER-USER`, the chain
+//! that Docker provides for exceptions to its own FORWARD policy.
+
+use crate::kernel::nft::{generation, output_of};
+use bramble_core::model::{HostAlert, HostAlertKind};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Legacy iptables has no change counter, so the rules are also read at this interval.
+const REREAD_INTERVAL: Duration = Duration::from_secs(60);
+const DOCKER_CHAIN: &str = "DOCKER-USER";
+/// Stands for the nftables family and table of chains in legacy iptables.
+const LEGACY_TABLE: &str = "iptables-legacy";
+
+/// The netfilter hooks at which firewalls filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hook {
+    Input,
+    Forward,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Chain {
+    /// Family and name, for example `ip filter`.
+    table: String,
+    name: String,
+    hook: Option<Hook>,
+    /// Whether packets that match no rule are dropped or rejected.
+    default_deny: bool,
+    jumps: BTreeSet<String>,
+    /// Input interfaces that a rule accepts or hands to another chain; `*` at the end is a wildcard.
+    interfaces: BTreeSet<String>,
+}
+
+/// The filter chains of other programs, as of the last [`Firewall::refresh`].
+#[derive(Debug, Default)]
+pub struct Firewall {
+    chains: Vec<Chain>,
+    /// When they were read, and the nftables generation at that time.
+    read: Option<(Instant, Option<u32>)>,
+}
+
+impl Firewall {
+    /// Reads the rules again if they may have changed, and returns whether it did. Otherwise the
+    /// call costs one netlink request.
+    pub async fn refresh(&mut self) -> bool {
+        let now = generation().ok();
+        if self.read.is_some_and(|(at, then)| then == now && at.elapsed() < REREAD_INTERVAL) {
+            return false;
+        }
+        self.chains = read_nftables().await;
+        self.chains.extend(read_legacy().await);
+        self.read = Some((Instant::now(), now));
+        true
+    }
+
+    /// Whether the rules have been read at all.
+    pub fn is_loaded(&self) -> bool {
+        self.read.is_some()
+    }
+
+    /// Whether packets at this hook are dropped unless a rule accepts them.
+    pub fn denies(&self, hook: Hook) -> bool {
+        self.denying(hook).next().is_some()
+    }
+
+    /// An alert for each hook at which traffic from `bridge` is dropped.
+    pub fn alerts(&self, bridge: &str) -> Vec<HostAlert> {
+        let alert = |(hook, kind)| {
+            let chain = self.blocking(hook, bridge)?;
+            let detail = format!("chain {} in {}", chain.name, chain.table);
+            Some(HostAlert { kind, detail, command: allow_command(chain, hook, bridge) })
+        };
+        [(Hook::Input, HostAlertKind::InputBlocked), (Hook::Forward, HostAlertKind::ForwardBlocked)]
+            .into_iter()
+            .filter_map(alert)
+            .collect()
+    }
+
+    /// If Docker is installed and traffic from `bridge` is dropped, allows outbound connections
+    /// and their replies. Nothing is opened to other hosts.
+    pub async fn allow_beside_docker(&mut self, bridge: &str) {
+        let Some(forward) = self.blocking(Hook::Forward, bridge) else { return };
+        if !forward.jumps.contains(DOCKER_CHAIN) {
+            return;
+        }
+        for rule in docker_rules(bridge) {
+            if !iptables("-C", &rule).await && !iptables("-I", &rule).await {
+                tracing::warn!(rule, "failed to add a rule to {DOCKER_CHAIN}");
+            }
+        }
+        self.read = None;
+        self.refresh().await;
+    }
+
+    /// Removes the rules that [`Firewall::allow_beside_docker`] added.
+    pub async fn remove_docker_rules(&self, bridge: &str) {
+        if self.chains.iter().any(|chain| chain.name == DOCKER_CHAIN) {
+            for rule in docker_rules(bridge) {
+                iptables("-D", &rule).await;
+            }
+        }
+    }
+
+    fn denying(&self, hook: Hook) -> impl Iterator<Item = &Chain> {
+        self.chains.iter().filter(move |chain| chain.hook == Some(hook) && chain.default_deny)
+    }
+
+    /// A default-deny chain from which no rule for `bridge` can be reached.
+    fn blocking(&self, hook: Hook, bridge: &str) -> Option<&Chain> {
+        self.denying(hook).find(|chain| !self.allows(chain, bridge, &mut BTreeSet::new()))
+    }
+
+    fn allows<'a>(&'a self, chain: &'a Chain, bridge: &str, seen: &mut BTreeSet<&'a str>) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => bridge.starts_with(prefix),
+            None => pattern == bridge,
+        };
+        let is_target =
+            |next: &&Chain| next.table == chain.table && chain.jumps.contains(&next.name);
+        seen.insert(&chain.name)
+            && (chain.interfaces.iter().any(matches)
+                || self.chains.iter().filter(is_target).any(|next| self.allows(next, bridge, seen)))
+    }
+}
+
+fn docker_rules(bridge: &str) -> [String; 2] {
+    [
+        format!("-o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
+        format!("-i {bridge} -j ACCEPT"),
+    ]
+}
+
+/// Uses iptables rather than nft: Docker cannot read a table that contains native nft rules.
+async fn iptables(action: &str, rule: &str) -> bool {
+    let arguments: Vec<&str> =
+        ["-w", "5", action, DOCKER_CHAIN].into_iter().chain(rule.split(' ')).collect();
+    output_of("iptables", &arguments).await.is_some()
+}
+
+/// The command that allows traffic from `bridge`, for the tool that manages the chain.
+fn allow_command(chain: &Chain, hook: Hook, bridge: &str) -> String {
+    let Chain { table, name, .. } = chain;
+    let ufw = chain.jumps.iter().any(|target| target.starts_with("ufw-"));
+    let iptables = ["ip filter", LEGACY_TABLE].contains(&table.as_str())
+        && ["INPUT", "FORWARD"].contains(&name.as_str());
+    match hook {
+        _ if table == "inet firewalld" => format!(
+            "firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload"
+        ),
+        Hook::Input if ufw => format!("ufw allow in on {bridge}"),
+        Hook::Forward if ufw => format!("ufw route allow in on {bridge}"),
+        Hook::Input if iptables => format!("iptables -I INPUT -i {bridge} -j ACCEPT"),
+        Hook::Forward if iptables => {
+            docker_rules(bridge).map(|rule| format!("iptables -I FORWARD {rule}")).join(" && ")
+        }
+        Hook::Input => format!("nft insert rule {table} {name} iifname {bridge} accept"),
+        Hook::Forward => format!(
+            "nft insert rule {table} {name} oifname {bridge} ct state established,related accept && \
+             nft insert rule {table} {name} iifname {bridge} accept"
+        ),
+    }
+}
+
+async fn nft_list(arguments: &[&str]) -> Vec<Chain> {
+    let output = output_of("nft", &[&["--json", "--terse", "list"], arguments].concat()).await;
+    let listing = output.and_then(|output| serde_json::from_slice(&output).ok());
+    parse_nftables(&listing.unwrap_or_default())
+}
+
+/// Lists the rules only of tables that can filter IPv4, because bramble's own may be large.
+async fn read_nftables() -> Vec<Chain> {
+    let filters = nft_list(&["chains"]).await.into_iter().filter(|chain| chain.hook.is_some());
+    let tables: BTreeSet<String> = filters.map(|chain| chain.table).collect();
+    let mut chains = Vec::new();
+    for (family, name) in tables.iter().filter_map(|table| table.split_once(' ')) {
+        if ["ip", "inet"].contains(&family) && !name.starts_with("bramble_") {
+            chains.extend(nft_list(&["table", family, name]).await);
+        }
+    }
+    chains
+}
+
+fn parse_nftables(listing: &Value) -> Vec<Chain> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_string();
+    let table = |item: &Value| format!("{} {}", text(&item["family"]), text(&item["table"]));
+    let items = || listing["nftables"].as_array().into_iter().flatten();
+    let chain = |item: &Value| Chain {
+        table: table(item),
+        name: text(&item["name"]),
+        hook: parse_hook(&text(&item["hook"])),
+        default_deny: item["policy"] == "drop",
+        ..Chain::default()
+    };
+    let mut chains: Vec<Chain> = items().filter_map(|item| item.get("chain")).map(chain).collect();
+    for rule in items().filter_map(|item| item.get("rule")) {
+        let owner = |chain: &&mut Chain| rule["chain"] == *chain.name && chain.table == table(rule);
+        let (Some(chain), Some(parts)) = (chains.iter_mut().find(owner), rule["expr"].as_array())
+        else {
+            continue;
+        };
+        let part = |key: &str| parts.iter().find_map(|part| part.get(key));
+        let target = part("jump").or(part("goto")).map(|jump| text(&jump["target"]));
+        let unconditional = ["match", "xt", "limit", "vmap"].iter().all(|key| part(key).is_none());
+        chain.default_deny |= unconditional && part("drop").or(part("reject")).is_some();
+        if target.is_some() || part("accept").is_some() {
+            for test in parts.iter().map(|part| &part["match"]).filter(|test| test["op"] == "==") {
+                if matches!(test["left"]["meta"]["key"].as_str(), Some("iifname" | "iif")) {
+                    let set = test["right"]["set"].as_array().into_iter().flatten();
+                    let names = set.chain([&test["right"]]).filter_map(Value::as_str);
+                    chain.interfaces.extend(names.map(String::from));
+                }
+            }
+        }
+        chain.jumps.extend(target);
+    }
+    chains
+}
+
+fn parse_hook(name: &str) -> Option<Hook> {
+    match name {
+        "input" | "INPUT" => Some(Hook::Input),
+        "forward" | "FORWARD" => Some(Hook::Forward),
+        _ => None,
+    }
+}
+
+async fn read_legacy() -> Vec<Chain> {
+    // Listing a table that is not in use would load its kernel module.
+    let tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names");
+    if !tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter")) {
+        return Vec::new();
+    }
+    let output = output_of("iptables-legacy", &["-w", "5", "-S"]).await.unwrap_or_default();
+    parse_legacy(&String::from_utf8_lossy(&output))
+}
+
+fn parse_legacy(listing: &str) -> Vec<Chain> {
+    let mut chains: Vec<Chain> = Vec::new();
+    for line in listing.lines() {
+        match &line.split(' ').collect::<Vec<_>>()[..] {
+            ["-P" | "-N", name, policy @ ..] => chains.push(Chain {
+                table: LEGACY_TABLE.into(),
+                name: name.to_string(),
+                hook: parse_hook(name),
+                default_deny: policy == ["DROP"],
+                ..Chain::default()
+            }),
+            ["-A", name, rule @ ..] => {
+                let Some(chain) = chains.iter_mut().find(|chain| chain.name == *name) else {
+                    continue;
+                };
+                let value = |flag| rule.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1]);
+                match value("-j").or(value("-g")) {
+                    Some("DROP" | "REJECT") => chain.default_deny |= rule.first() == Some(&"-j"),
+                    Some("LOG" | "RETURN") | None => {}
+                    Some(target) => {
+                        chain.jumps.insert(target.into());
+                        chain.interfaces.extend(value("-i").map(|name| name.replace('+', "*")));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    chains
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn commands(chains: Vec<Chain>) -> Vec<String> {
+        let alerts = Firewall { chains, read: None }.alerts("bramble0");
+        alerts.into_iter().map(|alert| alert.command).collect()
+    }
+
+    #[test]
+    fn an_exception_counts_only_where_the_denying_chain_reaches_it() {
+        let ufw = "-P INPUT DROP\n-P FORWARD DROP\n-N ufw-user-input\n-N ufw-user-forward\n\
+                   -A INPUT -j ufw-user-input\n-A FORWARD -j ufw-user-forward\n\
+                   -A ufw-user-forward -i docker0 -j ACCEPT\n";
+        let both = ["ufw allow in on bramble0", "ufw route allow in on bramble0"];
+        assert_eq!(commands(parse_legacy(ufw)), both);
+        let opened = format!("{ufw}-A ufw-user-input -i bramble+ -j ACCEPT\n");
+        assert_eq!(commands(parse_legacy(&opened)), both[1..]);
+        assert!(commands(parse_legacy("-P INPUT ACCEPT\n-A INPUT -s 10.0.0.1 -j DROP")).is_empty());
+        assert_eq!(commands(parse_legacy("-P INPUT ACCEPT\n-A INPUT -j REJECT")).len(), 1);
+    }
+
+    #[test]
+    fn a_final_reject_denies_like_a_policy() {
+        let rule = |expr: Value| json!({"rule": {"family": "inet", "table": "firewalld", "chain": "in", "expr": expr}});
+        let mut items = vec![
+            json!({"chain": {"family": "inet", "table": "firewalld", "name": "in", "hook": "input",
+                "policy": "accept"}}),
+            rule(json!([{"reject": {"type": "icmpx"}}])),
+        ];
+        let found = commands(parse_nftables(&json!({"nftables": items})));
+        assert!(found.len() == 1 && found[0].starts_with("firewall-cmd "), "{found:?}");
+        let trusted = json!({"op": "==", "left": {"meta": {"key": "iifname"}},
+            "right": {"set": ["lo", "bramble0"]}});
+        items.push(rule(json!([{"match": trusted}, {"goto": {"target": "trusted"}}])));
+        assert!(commands(parse_nftables(&json!({"nftables": items}))).is_empty());
+    }
+}

@@ -1,0 +1,269 @@
+//! An agent's simulated host. Its containers survive an agent crash but not a reboot. It records
+//! what is actually running, which the invariants compare with the cluster state.
+
+use crate::determinism;
+use bramble_agent::checks::CommandRunner;
+use bramble_agent::reconciler::{
+    Container, ContainerExit, Driver, Progress, RecoveredTask, TerminalStatus,
+};
+use bramble_core::model::{Assignment, Resources, TaskCommand, TaskId, TaskSpec, VolumeId};
+use bramble_net::SealError;
+use bramble_protocol::executor::ExitRecord;
+use bramble_protocol::message::AssignmentSet;
+use rand::Rng;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Longest time to fetch and to create a task, in milliseconds.
+const FETCH_MS_MAX: u64 = 200;
+const CREATE_MS_MAX: u64 = 40;
+/// Longest time for a container to exit after a stop request, in milliseconds.
+const STOP_MS_MAX: u64 = 300;
+/// Percentage of containers that cannot be created.
+const REFUSED_PERCENT: u32 = 2;
+
+/// One container of a task.
+#[derive(Clone, Debug)]
+pub struct Process {
+    pub app_id: String,
+    pub resources: Resources,
+    /// The agent has restarted the task under the same id, without a master.
+    pub restarted: bool,
+    started: bool,
+    /// The scheduled exit time and exit record.
+    ends: Option<(Duration, ExitRecord)>,
+    ended: Option<ExitRecord>,
+    lasts: Option<Duration>,
+    /// When the lease expires and the container is killed, if it needs a lease.
+    lease_ends: Option<Duration>,
+}
+
+impl Process {
+    pub fn is_alive(&self) -> bool {
+        self.ended.is_none()
+    }
+}
+
+/// A handle. Clones share the same host.
+#[derive(Clone)]
+pub struct SimulatedHost(Arc<Inner>);
+
+struct Inner {
+    processes: Mutex<BTreeMap<TaskId, Process>>,
+    created: Mutex<BTreeSet<TaskId>>,
+    /// Boot counter, from which the boot ID is derived.
+    boots: Mutex<u32>,
+    changed: watch::Sender<u64>,
+}
+
+impl SimulatedHost {
+    pub fn new() -> Self {
+        let (processes, created, boots) = (Mutex::default(), Mutex::default(), Mutex::new(1));
+        Self(Arc::new(Inner { processes, created, boots, changed: watch::Sender::new(0) }))
+    }
+
+    fn processes(&self) -> MutexGuard<'_, BTreeMap<TaskId, Process>> {
+        self.0.processes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn boots(&self) -> MutexGuard<'_, u32> {
+        self.0.boots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn boot_id(&self) -> String {
+        format!("boot-{}", *self.boots())
+    }
+
+    /// Simulates a power failure, which kills all containers.
+    pub fn reboot(&self) {
+        *self.boots() += 1;
+        self.processes().clear();
+    }
+
+    /// The running containers, by task.
+    pub fn running_containers(&self) -> BTreeMap<TaskId, Process> {
+        let processes = self.processes();
+        processes
+            .iter()
+            .filter(|(_, b)| b.is_alive())
+            .map(|(id, b)| (id.clone(), b.clone()))
+            .collect()
+    }
+
+    /// Terminates the containers whose exit time or lease expiry has passed.
+    pub fn advance(&self, now: Duration) {
+        let mut moved = false;
+        for b in self.processes().values_mut().filter(|b| b.is_alive()) {
+            if b.lease_ends.is_some_and(|due| due <= now) {
+                b.ended = Some(ExitRecord { lease_over: true, ..exit(143, true) });
+                moved = true;
+            }
+            if let Some((_, exit)) = b.ends.as_ref().filter(|(due, _)| *due <= now) {
+                b.ended = Some(exit.clone());
+                moved = true;
+            }
+        }
+        if moved {
+            self.0.changed.send_modify(|n| *n += 1);
+        }
+    }
+}
+
+/// A handle to one container on the host.
+pub struct SimulatedContainer {
+    machine: SimulatedHost,
+    id: TaskId,
+}
+
+fn exit(code: i32, stopped: bool) -> ExitRecord {
+    ExitRecord { code, oom: false, stopped, failure: None, lease_over: false }
+}
+
+impl Container for SimulatedContainer {
+    async fn start(&self) -> Result<(), TerminalStatus> {
+        let mut processes = self.machine.processes();
+        let Some(b) = processes.get_mut(&self.id) else {
+            return Err(TerminalStatus::failed("it is gone"));
+        };
+        b.started = true;
+        if let (Some(lasts), None) = (b.lasts, &b.ends) {
+            b.ends = Some((determinism::now() + lasts, exit(1, false)));
+        }
+        Ok(())
+    }
+
+    async fn resize(&self, spec: &TaskSpec) -> Result<(), TerminalStatus> {
+        if let Some(b) = self.machine.processes().get_mut(&self.id) {
+            b.resources = spec.resources;
+        }
+        Ok(())
+    }
+
+    async fn renew(&self, until_ms: u64) {
+        let until = determinism::since_begin(until_ms);
+        if let Some(process) = self.machine.processes().get_mut(&self.id) {
+            process.lease_ends = Some(until);
+        }
+    }
+
+    async fn stop(&self, grace_ms: u64) {
+        let takes = rand::rng().random_range(0..=STOP_MS_MAX.min(grace_ms));
+        let due = determinism::now() + Duration::from_millis(takes);
+        if let Some(b) = self.machine.processes().get_mut(&self.id)
+            && b.ends.as_ref().is_none_or(|(before, _)| *before > due)
+        {
+            b.ends = Some((due, exit(143, true)));
+        }
+    }
+
+    async fn wait(&self) -> ContainerExit {
+        let mut changed = self.machine.0.changed.subscribe();
+        loop {
+            match self.machine.processes().get(&self.id) {
+                None => return ContainerExit::ExecutorDied,
+                Some(b) => {
+                    if let Some(exit) = &b.ended {
+                        return ContainerExit::Exited(exit.clone());
+                    }
+                }
+            }
+            if changed.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    fn ip(&self) -> Option<String> {
+        None
+    }
+}
+
+/// Returns how long a task runs before it exits: `run MILLISECONDS`, or `None` for any other
+/// command.
+fn run_time(command: &TaskCommand) -> Option<Duration> {
+    let TaskCommand::Shell(line) = command else { return None };
+    let ms = line.strip_prefix("run ")?.split(' ').next()?.parse().ok()?;
+    Some(Duration::from_millis(ms))
+}
+
+impl CommandRunner for SimulatedHost {
+    async fn run_inside(&self, _: &TaskId, _: &str) -> Result<i32, String> {
+        Ok(0)
+    }
+}
+
+impl Driver for SimulatedHost {
+    type Image = ();
+    type Container = SimulatedContainer;
+
+    fn seal(
+        &self,
+        set: &mut AssignmentSet,
+        _: &BTreeMap<TaskId, Arc<Assignment>>,
+    ) -> Result<(), SealError> {
+        set.secrets.clear();
+        Ok(())
+    }
+
+    async fn fetch(&self, _: &Assignment, _: Progress<'_>) -> Result<(), TerminalStatus> {
+        let takes = rand::rng().random_range(0..=FETCH_MS_MAX);
+        tokio::time::sleep(Duration::from_millis(takes)).await;
+        Ok(())
+    }
+
+    async fn create(
+        &self,
+        task: &Assignment,
+        (): (),
+    ) -> Result<SimulatedContainer, TerminalStatus> {
+        let takes = rand::rng().random_range(0..=CREATE_MS_MAX);
+        tokio::time::sleep(Duration::from_millis(takes)).await;
+        let created = || self.0.created.lock().unwrap_or_else(PoisonError::into_inner);
+        let restarted = !created().insert(task.task_id.clone());
+        if rand::rng().random_ratio(REFUSED_PERCENT, 100) {
+            return Err(TerminalStatus::failed("no such program"));
+        }
+        let made = Process {
+            app_id: task.app_id.as_str().to_string(),
+            resources: task.spec.resources,
+            restarted,
+            started: false,
+            ends: None,
+            ended: None,
+            lasts: run_time(&task.spec.command),
+            lease_ends: None,
+        };
+        self.processes().insert(task.task_id.clone(), made);
+        Ok(SimulatedContainer { machine: self.clone(), id: task.task_id.clone() })
+    }
+
+    async fn release(&self, _: &TaskId) {}
+
+    async fn clean(&self, id: &TaskId) {
+        self.processes().remove(id);
+    }
+
+    async fn recover(
+        &self,
+        _: &BTreeMap<TaskId, Arc<Assignment>>,
+    ) -> BTreeMap<TaskId, RecoveredTask<SimulatedContainer>> {
+        let found = |(id, b): (&TaskId, &Process)| {
+            let held = SimulatedContainer { machine: self.clone(), id: id.clone() };
+            let found = match &b.ended {
+                Some(exit) => RecoveredTask::Ended(ContainerExit::Exited(exit.clone())),
+                None if b.started => RecoveredTask::Running(held),
+                None => RecoveredTask::Created(held),
+            };
+            (id.clone(), found)
+        };
+        self.processes().iter().map(found).collect()
+    }
+
+    async fn sweep(&self, _: BTreeSet<TaskId>) {}
+
+    async fn remove_volumes(&self, ids: BTreeSet<VolumeId>) -> BTreeSet<VolumeId> {
+        ids
+    }
+}

@@ -1,0 +1,58 @@
+//! Alerts and their remedies.
+
+use crate::html::{Text, UrlPart, add};
+use crate::texts::{Language, Texts};
+use crate::{ClusterSnapshot, Request};
+use bramble_core::alerts::{AlertKind, AlertSubject, active_alerts};
+
+/// Renders the active alerts, each with its remedy.
+pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>) -> String {
+    let texts = request.texts;
+    let all = active_alerts(seen.state, seen.vitals, seen.now);
+    if all.is_empty() {
+        return format!("<p class=\"well\">{}</p>", Text(texts.all_well));
+    }
+    let mut html = format!("<section class=\"trouble\"><h2>{}</h2><ul>", Text(texts.attention));
+    let end = match texts.language {
+        Language::Chinese | Language::Japanese => "。",
+        _ => ". ",
+    };
+    for one in &all {
+        let link = match &one.subject {
+            AlertSubject::Node { id, .. } => format!("machines/{}", UrlPart(id.as_str())),
+            AlertSubject::App(id) => format!("apps{}", UrlPart(id.as_str())),
+            AlertSubject::Job(name) => format!("jobs/{}", UrlPart(name.as_str())),
+        };
+        let (what, remedy) = describe(texts, one.concern);
+        add!(
+            html,
+            "<li><a href=\"/ui/{link}\">{}</a>: {}{end}{}</li>",
+            Text(one.subject.name()),
+            Text(what),
+            Text(remedy)
+        );
+    }
+    html + "</ul></section>"
+}
+
+pub fn describe(texts: &Texts, concern: AlertKind) -> (String, &'static str) {
+    let (what, remedy) = match concern {
+        AlertKind::NodeUnreachable => (texts.away, texts.away_remedy),
+        AlertKind::Undervoltage => (texts.undervoltage, texts.undervoltage_remedy),
+        AlertKind::Throttled => (texts.throttled, texts.throttled_remedy),
+        AlertKind::DiskFull => (texts.disk_full, texts.disk_full_remedy),
+        AlertKind::HostNetwork => (texts.network_broken, texts.network_broken_remedy),
+        AlertKind::Storage => (texts.storage_damaged, texts.network_broken_remedy),
+        AlertKind::AppFails { machines: 0 | 1 } => (texts.fails, texts.fails_remedy),
+        AlertKind::AppFails { machines } => {
+            return (texts.fails_on.replace("{n}", &machines.to_string()), texts.fails_remedy);
+        }
+        AlertKind::AppWaits { for_secret: false } | AlertKind::JobWaits => {
+            (texts.waits_for_place, texts.waits_remedy)
+        }
+        AlertKind::AppWaits { for_secret: true } => (texts.waits_for_secret, texts.waits_remedy),
+        AlertKind::JobFailed => (texts.job_failed, texts.job_failed_remedy),
+        AlertKind::AwaitingPromotion => (texts.waits_for_you, texts.waits_for_you_remedy),
+    };
+    (what.into(), remedy)
+}

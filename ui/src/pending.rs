@@ -1,0 +1,69 @@
+//! Explains, per node, why an app's instances are pending.
+
+use crate::apps::cores;
+use crate::html::{Text, add, size};
+use crate::texts::Texts;
+use crate::{ClusterSnapshot, Request};
+use bramble_core::model::{AgentId, AppRecord};
+use bramble_core::scheduler::{Reason, forecast_pending};
+
+pub fn list(seen: ClusterSnapshot<'_>, request: Request<'_>, record: &AppRecord) -> String {
+    let texts = request.texts;
+    if !seen.state.instances_of(&record.app.id).any(|instance| instance.is_waiting()) {
+        return String::new();
+    }
+    let outlook = forecast_pending(seen.state, seen.offers.to_vec(), &record.app);
+    if outlook.unplaced == 0 {
+        return String::new();
+    }
+    let mut html = format!(
+        "<section class=\"trouble\"><h2>{}</h2><ul>",
+        Text(texts.no_room.replace("{n}", &outlook.unplaced.to_string()))
+    );
+    let name = |id: &AgentId| {
+        seen.state.agents.get(id).map_or_else(|| id.to_string(), |agent| agent.name.clone())
+    };
+    for (agent, reasons) in &outlook.blockers {
+        let reasons: Vec<String> =
+            reasons.iter().map(|reason| describe_reason(texts, reason)).collect();
+        add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(reasons.join("; ")));
+    }
+    for agent in &outlook.silent {
+        add!(html, "<li>{}: {}</li>", Text(name(agent)), Text(texts.away));
+    }
+    html + "</ul></section>"
+}
+
+fn describe_reason(texts: &Texts, reason: &Reason) -> String {
+    let short = |what: &str, need: String, free: String| {
+        format!("{what}: {}", texts.short_of.replace("{need}", &need).replace("{free}", &free))
+    };
+    let named = |text: &str, name: &str| text.replace("{name}", name);
+    match reason {
+        Reason::InsufficientCpus { need_milli, free_milli } => {
+            short(texts.cpus, cores(*need_milli), cores(*free_milli))
+        }
+        Reason::InsufficientMemory { need_bytes, free_bytes } => {
+            short(texts.memory, size(*need_bytes), size(*free_bytes))
+        }
+        Reason::InsufficientDisk { need_bytes, free_bytes } => {
+            short(texts.disk, size(*need_bytes), size(*free_bytes))
+        }
+        Reason::InsufficientGpus { need, free } => short("GPU", need.to_string(), free.to_string()),
+        Reason::InsufficientPorts { missing, .. } => {
+            let ports: Vec<String> = missing.iter().map(u16::to_string).collect();
+            named(texts.port_taken, &ports.join(", "))
+        }
+        Reason::UnfulfilledConstraint { rule } => named(texts.constraint_fails, rule),
+        Reason::SecretMissing { name } => named(texts.secret_missing, name),
+        Reason::NoCorrespondingReservationFound { host } => named(texts.data_is_on, host),
+        Reason::AgentMaintenance { .. } => texts.draining.into(),
+        Reason::DeviceMissing { id, .. } => named(texts.device_missing, id),
+        // Rare reasons use the CLI's untranslated text.
+        Reason::UnfulfilledRole { .. }
+        | Reason::Forbidden { .. }
+        | Reason::TaskMigrating
+        | Reason::JobsUnsupported { .. }
+        | Reason::DeclinedScarceResources => reason.describe(),
+    }
+}
