@@ -32,6 +32,5 @@ pub mod relay;
 pub mod server;
 pub mod store;
 pub mod streams;
-pub mod translate;
 pub mod vault;
 pub mod webhook;

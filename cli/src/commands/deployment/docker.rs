@@ -7,7 +7,7 @@ use crate::commands::batch::runs;
 use crate::commands::{GlobalArgs, app_path, list, text};
 use crate::output::{note, print_json};
 use anyhow::{Context, Result, bail};
-use bramble_master::translate::{self, RunWords, Translation};
+use bramble_compose::{RunWords, Translation};
 use bramble_protocol::native::RunStarted;
 use clap::Args;
 use http::{Method, StatusCode};
@@ -33,7 +33,8 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
     let first = content.trim_start_matches('\u{feff}').trim_start();
     let is_compose = || first.lines().any(|line| line.trim_end() == "services:");
     is_yaml
-        || (!first.starts_with(['{', '[']) && (translate::looks_like_run(content) || is_compose()))
+        || (!first.starts_with(['{', '['])
+            && (bramble_compose::looks_like_run(content) || is_compose()))
 }
 
 /// Translates a Compose file or `docker run` commands. Prints differences from Docker to standard
@@ -42,32 +43,23 @@ pub fn is_docker_format(file: &str, content: &str) -> bool {
 /// # Errors
 /// The text cannot be translated.
 pub async fn read(client: &Client, file: &str, content: &str, args: &ProjectArgs) -> Result<Value> {
-    if translate::looks_like_run(content) {
-        return Ok(
-            definition(client, translate::run_line(content).context("translation failed")?).await
-        );
+    if bramble_compose::looks_like_run(content) {
+        return Ok(definition(
+            client,
+            bramble_compose::run_line(content).context("translation failed")?,
+        )
+        .await);
     }
     let path = std::path::absolute(file).unwrap_or_else(|_| file.into());
     let directory = path.parent().unwrap_or(Path::new("/"));
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let beside = variables(&std::fs::read_to_string(directory.join(".env")).unwrap_or_default());
+    let beside = bramble_compose::parse_env_file(
+        &std::fs::read_to_string(directory.join(".env")).unwrap_or_default(),
+    );
     let variable = |name: &str| std::env::var(name).ok().or_else(|| beside.get(name).cloned());
     let (definition, made) = project::translate(client, (content, &name), &variable, args).await?;
     print_notes(client, &made).await;
     Ok(definition)
-}
-
-/// Parses a Compose `.env` file.
-fn variables(text: &str) -> BTreeMap<String, String> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let pairs = lines.filter_map(|line| line.trim_start_matches("export ").split_once('='));
-    let plain = |value: &str| {
-        let quoted = ['"', '\'']
-            .into_iter()
-            .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-        quoted.unwrap_or(value).to_string()
-    };
-    pairs.map(|(name, value)| (name.trim().to_string(), plain(value.trim()))).collect()
 }
 
 async fn definition(client: &Client, made: Translation) -> Value {
@@ -80,18 +72,18 @@ async fn print_notes(client: &Client, made: &Translation) {
     // If this request fails, the deployment reports the error.
     if let Ok(apps) = client.get("/v2/apps").await {
         for app in list(&apps, "apps") {
-            let ports = translate::service_ports(app).into_iter();
+            let ports = bramble_compose::service_ports(app).into_iter();
             taken.extend(ports.map(|port| (port, text(app, "id").to_string())));
         }
     }
-    for note in translate::clashes(&made.apps, &taken).iter().chain(&made.notes) {
+    for note in bramble_compose::clashes(&made.apps, &taken).iter().chain(&made.notes) {
         note!("note: {note}");
     }
 }
 
 /// `run IMAGE`: once, or with `-d` as an app.
 pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<u8> {
-    let RunWords { options, words } = match translate::split_run(&args.words) {
+    let RunWords { options, words } = match bramble_compose::split_run(&args.words) {
         Ok(read) => read,
         Err(error) => {
             note!("bramble: {error:#}");
@@ -112,7 +104,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<
             Ok(runs::EXIT_NO_RUN)
         });
     }
-    let made = translate::run_words(&words)?;
+    let made = bramble_compose::run_words(&words)?;
     let app = definition(client, made).await;
     let id = text(&app, "id").to_string();
     let body = app.to_string().into_bytes();
@@ -154,7 +146,7 @@ async fn run_once(
 ) -> Result<u8> {
     // Add `-d`, because the notes on differences between apps and containers do not apply here.
     let words: Vec<String> = ["-d".to_string()].iter().chain(words).cloned().collect();
-    let app = definition(client, translate::run_words(&words)?).await;
+    let app = definition(client, bramble_compose::run_words(&words)?).await;
     let body = app.to_string().into_bytes();
     let answer = client.call(Method::POST, "/v1/bramble/runs", Some(&body)).await?;
     let started: RunStarted =
@@ -167,26 +159,4 @@ async fn run_once(
         client.call(Method::DELETE, &runs::path(&started.job), None).await?;
     }
     code
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn distinguishes_docker_files_from_marathon_json() {
-        for (file, content, of_docker) in [
-            ("compose.yaml", "services: {}", true),
-            ("x.yml", "{\"services\": {}}", true),
-            ("app.json", "{\"id\": \"a\"}", false),
-            ("-", "sudo docker run -d nginx", true),
-            ("-", "[{\"id\": \"a\"}]", false),
-            ("-", "name: shop\nservices:\n  a: {image: x}", true),
-        ] {
-            assert_eq!(is_docker_format(file, content), of_docker, "{file} {content}");
-        }
-        let read = variables("# x\nA=1\nexport B='two words'\n C = \"3\" \nD");
-        let expected = [("A", "1"), ("B", "two words"), ("C", "3")];
-        assert_eq!(read, expected.map(|(a, b)| (a.to_string(), b.to_string())).into());
-    }
 }

@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::commands::{list, text};
 use crate::output::note;
 use anyhow::{Context, Result, bail};
+use bramble_compose::{Translation, project_id};
 use bramble_core::labels::LABEL_PROJECT;
-use bramble_master::translate::{self, Translation, project_id};
 use bramble_protocol::native::VolumeView;
 use clap::Args;
 use serde_json::{Value, json};
@@ -37,11 +37,12 @@ pub(crate) async fn translate(
     args: &ProjectArgs,
 ) -> Result<(Value, Translation)> {
     let named = match variable("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()) {
-        None => translate::project_name(content, variable).context("translation failed")?,
+        None => bramble_compose::project_name(content, variable).context("translation failed")?,
         named => named,
     };
-    let into =
-        |group: &str| translate::compose(content, group, variable).context("translation failed");
+    let into = |group: &str| {
+        bramble_compose::compose(content, group, variable).context("translation failed")
+    };
     // A file in the root directory has always been deployed under its own name.
     let directory = Some(directory).filter(|name| !name.is_empty()).or(named.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));

@@ -8,6 +8,7 @@ mod amounts;
 mod app;
 mod apply_option;
 mod compose;
+mod env_file;
 mod error;
 mod extends;
 mod health;
@@ -30,6 +31,7 @@ mod words;
 mod yaml;
 mod yaml_limits;
 
+pub use env_file::parse_env_file;
 pub use error::TranslateError;
 pub use service_ports::{clashes, service_ports};
 

@@ -1,7 +1,7 @@
 //! Parses YAML into a tree that preserves scalar text and line numbers.
 
-use crate::translate::error::TranslateError;
-use crate::translate::yaml_limits;
+use crate::error::TranslateError;
+use crate::yaml_limits;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, ScanError, YamlData};
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Tests of translating `docker run` commands.
 
 use super::*;
-use crate::translate::{looks_like_run, run_line, run_words};
+use crate::{looks_like_run, run_line, run_words};
 
 /// The only app of a line, and its notes.
 fn one(line: &str) -> (Value, Translation) {

@@ -1,12 +1,12 @@
 //! Service keys that have both a short syntax, as in `docker run`, and a long syntax.
 
-use crate::translate::amounts::flag;
-use crate::translate::app::{AppDraft, EnvValue, Volume};
-use crate::translate::compose::ComposeFile;
-use crate::translate::error::TranslateError;
-use crate::translate::notes::Topic;
-use crate::translate::volumes::Mount;
-use crate::translate::yaml::{Node, Value};
+use crate::amounts::flag;
+use crate::app::{AppDraft, EnvValue, Volume};
+use crate::compose::ComposeFile;
+use crate::error::TranslateError;
+use crate::notes::Topic;
+use crate::volumes::Mount;
+use crate::yaml::{Node, Value};
 
 /// Where Docker puts secrets.
 const SECRETS: &str = "/run/secrets";

@@ -3,10 +3,10 @@
 //! In Docker, a container reaches another as `db:5432`. In bramble, the name resolves to the local
 //! node, which proxies service port 5432 to the app wherever its task runs.
 
-use crate::translate::app::{AppDraft, PortMapping};
-use crate::translate::ids;
-use crate::translate::mentions::{self, Ports, known_port};
-use crate::translate::notes::{Notes, Topic};
+use crate::app::{AppDraft, PortMapping};
+use crate::ids;
+use crate::mentions::{self, Ports, known_port};
+use crate::notes::{Notes, Topic};
 use std::collections::BTreeSet;
 
 /// Most names of one container. More are a mistake, and would fill the memory.

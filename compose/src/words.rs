@@ -3,7 +3,7 @@
 //! Nothing is executed or expanded: expressions such as `$(pwd)` stay in the text and are marked on
 //! the word. Windows line continuations and typographic quotes are also accepted.
 
-use crate::translate::error::TranslateError;
+use crate::error::TranslateError;
 
 /// Quotation marks that word processors make of `'` and `"`.
 const CURLY_SINGLE: [char; 4] = ['‘', '’', '‚', '‛'];

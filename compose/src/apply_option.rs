@@ -1,12 +1,12 @@
 //! Applies one `docker run` option to an app. Compose keys are mapped to the same options.
 
-use crate::translate::amounts::{cpus, flag, mib, seconds};
-use crate::translate::app::{AppDraft, EnvValue};
-use crate::translate::error::TranslateError;
-use crate::translate::notes::Topic;
-use crate::translate::options::{Handling, handling};
-use crate::translate::ports::{self, Port, PortError};
-use crate::translate::volumes::Mount;
+use crate::amounts::{cpus, flag, mib, seconds};
+use crate::app::{AppDraft, EnvValue};
+use crate::error::TranslateError;
+use crate::notes::Topic;
+use crate::options::{Handling, handling};
+use crate::ports::{self, Port, PortError};
+use crate::volumes::Mount;
 
 /// Microseconds in which `--cpu-quota` counts unless `--cpu-period` says another time.
 const PERIOD: f64 = 100_000.0;

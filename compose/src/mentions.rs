@@ -1,7 +1,7 @@
 //! Finds references to other containers in a container's settings: `postgres://user@db:5432/shop`,
 //! `DB_HOST=db`.
 
-use crate::translate::app::{AppDraft, EnvValue};
+use crate::app::{AppDraft, EnvValue};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Ports that images listen on and others connect to. Published definitions rarely name them,

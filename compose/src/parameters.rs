@@ -1,9 +1,9 @@
 //! Validates options for `container.docker.parameters`, and drops values that only Docker supports.
 
-use crate::translate::amounts::{bytes, flag};
-use crate::translate::app::AppDraft;
-use crate::translate::error::TranslateError;
-use crate::translate::notes::Topic;
+use crate::amounts::{bytes, flag};
+use crate::app::AppDraft;
+use crate::error::TranslateError;
+use crate::notes::Topic;
 use std::net::IpAddr;
 
 /// Most parameters of an app. More are a mistake.

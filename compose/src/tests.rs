@@ -4,7 +4,7 @@ mod compose;
 mod files;
 mod run;
 
-use crate::translate::{TranslateError, Translation};
+use crate::{TranslateError, Translation};
 use serde_json::{Value, json};
 
 /// Builds an app with the common defaults. `more` is merged in recursively.

@@ -1,8 +1,8 @@
 //! Resolves `extends`, by which a service inherits the keys of another.
 
-use crate::translate::error::TranslateError;
-use crate::translate::notes::{Notes, Topic};
-use crate::translate::yaml::{Node, Value};
+use crate::error::TranslateError;
+use crate::notes::{Notes, Topic};
+use crate::yaml::{Node, Value};
 
 /// Longest chain of services that extend each other.
 const CHAIN_MAX: usize = 10;

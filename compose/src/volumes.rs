@@ -1,11 +1,11 @@
 //! Translates volumes: host directories, named volumes, and files that must be uploaded as secrets.
 
-use crate::translate::amounts::flag;
-use crate::translate::app::{AppDraft, Volume};
-use crate::translate::error::TranslateError;
-use crate::translate::ids;
-use crate::translate::mentions::has_data;
-use crate::translate::notes::{Notes, Topic};
+use crate::amounts::flag;
+use crate::app::{AppDraft, Volume};
+use crate::error::TranslateError;
+use crate::ids;
+use crate::mentions::has_data;
+use crate::notes::{Notes, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Extensions of read-only configuration files. Other paths are directories or writable files.

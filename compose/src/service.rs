@@ -1,15 +1,15 @@
 //! A service of a compose file. Most of its keys are options of `docker run` under another name.
 
-use crate::translate::amounts::{cpus, flag};
-use crate::translate::app::{AppDraft, id};
-use crate::translate::compose::ComposeFile;
-use crate::translate::error::TranslateError;
-use crate::translate::health;
-use crate::translate::long_syntax::{pairs, text};
-use crate::translate::notes::Topic;
-use crate::translate::options::{Handling, handling};
-use crate::translate::words;
-use crate::translate::yaml::{Node, Value};
+use crate::amounts::{cpus, flag};
+use crate::app::{AppDraft, id};
+use crate::compose::ComposeFile;
+use crate::error::TranslateError;
+use crate::health;
+use crate::long_syntax::{pairs, text};
+use crate::notes::Topic;
+use crate::options::{Handling, handling};
+use crate::words;
+use crate::yaml::{Node, Value};
 
 /// Keys whose option has another name than the key.
 const RENAMED: [(&str, &str); 17] = [

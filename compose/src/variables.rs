@@ -1,7 +1,7 @@
 //! Variables in compose files: `$NAME`, `${NAME:-default}` and their other forms.
 
-use crate::translate::error::TranslateError;
-use crate::translate::yaml::{Node, Value};
+use crate::error::TranslateError;
+use crate::yaml::{Node, Value};
 use std::collections::BTreeSet;
 
 /// Most levels of `${A:-${B:-c}}`.

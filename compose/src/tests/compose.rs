@@ -1,7 +1,7 @@
 //! Tests of translating Compose services.
 
 use super::*;
-use crate::translate::compose;
+use crate::compose;
 
 fn value(name: &str) -> Option<String> {
     (name == "TAG").then(|| "2".to_string())

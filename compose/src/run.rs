@@ -1,12 +1,12 @@
 //! `docker run` lines: finds them in a pasted text, and reads their options.
 
-use crate::translate::app::{AppDraft, id};
-use crate::translate::error::TranslateError;
-use crate::translate::ids;
-use crate::translate::notes::{Notes, Topic};
-use crate::translate::options::{handling, is_flag, long};
-use crate::translate::words::{self, Command, Word};
-use crate::translate::{RunWords, Translation, finish};
+use crate::app::{AppDraft, id};
+use crate::error::TranslateError;
+use crate::ids;
+use crate::notes::{Notes, Topic};
+use crate::options::{handling, is_flag, long};
+use crate::words::{self, Command, Word};
+use crate::{RunWords, Translation, finish};
 
 const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
 /// What follows a prompt.

@@ -1,14 +1,14 @@
 //! Translates Compose files: selects the services and reads the top-level keys.
 
-use crate::translate::app::AppDraft;
-use crate::translate::error::TranslateError;
-use crate::translate::extends::extended;
-use crate::translate::ids;
-use crate::translate::notes::{Notes, Topic};
-use crate::translate::service;
-use crate::translate::variables::Variables;
-use crate::translate::yaml::{self, Node, Value};
-use crate::translate::{Translation, finish};
+use crate::app::AppDraft;
+use crate::error::TranslateError;
+use crate::extends::extended;
+use crate::ids;
+use crate::notes::{Notes, Topic};
+use crate::service;
+use crate::variables::Variables;
+use crate::yaml::{self, Node, Value};
+use crate::{Translation, finish};
 use std::collections::BTreeSet;
 
 /// Most services in a file. Each app gets the names of all others.

@@ -1,10 +1,10 @@
 //! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, by which every node
 //! routes HTTP requests.
 
-use crate::translate::app::{AppDraft, EnvValue, PortMapping};
-use crate::translate::notes::Topic;
-use crate::translate::ports::exposed;
-use crate::translate::traefik::{self, Restrictions};
+use crate::app::{AppDraft, EnvValue, PortMapping};
+use crate::notes::Topic;
+use crate::ports::exposed;
+use crate::traefik::{self, Restrictions};
 
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
 

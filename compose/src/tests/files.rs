@@ -1,7 +1,7 @@
 //! Tests of whole Compose files: format variants and errors.
 
 use super::*;
-use crate::translate::compose;
+use crate::compose;
 use std::time::{Duration, Instant};
 
 fn translate(text: &str) -> Result<Translation, TranslateError> {

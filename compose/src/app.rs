@@ -1,9 +1,9 @@
 //! Intermediate representation of an app between Docker options and Marathon JSON.
 
-use crate::translate::health::Health;
-use crate::translate::ids;
-use crate::translate::notes::Notes;
-use crate::translate::ports::Port;
+use crate::health::Health;
+use crate::ids;
+use crate::notes::Notes;
+use crate::ports::Port;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
