@@ -258,3 +258,53 @@ fn exit_codes_tell_scripts_what_happened() {
         assert!(String::from_utf8_lossy(&output.stderr).contains(name), "{output:?}");
     }
 }
+
+#[test]
+fn docker_habits_work() {
+    if !can_run_containers("Docker habits") {
+        return;
+    }
+    let node = Node::start();
+    let inspect = |name| serde_json::from_str::<Value>(&node.succeeds(&["inspect", name])).unwrap();
+    let pod = json!({"id": "/pod", "scaling": {"kind": "fixed", "instances": 2}, "containers": [
+        {"name": "a", "exec": {"command": {"shell": "sleep 1000"}}, "resources": {"cpus": 0.1, "mem": 16}}]});
+    node.api("POST", "/v2/pods", Some(&pod.to_string())).expect(201);
+    let app = WEB.replace("\"instances\":1", "\"instances\":2");
+    node.api("POST", "/v2/apps", Some(&app)).expect(201);
+    node.deployed();
+    assert!(node.succeeds(&["exec", "-it", "shop/web", "echo", "inside"]).contains("inside"));
+    for (name, count) in [("shop/web", "/instances"), ("pod", "/spec/scaling/instances")] {
+        for (command, instances) in [("stop", 0), ("stop", 0), ("start", 2), ("start", 2)] {
+            node.succeeds(&[command, name, "--wait"]);
+            assert_eq!(inspect(name).pointer(count), Some(&json!(instances)), "{command} {name}");
+        }
+    }
+    assert_eq!(inspect(&node.name)["master"]["leader"], true);
+    let nodes = node.succeeds(&["nodes"]);
+    let row: Vec<&str> = nodes.lines().nth(1).unwrap().split_whitespace().collect();
+    assert_eq!(row[2..5], ["ready", "master,agent", "leader"], "{nodes}");
+    for command in ["inspect", "start", "stop"] {
+        assert_eq!(node.bramble(&[command, "missing"]).status.code(), Some(1), "{command}");
+    }
+}
+
+#[test]
+fn validation_errors_are_sentences() {
+    if !can_run_containers("validation errors") {
+        return;
+    }
+    let node = Node::start();
+    for (definition, sentence) in [
+        (r#"{"id": "My_App", "cmd": "true"}"#, "may contain only lowercase letters"),
+        (r#"{"id": "a", "cmd": "true", "mem": "lots"}"#, "/mem: must be a number"),
+        (
+            r#"{"id": "a", "cmd": "true", "portDefinitions": [{"port": 0, "name": "A"}]}"#,
+            "lowercase",
+        ),
+    ] {
+        let output = node.bramble_with_input(&["deploy", "-"], definition.as_bytes());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains(sentence), "{error}");
+        assert!(!error.contains("error.") && !error.contains("regular expression"), "{error}");
+    }
+}

@@ -20,6 +20,7 @@ mod drain;
 mod events;
 mod fetch;
 mod full_disk;
+mod getting_started;
 mod golden;
 mod groups;
 mod hello;
