@@ -176,7 +176,7 @@ fn main() -> ExitCode {
             _ => {}
         }
     }
-    bramble_net::restart_on_unreadable_store();
+    bramble_host::restart_on_unreadable_store();
     let matches = help::with_groups(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(cli) {

@@ -20,17 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn distinguishes_docker_files_from_marathon_json() {
-        for (file, content, of_docker) in [
-            ("compose.yaml", "services: {}", true),
-            ("x.yml", "{\"services\": {}}", true),
-            ("app.json", "{\"id\": \"a\"}", false),
-            ("-", "sudo docker run -d nginx", true),
-            ("-", "[{\"id\": \"a\"}]", false),
-            ("-", "name: shop\nservices:\n  a: {image: x}", true),
-        ] {
-            assert_eq!(is_docker_format(file, content), of_docker, "{file} {content}");
-        }
+    fn parses_exports_quotes_and_comments() {
         let read = parse_env_file("# x\nA=1\nexport B='two words'\n C = \"3\" \nD");
         let expected = [("A", "1"), ("B", "two words"), ("C", "3")];
         assert_eq!(read, expected.map(|(a, b)| (a.to_string(), b.to_string())).into());

@@ -44,7 +44,7 @@ pub enum BackupError {
     #[error("failed to encode the backup")]
     Encode(#[source] CodecError),
     #[error("failed to write the backup")]
-    Write(#[source] bramble_net::DurableError),
+    Write(#[source] bramble_host::DurableError),
     #[error("failed to read the backup")]
     Read(#[source] std::io::Error),
     #[error("failed to decode the backup")]

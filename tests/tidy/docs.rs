@@ -5,7 +5,9 @@ use crate::sources::{Source, pages, sources, top};
 
 /// Paths of the source tree that a page names in code, such as `core/src/lib.rs`.
 fn paths(page: &Source) -> impl Iterator<Item = &str> {
-    const TOP: [&str; 13] = [
+    const TOP: [&str; 15] = [
+        "compose/",
+        "host/",
         "core/",
         "protocol/",
         "net/",
@@ -58,7 +60,8 @@ fn quoted(path: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
 #[test]
 fn every_setting_and_label_has_its_line() {
     let pages = pages();
-    let page = pages.iter().find(|page| page.path == "docs/configuration.md").expect("the page");
+    let page =
+        pages.iter().find(|page| page.path == "docs/reference/configuration.md").expect("the page");
     let config = sources().iter().find(|source| source.path == "cli/src/config.rs");
     let config = &config.expect("the file is there").text;
     let keys = config.split("const KEYS").nth(1).and_then(|rest| rest.split("];").next());
@@ -66,10 +69,10 @@ fn every_setting_and_label_has_its_line() {
     let mut wanted: Vec<String> =
         keys.filter_map(|rest| rest.split('"').next()).map(str::to_string).collect();
     assert!(wanted.len() > 20, "{wanted:?}");
-    for model in ["rollout", "drain", "resize", "away", "device"] {
+    for model in ["rollout", "nodes/drain", "resize", "tasks/unreachable", "spec/device"] {
         let path = format!("core/src/model/{model}.rs");
         wanted.extend(quoted(&path, |text| text.starts_with("BRAMBLE_")));
     }
     let missing = wanted.into_iter().filter(|name| !page.text.contains(&format!("`{name}`")));
-    offending("settings and labels that docs/configuration.md lacks", missing.collect());
+    offending("settings and labels that docs/reference/configuration.md lacks", missing.collect());
 }

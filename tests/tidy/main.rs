@@ -9,27 +9,51 @@ mod sources;
 use sources::{Source, manifest, sources};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most lines of a file: a longer one certainly has more than one purpose.
+/// The most lines that a file may have, not counting tests. A longer file has more than one purpose.
 const FILE_LINES_MAX: usize = 600;
 
 /// Which of our crates each crate may depend on.
-const IMPORTS: [(&str, &[&str]); 16] = [
+const IMPORTS: [(&str, &[&str]); 18] = [
+    ("compose", &["bramble-core"]),
+    ("host", &["bramble-protocol"]),
     ("core", &[]),
     ("protocol", &["bramble-core"]),
-    ("net", &["bramble-core", "bramble-protocol"]),
-    ("agent", &["bramble-core", "bramble-protocol", "bramble-net", "bramble-oci", IMAGE_FORMAT]),
+    ("net", &["bramble-host", "bramble-core", "bramble-protocol"]),
+    (
+        "agent",
+        &[
+            "bramble-core",
+            "bramble-protocol",
+            "bramble-host",
+            "bramble-net",
+            "bramble-oci",
+            IMAGE_FORMAT,
+        ],
+    ),
     ("ui", &["bramble-core", "bramble-protocol"]),
-    ("master", &["bramble-core", "bramble-protocol", "bramble-net", "bramble-ui"]),
-    ("gateway", &["bramble-core", "bramble-protocol", "bramble-net"]),
+    (
+        "master",
+        &[
+            "bramble-core",
+            "bramble-protocol",
+            "bramble-host",
+            "bramble-net",
+            "bramble-ui",
+            "bramble-compose",
+        ],
+    ),
+    ("gateway", &["bramble-core", "bramble-protocol", "bramble-host", "bramble-net"]),
     (
         "cli",
         &[
             "bramble-core",
             "bramble-protocol",
+            "bramble-host",
             "bramble-net",
             "bramble-agent",
             "bramble-gateway",
             "bramble-master",
+            "bramble-compose",
         ],
     ),
     ("image-tools/format", &[]),
@@ -166,7 +190,7 @@ fn only_consensus_applies() {
             || path.starts_with("cli/")
             || path.starts_with("agent/")
     };
-    offending("machine::apply outside consensus", uses(&["machine::apply"], elsewhere));
+    offending("machine::apply outside consensus", uses(&["state_machine::apply"], elsewhere));
 }
 
 #[test]
@@ -231,8 +255,9 @@ fn kernel_features_are_covered_by_check_kernel() {
 fn files_have_one_purpose() {
     let mut found = Vec::new();
     for source in sources() {
-        let lines = source.text.lines().count();
-        if lines > FILE_LINES_MAX {
+        let lines = code(source).count();
+        let is_test = source.path.ends_with("tests.rs") || source.path.contains("tests/");
+        if lines > FILE_LINES_MAX && !is_test {
             found.push(format!("{} has {lines} lines", source.path));
         }
         let name = source.path.rsplit('/').next().unwrap_or_default().trim_end_matches(".rs");

@@ -27,9 +27,19 @@ pub fn sources() -> &'static [Source] {
     static SOURCES: OnceLock<Vec<Source>> = OnceLock::new();
     SOURCES.get_or_init(|| {
         let mut found = Vec::new();
-        for crate_dir in
-            ["core", "protocol", "net", "master", "agent", "gateway", "image-tools", "cli", "tests"]
-        {
+        for crate_dir in [
+            "core",
+            "protocol",
+            "net",
+            "master",
+            "agent",
+            "gateway",
+            "compose",
+            "host",
+            "image-tools",
+            "cli",
+            "tests",
+        ] {
             collect(&top().join(crate_dir), &mut found);
         }
         assert!(found.len() > 50, "only {} files were found", found.len());
@@ -54,8 +64,10 @@ fn collect(directory: &Path, found: &mut Vec<Source>) {
 /// Every page of the documentation.
 pub fn pages() -> Vec<Source> {
     let mut paths: Vec<PathBuf> =
-        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| top().join(name)).into();
-    for directory in ["docs", "docs/internals"] {
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md"]
+            .map(|name| top().join(name))
+            .into();
+    for directory in ["docs", "docs/guides", "docs/reference", "docs/internals"] {
         let entries = fs::read_dir(top().join(directory)).expect("there are pages");
         let entries = entries.map(|entry| entry.expect("the tree can be read").path());
         paths.extend(entries.filter(|path| path.extension().is_some_and(|end| end == "md")));

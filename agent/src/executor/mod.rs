@@ -117,7 +117,7 @@ fn run(task_dir: &Path, session: Session, spec: &ExecutorSpec) -> i32 {
     if !spec.swaps {
         cgroup.forbid_swap();
     }
-    bramble_net::trim_memory();
+    bramble_host::trim_memory();
     match Service::new(spec, &cgroup, signals, peers, created, lease).run() {
         Ok(LoopExit { record, mut peers }) => {
             clean(task_dir, &cgroup, spec);

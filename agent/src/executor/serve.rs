@@ -201,7 +201,7 @@ impl<'a> Service<'a> {
             self.failure = Some(chain(&e));
             self.cgroup.kill_once();
         }
-        bramble_net::trim_memory();
+        bramble_host::trim_memory();
     }
 
     fn begin_stop(&mut self, grace: Duration) {

@@ -15,7 +15,8 @@ pub use exchange::{Exchange, HolderQuery, QuerySession};
 
 use crate::clock_sync::wait_for_clock;
 use bramble_core::model::NodeId;
-use bramble_net::{Links, SpareCopy, Trust, certificate_valid_from, http_client};
+use bramble_host::SpareCopy;
+use bramble_net::{Links, Trust, certificate_valid_from, http_client};
 use bramble_oci::{
     ArchiveError, Digest, DigestError, DirectoryOwner, Image, ImageReference, ImportError,
     PullError, ReferenceError, Registry, RegistryConfig, Store, StoreError, load_archive,

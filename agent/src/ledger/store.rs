@@ -6,7 +6,7 @@
 use super::mirror::Mirror;
 use super::record::{Change, Contents, EncodedChange, KEY_GENERATION, Reader, encode, part_key};
 use super::{DAMAGED_DIR, LedgerError};
-use bramble_net::{
+use bramble_host::{
     Reserve, WatermarkFile, is_read_failure, prepare_store, record_checksum, remove_derived_files,
     set_aside,
 };
@@ -184,7 +184,7 @@ fn open_verified(
     location: &Location,
     stored: Option<Watermark>,
 ) -> Result<(sled::Db, Records), LedgerError> {
-    let _opening = bramble_net::OpeningStore::new(&location.database());
+    let _opening = bramble_host::OpeningStore::new(&location.database());
     let (directory, reserve) = (location.database(), location.reserve());
     // sled's periodic flush would need one more thread; every write here is flushed.
     let settings =

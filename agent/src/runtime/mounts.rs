@@ -1,5 +1,5 @@
 //! Builds a container's mount list. Reads the host but never changes it, except to create missing
-//! volume directories. Must never expose more of the host to a command task than docs/images.md
+//! volume directories. Must never expose more of the host to a command task than docs/guides/images.md
 //! lists.
 
 use super::config::ConfigError;

@@ -6,10 +6,10 @@ use crate::config::NodeConfig;
 use crate::signals::ShutdownSignals;
 use anyhow::{Context, Result, bail};
 use bramble_core::model::NodeRole;
+use bramble_host::write_private;
 use bramble_master::membership::bootstrap::{self, Keys};
 use bramble_net::{
     Identity, JoinError, JoinToken, JoiningNode, NodeKey, cluster_id_of, join, peer_of, short_ca,
-    write_private,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::path::Path;

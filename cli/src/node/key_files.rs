@@ -1,7 +1,8 @@
 //! Keeps spare copies of the files that identify a node, and restores them if they are damaged.
 
+use bramble_host::SpareCopy;
 use bramble_master::membership::bootstrap::{CA_FILE, TOKEN_FILE, identity_dir};
-use bramble_net::{ClusterCa, Identity, JoinToken, SpareCopy};
+use bramble_net::{ClusterCa, Identity, JoinToken};
 use std::path::Path;
 
 const IDENTITY_FILES: [&str; 3] = ["identity/node.key", "identity/node.crt", "identity/ca.crt"];

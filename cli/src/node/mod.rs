@@ -32,7 +32,7 @@ use bramble_core::model::NodeRole;
 use bramble_master::api::{self, ApiConfig, LocalAccess};
 use bramble_master::artifacts::Artifacts;
 use bramble_master::masters::RemoteMasters;
-use bramble_master::membership::bootstrap;
+use bramble_master::membership::bootstrap::identity_dir;
 use bramble_master::relay::{Relay, RelayConfig};
 use bramble_master::server::{Master, MasterConfig};
 use bramble_net::{
@@ -122,7 +122,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     key_files::save(&config.data_dir);
     let identity = keys.identity.clone();
     endpoint.set_identity(identity.clone())?;
-    endpoint.persist_in(&bootstrap::identity_dir(&config.data_dir))?;
+    endpoint.persist_in(&identity_dir(&config.data_dir))?;
     let own = identity.key.node_id();
     let announcement = Announcement {
         cluster: keys.cluster_id.clone(),
@@ -245,7 +245,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
 
 /// This node's key; it is created at the first start.
 fn node_key(data_dir: &Path) -> Result<NodeKey> {
-    let directory = bootstrap::identity_dir(data_dir);
+    let directory = identity_dir(data_dir);
     std::fs::create_dir_all(&directory)
         .with_context(|| format!("failed to create {}", directory.display()))?;
     Ok(NodeKey::load_or_create(&Identity::key_path(&directory))?)

@@ -7,7 +7,7 @@
 //! the value, that has to stay below: hence [`VALUE_BYTES_MAX`].
 
 use super::watermark::Watermark;
-use bramble_net::{Reserve, WatermarkFile, is_read_failure, prepare_store};
+use bramble_host::{Reserve, WatermarkFile, is_read_failure, prepare_store};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use super::record::{
 };
 use super::types::{Entry, LogId, StorageError, StorageIoError, TypeConfig, Vote};
 use super::watermark::{Damage, next_index};
-use bramble_net::record_checksum;
+use bramble_host::record_checksum;
 use bramble_protocol::codec::{self, CodecError};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader};

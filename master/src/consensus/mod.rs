@@ -65,7 +65,7 @@ use crate::propose::{Propose, ProposeFuture};
 use crate::store::Store;
 use bramble_core::command::{Command, Requester};
 use bramble_core::model::NodeId;
-use bramble_net::Reserve;
+use bramble_host::Reserve;
 use engine::{Engine, EngineParts};
 use lock::DirLock;
 use pre_vote::ElectionState;

@@ -18,7 +18,7 @@ use super::watermark::Watermark;
 use bramble_core::command::{self, Command};
 use bramble_core::model::{AgentId, Node, NodeId, NodeRole, NodeTombstone, State, Time};
 use bramble_core::state_machine;
-use bramble_net::WatermarkFile;
+use bramble_host::WatermarkFile;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{CommittedLeaderId, Membership, RaftLogReader};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@
 //! Stopping and removing apps draws on the log's [`Reserve`].
 
 use bramble_core::command::DiskPriority;
-use bramble_net::Reserve;
+use bramble_host::Reserve;
 use nix::errno::Errno;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use std::path::PathBuf;

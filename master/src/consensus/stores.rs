@@ -9,7 +9,7 @@ use super::state_machine::{Apply, Position, StateMachine};
 use super::watermark::{self, Watermark};
 use crate::store::Store;
 use bramble_core::model::State;
-use bramble_net::{WatermarkFile, remove_derived_files, set_aside};
+use bramble_host::{WatermarkFile, remove_derived_files, set_aside};
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -97,7 +97,7 @@ fn open_verified(
     apply: Apply,
     stored: Option<Watermark>,
 ) -> Result<Stores, ConsensusError> {
-    let _opening = bramble_net::OpeningStore::new(&config.dir.join(LOG_DIR));
+    let _opening = bramble_host::OpeningStore::new(&config.dir.join(LOG_DIR));
     let disk = Disk::open(&config.dir.join(LOG_DIR), config.reserve());
     let disk = Arc::new(disk.map_err(ConsensusError::OpenLog)?);
     let dir = config.dir.join(SNAPSHOTS_DIR);

@@ -6,7 +6,7 @@
 use super::log_store::{LogError, LogStore};
 use super::record::{self, ENTRIES_END};
 use super::types::{LogId, Vote};
-use bramble_net::record_checksum;
+use bramble_host::record_checksum;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

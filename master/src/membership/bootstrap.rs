@@ -5,9 +5,10 @@
 //! written last.
 
 use bramble_core::model::{Cluster, Node, NodeRole, Time};
+use bramble_host::{DurableError, write_private};
 use bramble_net::{
-    AuthorityError, CertificateError, ClusterCa, DurableError, Identity, IdentityError, JoinToken,
-    NodeKey, TokenError, cluster_id_of, peer_of, write_private,
+    AuthorityError, CertificateError, ClusterCa, Identity, IdentityError, JoinToken, NodeKey,
+    TokenError, cluster_id_of, peer_of,
 };
 use std::io;
 use std::path::{Path, PathBuf};

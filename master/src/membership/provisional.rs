@@ -9,9 +9,8 @@
 use crate::membership::bootstrap::{BootstrapError, CA_FILE, TOKEN_FILE, identity_dir};
 use crate::store::Store;
 use bramble_core::model::State;
-use bramble_net::{
-    BootstrapFile, ClusterCa, DurableError, Identity, JoinToken, NodeKey, TokenError, write_private,
-};
+use bramble_host::{DurableError, write_private};
+use bramble_net::{BootstrapFile, ClusterCa, Identity, JoinToken, NodeKey, TokenError};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,11 @@
 //! An endpoint's identity and its trust store: CAs and pinned master keys.
 
 use super::{Alpn, ClientConfigs, Endpoint, EndpointError};
-use crate::durable::write_private;
 use crate::pki::identity::Identity;
 use crate::tls::{self, NodeTrustStore, Trust};
 use crate::transport;
 use bramble_core::model::NodeId;
+use bramble_host::write_private;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};

@@ -4,9 +4,9 @@
 //! An unreadable file is an error, because a new key would mean a new node.
 
 use super::certificate::{CertificateError, peer_of};
-use crate::durable::{DurableError, write_private};
 use crate::tls::{TlsError, verify_issued};
 use bramble_core::model::NodeId;
+use bramble_host::{DurableError, write_private};
 use bramble_protocol::codec::{CodecError, from_bytes, to_bytes};
 use ring::rand::SystemRandom;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};

@@ -160,3 +160,22 @@ async fn run_once(
     }
     code
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distinguishes_docker_files_from_marathon_json() {
+        for (file, content, of_docker) in [
+            ("compose.yaml", "services: {}", true),
+            ("x.yml", "{\"services\": {}}", true),
+            ("app.json", "{\"id\": \"a\"}", false),
+            ("-", "sudo docker run -d nginx", true),
+            ("-", "[{\"id\": \"a\"}]", false),
+            ("-", "name: shop\nservices:\n  a: {image: x}", true),
+        ] {
+            assert_eq!(is_docker_format(file, content), of_docker, "{file} {content}");
+        }
+    }
+}

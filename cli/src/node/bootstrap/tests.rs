@@ -42,7 +42,8 @@ impl Fixture {
     }
 
     fn begin(&self) -> NodeKey {
-        let path = Identity::key_path(&founding::identity_dir(&self.data()));
+        let path =
+            Identity::key_path(&bramble_master::membership::bootstrap::identity_dir(&self.data()));
         let key = NodeKey::load_or_create(&path).expect("a key");
         Provisional::of(&self.data()).begin(&self.made, &key).expect("begins");
         key

@@ -20,7 +20,7 @@ use super::wake::Waker;
 use basic_auth::BasicAuth;
 use body::ResponseBody;
 use bramble_core::model::AppId;
-use bramble_net::trim_memory;
+use bramble_host::trim_memory;
 use bramble_protocol::gateway::Traffic;
 use bramble_protocol::secret::Secret;
 use bytes::Bytes;
