@@ -45,14 +45,15 @@ const TASKS_DIR: &str = "tasks";
 pub fn main(run_dir: &Path) -> i32 {
     // The gateway outlives the terminal and the process that started it.
     let _ = nix::unistd::setsid();
-    // This name shows up when a user looks for the process that holds port 53.
+    // This process name appears in tools such as `ss` when a user checks which process holds port
+    // 53.
     let _ = nix::sys::prctl::set_name(c"bramble-gateway");
     // The shell's default limit is too low for a proxy: each connection needs two descriptors.
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
     let socket = run_dir.join(GATEWAY_SOCKET);
-    // Sockets that cannot be inherited are opened again.
+    // If the handover fails, the gateway binds new sockets instead.
     let inherited = handover::take_over(&socket).unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.and_then(|runtime| runtime.block_on(serve(run_dir, &socket, inherited)));
@@ -74,7 +75,7 @@ enum PeerEvent {
     Disconnected,
 }
 
-/// An agent, or the next gateway.
+/// The write half of a control connection to an agent or to the next gateway.
 struct Peer(tokio::sync::Mutex<OwnedWriteHalf>);
 
 impl Peer {
@@ -145,14 +146,16 @@ impl Gateway {
                 let number = news.number;
                 let Some(table) = self.followed.push(&self.received_table, news) else { return };
                 self.received_table = table.clone();
-                // A newly started agent has a stale table until it has a session.
+                // A newly started agent sends its stale table as version 0 until it has a session
+                // with the leader. That table must not replace a versioned table.
                 if number != 0 || self.services.sources.borrow().number == 0 {
                     self.set_table(table, number);
                 }
             }
             ToGateway::Certificates(all) if !all.is_empty() => self.set_certificates(all),
             ToGateway::Machine(machine) => self.services.sources.send_modify(|sources| {
-                // A newly started agent does not have this value yet, so keep the last one.
+                // A newly started agent does not know the node's address yet, so retain the
+                // previous address.
                 let reach = machine.reach.or(sources.machine.reach);
                 sources.machine = NodeNetwork { reach, ..machine };
             }),
@@ -196,7 +199,8 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
                 PeerEvent::Frame(ToGateway::Names(wanted), peer) => {
                     listeners.set_addresses(wanted);
                     peer.send(&listeners.status()).await;
-                    // Report the state that changed before the agent connected.
+                    // Report the current state, because it may have changed before the agent
+                    // connected.
                     let occupied = gateway.services.occupied.borrow().iter().copied().collect();
                     peer.send(&FromGateway::Occupied(occupied)).await;
                     let number = *gateway.services.applied_version.borrow();
@@ -250,7 +254,7 @@ async fn serve(run_dir: &Path, socket: &Path, heritage: Inherited) -> io::Result
             }
         }
     };
-    // A successor has already bound its own socket at this path.
+    // Leave the socket file in place if a successor has already bound its own socket at this path.
     if fs::metadata(socket).is_ok_and(|now| is_same_file(&now, &own)) {
         let _ = fs::remove_file(socket);
     }
@@ -321,8 +325,8 @@ async fn read_peer(stream: UnixStream, says: mpsc::Sender<PeerEvent>) {
             if let Some(peer) = Arc::into_inner(peer) {
                 peer.0.into_inner().forget();
             }
-            // Both handles of the stream are now blocking: another read here would stall the whole
-            // process.
+            // Both handles of the stream are now in blocking mode, so another read here would stall
+            // the whole process.
             let _ = says.send(said).await;
             return;
         }

@@ -28,7 +28,7 @@ pub(crate) enum HandoverError {
     Missing { got: usize, want: usize },
 }
 
-/// The sockets of one address.
+/// The UDP and TCP sockets that are bound to one address.
 pub(crate) struct Sockets {
     pub address: SocketAddr,
     pub udp: OwnedFd,

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 /// Length of the accept queue.
 const BACKLOG: i32 = 128;
 
-/// The listening sockets, each with the tasks that serve it.
+/// The DNS sockets, each with the tokio tasks that serve it.
 pub(crate) struct Listeners {
     dns: Arc<Dns>,
     desired: Vec<DnsListener>,
@@ -37,7 +37,7 @@ impl Listeners {
         Self { dns, desired: Vec::new(), open: BTreeMap::new(), inherited }
     }
 
-    /// Listens on exactly these addresses.
+    /// Listens on these addresses and closes all other listeners.
     pub fn set_addresses(&mut self, wanted: Vec<DnsListener>) {
         self.open.retain(|_, listener| wanted.contains(&listener.at));
         self.desired = wanted;
@@ -46,15 +46,15 @@ impl Listeners {
         self.dns.set_own_addresses(self.open.keys().copied().collect());
     }
 
-    /// Retries the addresses that are not bound yet, since another process may have exited. Returns
-    /// whether anything changed.
+    /// Tries to bind the missing addresses, since the process that held them may have exited.
+    /// Returns whether any address was bound.
     pub fn bind_missing(&mut self) -> bool {
         let before = self.open.len();
         for at in &self.desired {
             if self.open.contains_key(&at.ip) {
                 continue;
             }
-            // A port that another process holds is left to that process.
+            // If another process holds the port, the address stays unbound until the next retry.
             if let Ok(listener) = listener(*at, &self.dns, &mut self.inherited) {
                 self.open.insert(at.ip, listener);
             }
@@ -108,13 +108,15 @@ fn bind(address: SocketAddr, kind: Type) -> io::Result<Socket> {
     let protocol = if stream { Protocol::TCP } else { Protocol::UDP };
     let socket = Socket::new(domain, kind, Some(protocol))?;
     socket.set_nonblocking(true)?;
-    // The bridge's address exists only while a container is on the bridge.
+    // Bind with `IP_FREEBIND`, because the bridge's address exists only while a container is
+    // attached.
     match address {
         SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
         SocketAddr::V6(_) => socket.set_freebind_v6(true)?,
     }
     if stream {
-        // Connections of the previous gateway may still exist in the kernel.
+        // Set `SO_REUSEADDR`, because the previous gateway's connections may still exist in the
+        // kernel.
         socket.set_reuse_address(true)?;
     }
     socket.bind(&address.into())?;

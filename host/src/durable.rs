@@ -39,7 +39,7 @@ pub enum DurableError {
 /// Atomically replaces `path` with a file of mode 0600 that contains these bytes.
 ///
 /// # Errors
-/// When a step fails. A file still exists at `path` if one did before.
+/// When any step fails. A failure never removes an existing file at `path`.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(DurableError::NoParent { path: path.to_path_buf() });
@@ -50,7 +50,8 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
     let aside = parent.join(format!(".{}.new", name.to_string_lossy()));
     let written = write_temporary(&aside, bytes);
     if let Err(source) = written {
-        // The first error is the one to report; the next attempt overwrites a leftover file.
+        // Report the write error, not a cleanup error. The next attempt overwrites any leftover
+        // file.
         let _ = fs::remove_file(&aside);
         return Err(DurableError::Write { path: aside, source });
     }
@@ -60,7 +61,8 @@ pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), DurableError> {
 }
 
 fn write_temporary(aside: &Path, bytes: &[u8]) -> io::Result<()> {
-    // A file left by a crash may have another mode, and `mode` only applies to new files.
+    // Remove any file left by a crash: it may have different permissions, and `mode` only applies
+    // to new files.
     match fs::remove_file(aside) {
         Ok(()) => {}
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}

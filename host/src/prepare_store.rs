@@ -1,4 +1,4 @@
-//! File operations on a closed sled store. Masters and agents have one each.
+//! File operations on a closed sled store. Each master and each agent has its own store.
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -50,10 +50,10 @@ pub fn remove_derived_files(store: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves a damaged directory to `aside`, or removes it if `aside` already holds one.
+/// Moves a damaged directory to `aside`, or deletes it if `aside` already exists.
 ///
 /// # Errors
-/// The directory cannot be moved.
+/// When the directory cannot be moved or deleted.
 pub fn set_aside(damaged: &Path, aside: &Path) -> io::Result<()> {
     if !damaged.exists() {
         return Ok(());
@@ -67,8 +67,9 @@ pub fn set_aside(damaged: &Path, aside: &Path) -> io::Result<()> {
     damaged.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
-/// Waits for the store's lock, which sled does not do. sled's threads may still be running after a
-/// store is closed, and a child process holds copies of all locks until it calls execve.
+/// Waits for the store's lock to be released, because sled does not wait for it. sled's threads may
+/// still be running after a store is closed, and a child process holds copies of all locks until it
+/// calls execve.
 fn wait_until_closed(path: &Path) -> io::Result<()> {
     let mut file = match File::open(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -77,7 +78,7 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
     let until = Instant::now() + CLOSE_TIMEOUT;
     loop {
         file = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            // The lock is released at once, so that sled can get it.
+            // Release the lock immediately, so that sled can acquire it.
             Ok(_free) => return Ok(()),
             Err((file, Errno::EWOULDBLOCK)) if Instant::now() < until => file,
             Err((_, Errno::EWOULDBLOCK)) => {
@@ -92,8 +93,9 @@ fn wait_until_closed(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the incomplete snapshots of a killed process. sled would treat the newest as complete
-/// and report the store as corrupt. Their content is still in sled's log.
+/// Removes the incomplete snapshots that a killed process left behind. sled would treat the newest
+/// snapshot as complete and report the store as corrupt. No data is lost, because it is still in
+/// sled's log.
 fn remove_half_written(store: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(store) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -121,7 +123,7 @@ mod tests {
         };
         let held = lock().unwrap();
         let closing = std::thread::spawn(move || {
-            // This pause only simulates how long closing takes, well below the limit.
+            // Simulate a slow close that stays well below the timeout.
             sleep(10 * POLL_INTERVAL);
             drop(held);
         });

@@ -1,8 +1,9 @@
-//! Disk space that a store keeps for itself, because removing an app from a full disk is a write too.
+//! Reserves disk space for a store, so that it can still write when the disk is full. Even deleting
+//! an app requires a write.
 //!
-//! Most of it is a ballast file. The rest is headroom: blocks that are allocated beyond the end of
-//! the store's own file. When the disk is full, the ballast becomes headroom in one step, so a task
-//! that keeps writing has no time to take the space.
+//! Most of the reserve is a ballast file. The rest is headroom: blocks that are preallocated beyond
+//! the end of the store's own file. When the disk is full, the ballast is converted to headroom in
+//! one step, so a task that keeps writing has no time to consume the space.
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
@@ -11,13 +12,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// Headroom while the disk has space: more than the writes between two refills.
+/// Size of the headroom while the disk has space. It exceeds the amount written between two
+/// refills.
 const HEADROOM_BYTES: u64 = 2 << 20;
-/// The ballast is created when the free space is this multiple of its size.
+/// The ballast is created only if the free space exceeds this multiple of its size.
 const FREE_SPACE_FACTOR: u64 = 4;
 /// The smallest allocation that is tried.
 const ALLOCATION_BYTES_MIN: u64 = 64 << 10;
-/// The part of the ballast that is freed for each attempt to open a store on a full disk.
+/// Bytes of ballast that are freed for each attempt to open a store on a full disk.
 const SLICE_BYTES: u64 = 256 << 10;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
@@ -35,12 +37,12 @@ impl Reserve {
         Self { store_file, ballast, ballast_bytes }
     }
 
-    /// The bytes that the store can still write on a full disk.
+    /// Returns the number of bytes that the store can still write on a full disk.
     pub fn available(&self) -> u64 {
         self.headroom() + self.ballast_left()
     }
 
-    /// The free bytes of the file system; `None` if it cannot be queried.
+    /// Returns the free space of the file system in bytes, or `None` if it cannot be queried.
     #[allow(clippy::unnecessary_cast, reason = "the counters are 32 bits wide on 32-bit machines")]
     pub fn free(&self) -> Option<u64> {
         let disk = statvfs(self.ballast.parent()?).ok()?;
@@ -63,19 +65,20 @@ impl Reserve {
         }
     }
 
-    /// Opens the store, which writes a new file, and fills the reserve.
+    /// Opens the store and fills the reserve. Opening writes a new file, so it may need reserved
+    /// space.
     ///
     /// # Errors
-    /// The last error of `open`.
+    /// Returns the last error from `open`.
     pub fn open<T, E>(&self, open: impl Fn() -> Result<T, E>) -> Result<T, E> {
         self.create(open).inspect(|_| self.refill())
     }
 
-    /// Creates a small file. On a full disk the ballast is freed in slices, because a task that
-    /// keeps writing may take any one of them first.
+    /// Creates a small file. On a full disk, the ballast is freed one slice per attempt, because a
+    /// task that keeps writing may consume a freed slice first.
     ///
     /// # Errors
-    /// The last error of `create`.
+    /// Returns the last error from `create`.
     pub fn create<T, E>(&self, create: impl Fn() -> Result<T, E>) -> Result<T, E> {
         loop {
             match create() {
@@ -98,7 +101,7 @@ impl Reserve {
         self.free().is_some_and(|free| free < HEADROOM_BYTES)
     }
 
-    /// Deletes the ballast if the disk is full, and returns whether it did.
+    /// Deletes the ballast if the disk is full. Returns whether it was deleted.
     fn release(&self) -> bool {
         let released = self.is_full() && fs::remove_file(&self.ballast).is_ok();
         if released {
@@ -120,7 +123,7 @@ impl Reserve {
         file.map_or(0, |file| (file.blocks() * BLOCK_BYTES).saturating_sub(file.len()))
     }
 
-    /// Allocates the holes of the store's file and `headroom` bytes beyond its end.
+    /// Preallocates any holes in the store's file, plus `headroom` bytes beyond its end.
     fn allocate(&self, headroom: u64) -> bool {
         let Ok(file) = File::options().write(true).open(&self.store_file) else { return false };
         let length = file.metadata().map_or(0, |file| file.len());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 const CHECKSUM_BYTES: usize = 32;
 
-/// The spare copy of one file: `NAME.copy`, with the SHA-256 of the content in front.
+/// The spare copy of one file, stored as `NAME.copy` and prefixed with the SHA-256 of its content.
 #[derive(Clone, Debug)]
 pub struct SpareCopy {
     original: PathBuf,
@@ -21,7 +21,8 @@ impl SpareCopy {
         Self { original, copy: copy.into() }
     }
 
-    /// Updates the copy from the original, which the caller knows to be intact.
+    /// Updates the copy from the original. The caller must have verified that the original is
+    /// intact.
     pub fn save(&self) {
         let Ok(content) = fs::read(&self.original) else {
             let _absent = fs::remove_file(&self.copy);
@@ -37,8 +38,9 @@ impl SpareCopy {
         self.restore_if(|_, _| true);
     }
 
-    /// As [`SpareCopy::restore`], for a file whose readers cannot detect damage. Damage overwrites
-    /// or truncates a file; any other difference is an update that was not copied yet.
+    /// Like [`SpareCopy::restore`], for a file whose readers cannot detect corruption. Corruption
+    /// overwrites bytes in place or truncates the file. Any other difference is treated as an
+    /// update that was not copied yet.
     pub fn repair(&self) {
         self.restore_if(|original, copy| {
             original.len() == copy.len() || copy.starts_with(original)

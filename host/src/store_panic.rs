@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io, panic};
 
-/// The marker is inside the store, so it is set aside with it.
+/// Name of the marker file. It is inside the store's directory, so it moves when the store is set
+/// aside.
 const MARKER: &str = "unreadable";
 
 thread_local! {
@@ -32,8 +33,8 @@ impl Drop for OpeningStore {
     }
 }
 
-/// Installs the panic hook. Other panics, and those whose store cannot be marked, go to the
-/// previous hook.
+/// Installs the panic hook. It delegates to the previous hook for unrelated panics, or if the store
+/// cannot be marked.
 pub fn restart_on_unreadable_store() {
     let default = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

@@ -1,10 +1,10 @@
-//! A small file beside a store that records how much the store has acknowledged.
+//! A small file next to a store that records the writes that the store has acknowledged.
 //!
-//! sled treats a damaged end of its file as an interrupted write and drops it without an error.
-//! Only a record outside that file can tell the two apart.
+//! sled treats corruption at the end of its file as an interrupted write and silently discards that
+//! data. Only a record outside sled's file can distinguish the two cases.
 //!
-//! The file has two slots that are overwritten in turn. A torn write therefore leaves the previous
-//! record, and a full disk does not prevent a write.
+//! The watermark file has two slots that are overwritten alternately. A torn write therefore leaves
+//! the previous record intact, and a full disk does not prevent a write.
 
 use super::durable::write_private;
 use super::prepare_store::is_read_failure;
@@ -17,13 +17,14 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// One file system block for each slot: a checksum, a sequence number, a length and the record.
+/// Each slot fills one file system block and holds a checksum, a sequence number, a length and the
+/// record.
 const SLOT_BYTES: usize = 4096;
 const SLOTS: usize = 2;
 const HEAD_BYTES: usize = 8 + 8 + 2;
 
-/// A checksum of one key and value. Those of a store's records are added up, so that the sum can
-/// follow single changes.
+/// Returns the checksum of one key and value. A store's checksum is the sum over all its records,
+/// so it can be updated incrementally.
 pub fn record_checksum(key: &[u8], value: &[u8]) -> u64 {
     let length = (key.len() as u64).to_be_bytes();
     let digest = Sha256::new().chain_update(length).chain_update(key).chain_update(value);
@@ -81,8 +82,10 @@ impl WatermarkFile {
         Ok(())
     }
 
+    /// Flushes the latest record to disk.
+    ///
     /// # Errors
-    /// The disk fails.
+    /// When the sync fails.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }

@@ -1,9 +1,9 @@
 //! The bootstrap file (`--founding`): a cluster's CA and join token, created before any node
 //! exists.
 //!
-//! The file is plain text, so that someone who finds it on an SD card can see what it is. Exactly
-//! one node may have it, because two nodes with it would both bootstrap the cluster. A corrupt file
-//! is rejected entirely.
+//! The file is plain text, so that someone who finds it on an SD card can identify it. Only one
+//! node may have the file, because two nodes would each bootstrap the cluster. A corrupt file is
+//! rejected entirely.
 
 use super::pki::authority::{AuthorityError, ClusterCa};
 use super::pki::identity::IdentityError;
@@ -27,7 +27,7 @@ const NAME_BYTES_MAX: usize = 63;
 /// The fields, in the order in which they are written and included in the checksum.
 const FIELDS: [&str; 5] = ["name", "cluster", "token", "certificate", "key"];
 const CHECKSUM: &str = "checksum";
-/// Advice for an unusable file.
+/// The suggested fix in error messages about an unusable file.
 const FIX: &str = "copy it again from the host where `bramble cluster new` created it";
 
 #[derive(Debug, Error)]
@@ -72,7 +72,7 @@ impl BootstrapFile {
     /// Creates the CA and the join token of a new cluster.
     ///
     /// # Errors
-    /// When the name is not valid for a file and a cluster, or the system provides no randomness.
+    /// When the name is not a valid cluster name, or the system's random number generator fails.
     pub fn generate(name: &str) -> Result<BootstrapFile, BootstrapFileError> {
         if !is_valid_name(name) {
             return Err(BootstrapFileError::Name(name.into()));

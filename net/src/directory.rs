@@ -1,7 +1,8 @@
 //! Address book of the known nodes.
 //!
-//! This is soft state that any handshake may correct: an address is trusted only after the node
-//! there has proven its key. It must never be written to the replicated log.
+//! This is soft state that any handshake may correct: an address is trusted only after the node at
+//! that address has authenticated with its key. The address book must never be written to the
+//! replicated log.
 
 use bramble_core::model::{NodeId, NodeRole};
 use bramble_protocol::message::NodeObservation;
@@ -12,7 +13,8 @@ use tokio::sync::watch;
 
 /// Maximum number of addresses per node. The least recently seen is evicted first.
 const ADDRESSES_MAX: usize = 8;
-/// Maximum number of seeds: addresses whose node is unknown, from the user or an earlier process.
+/// Maximum number of seeds. A seed is an address whose node is unknown, supplied by the user or by
+/// an earlier process.
 const SEEDS_MAX: usize = 16;
 /// Maximum number of nodes. Clusters are far smaller; this only limits what unknown hosts can add.
 const NODES_MAX: usize = 4096;
@@ -22,7 +24,7 @@ const NODES_MAX: usize = 4096;
 pub struct Directory {
     book: Mutex<AddressBook>,
     changed: watch::Sender<u64>,
-    /// The leader, as far as a master in this process knows it.
+    /// The leader according to the master in this process, if there is one.
     leader: watch::Sender<Option<NodeId>>,
 }
 
@@ -95,7 +97,8 @@ impl Directory {
         }
     }
 
-    /// Records addresses that another node reported. They are tried after those seen by this node.
+    /// Records addresses that another node reported. They are tried after the addresses that this
+    /// node observed directly.
     pub fn record_gossip(&self, sighting: &NodeObservation) {
         let mut book = self.book();
         if !book.can_store(&sighting.node_id) {
@@ -108,7 +111,8 @@ impl Directory {
         let mut news = false;
         for address in &sighting.addresses {
             if !entry.addresses.contains(address) {
-                // Reported addresses come last: they must not displace those seen by this node.
+                // Append reported addresses, so that directly observed addresses keep their
+                // priority.
                 entry.addresses.truncate(ADDRESSES_MAX - 1);
                 entry.addresses.push_back(*address);
                 news = true;
@@ -134,8 +138,9 @@ impl Directory {
         }
     }
 
-    /// Sets the nodes that were removed from the cluster, drops their addresses and ignores new
-    /// ones. The list is complete: a node that is not in it is accepted again.
+    /// Replaces the set of nodes that were removed from the cluster. Their addresses are dropped,
+    /// and further addresses for them are ignored. A node that is no longer in the set is accepted
+    /// again.
     pub fn set_removed(&self, removed: BTreeSet<NodeId>) {
         let mut book = self.book();
         let before = book.nodes.len();
@@ -170,8 +175,8 @@ impl Directory {
         book.nodes.get(node_id).into_iter().flat_map(|entry| &entry.addresses).copied().collect()
     }
 
-    /// Returns the addresses to try for masters: first each node's latest address, then the older
-    /// ones, then the seeds.
+    /// Returns the addresses to try for masters: first each node's latest address, then older
+    /// addresses, then the seeds.
     pub fn masters(&self) -> Vec<(Option<NodeId>, SocketAddr)> {
         let book = self.book();
         let mut all: Vec<(Option<NodeId>, SocketAddr)> = Vec::new();
@@ -198,7 +203,7 @@ impl Directory {
     }
 
     /// Returns the addresses to report to node `to`. Loopback and link-local addresses are omitted
-    /// unless that node is on the same host, where they may be the only ones.
+    /// unless `to` is on the same host, where no other address may exist.
     pub fn gossip(&self, to: &NodeId) -> Vec<NodeObservation> {
         let near =
             self.addresses_seen(to).first().is_some_and(|address| address.ip().is_loopback());

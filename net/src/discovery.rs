@@ -29,13 +29,14 @@ const WEB_UI_TYPE: &str = "_http._tcp.local.";
 /// Number of attempts while the daemon's queue is full, and the delay between them.
 const ATTEMPTS_MAX: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Digits of the node id in the announced name: enough to be unique, few enough to read.
+/// Number of node ID digits in the announced name. The length balances uniqueness and readability.
 const NAME_ID_DIGITS: usize = 12;
-/// Maximum bytes of the node name in the announced name. A DNS label holds 63.
+/// Maximum length of the node name in the announced name, in bytes. A DNS label is limited to 63
+/// bytes.
 const NAME_BYTES_MAX: usize = 48;
 const NO_TXT_RECORDS: [(&str, &str); 0] = [];
-/// Seconds between the daemon's checks of the host's addresses: right after a change, and otherwise
-/// (the kernel reports changes).
+/// Seconds between the daemon's checks of the host's addresses. The fast interval applies right
+/// after a change. Otherwise the slow interval is enough, because the kernel reports changes.
 const FAST_POLL_INTERVAL_S: u32 = 1;
 const POLL_INTERVAL_S: u32 = 60;
 /// How long the daemon polls quickly after a change, because IPv6 addresses take a moment to be
@@ -58,14 +59,14 @@ pub enum DiscoveryError {
     Browse(#[source] Error),
 }
 
-/// What a node announces about itself.
+/// The information that a node announces about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announcement {
     /// The cluster's id.
     pub cluster: String,
     pub node_id: NodeId,
     pub role: NodeRole,
-    /// UDP port of QUIC.
+    /// The node's QUIC (UDP) port.
     pub port: u16,
     /// The node's display name.
     pub name: String,
@@ -196,13 +197,13 @@ impl Discovery {
         Ok(Browse { daemon: self.daemon.clone(), events, ipv4_only: self.ipv4_only })
     }
 
-    /// Sends a query immediately. A long-running browse backs off, and would only find a previously
-    /// partitioned node by chance.
+    /// Sends a query immediately. A long-running browse backs off, so it would find a previously
+    /// partitioned node only by chance.
     ///
     /// # Errors
     /// When the daemon has stopped.
     pub async fn query_now(&self) -> Result<(), DiscoveryError> {
-        // This browse replaces the earlier reader, which then restarts by itself.
+        // Starting a browse disconnects the existing `Browse`, which then restarts automatically.
         self.browse().await.map(drop)
     }
 
@@ -282,8 +283,8 @@ async fn watch_address_changes(
             return;
         }
         calm = false;
-        // With an empty list, this call only picks up new addresses immediately. The next check
-        // removes old ones.
+        // With an empty list, this call only makes the daemon pick up new addresses immediately.
+        // Its next check drops the removed addresses.
         if retry_while_busy(|| daemon.enable_interface(Vec::<IfKind>::new())).await.is_err() {
             return;
         }

@@ -2,7 +2,7 @@
 
 use quinn::{Connection, ConnectionError, VarInt};
 
-/// A close reason that the peer can read.
+/// A reason for closing a link that is sent to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dismissal {
     /// The node is not a member of the cluster any more.
@@ -14,9 +14,9 @@ pub enum Dismissal {
 /// QUIC application error codes. They are part of the protocol.
 const CODE_REMOVED: u32 = 71;
 const CODE_CLONED: u32 = 72;
-/// Many link closures use this code. Nodes of the first format recognize this closure by its
-/// reason, byte for byte, so neither the code nor the reason may change, even if the user-facing
-/// text does.
+/// Generic close code, shared with many other closures. Nodes that use the first format recognize a
+/// rejection by comparing its reason byte for byte. Neither the code nor the reason may change,
+/// even if the user-facing text does.
 const CODE_REJECTED: u32 = 1;
 const REASON_REJECTED: &[u8] = b"this node was removed from the cluster";
 
@@ -53,8 +53,8 @@ impl Dismissal {
         connection.close(VarInt::from_u32(self.code()), self.reason().as_bytes());
     }
 
-    /// Closes the link to a node that this node believes was removed. This is not authoritative:
-    /// only the leader decides.
+    /// Closes the link to a peer that was removed according to this node's state. The rejection is
+    /// not authoritative, because only the leader can confirm a removal.
     pub fn reject_unconfirmed(connection: &Connection) {
         connection.close(VarInt::from_u32(CODE_REJECTED), REASON_REJECTED);
     }

@@ -1,8 +1,8 @@
 //! Checks whether a host is up, regardless of which processes run on it.
 //!
-//! A kernel rejects packets to a closed port with ICMP, but only a few times per second across all
-//! senders. It responds to pings and refuses TCP connections without such a limit. A firewall may
-//! block any of these.
+//! A kernel rejects UDP packets to a closed port with an ICMP error, but only a few times per
+//! second across all senders. Ping replies and TCP resets have no such rate limit. A firewall may
+//! block any of the three.
 
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io;
@@ -12,9 +12,10 @@ use tokio::net::{TcpStream, UdpSocket};
 /// Echo request and reply types from RFC 792 and RFC 4443.
 const ECHO_V4: (u8, u8) = (8, 0);
 const ECHO_V6: (u8, u8) = (128, 129);
-/// Bytes of an IPv4 header without options, which raw sockets return before the message.
+/// Size of an IPv4 header without options. Raw IPv4 sockets return the header before the ICMP
+/// message.
 const IPV4_HEAD_BYTES: usize = 20;
-/// Bytes of an echo message without data.
+/// Size of an echo message without a payload.
 const ECHO_BYTES: usize = 8;
 /// Size of the receive buffer.
 const RECEIVE_BYTES_MAX: usize = 128;
@@ -44,8 +45,8 @@ async fn echo(address: IpAddr) -> io::Result<()> {
         IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, ECHO_V6, 0),
     };
     let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(protocol))?;
-    // A raw socket receives every reply that reaches this host, so limit it to those from
-    // `address`.
+    // A raw socket receives every reply that reaches this host, so connect it to receive only
+    // replies from `address`.
     socket.connect(&SockAddr::from(SocketAddr::new(address, 0)))?;
     // The UDP socket type can send and receive on any datagram socket.
     let socket = UdpSocket::from_std(socket.into())?;

@@ -1,7 +1,7 @@
 //! The node's only QUIC socket, which dials and accepts links with mutual TLS.
 //!
 //! The endpoint checks the certificate chain and the role. Callers check in the Raft state whether
-//! the peer is still a member. A slow or hostile handshake never delays another one.
+//! the peer is still a member. A slow or hostile handshake never delays other handshakes.
 
 mod trust_store;
 
@@ -23,7 +23,7 @@ use thiserror::Error;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
-/// Maximum number of concurrent incoming handshakes. Further ones are refused.
+/// Maximum number of concurrent incoming handshakes. Further connections are refused.
 const HANDSHAKES_MAX: usize = 256;
 /// Above this many concurrent handshakes, a peer must first validate its address with a QUIC retry.
 const HANDSHAKES_RETRY_THRESHOLD: usize = 32;
@@ -103,8 +103,8 @@ pub enum Alpn {
     /// API requests forwarded to a master, with one HTTP/1 connection per stream. Any node may
     /// connect; only masters serve it.
     Api,
-    /// Images and probes between any two nodes. A master without an agent serves only other
-    /// masters, and only requests about its host.
+    /// Image transfers and probes between any two nodes. A master without an agent serves only
+    /// other masters, and only requests about its own host.
     Peer,
 }
 
@@ -126,7 +126,7 @@ impl Alpn {
         Alpn::ALL.into_iter().find(|alpn| alpn.as_str().as_bytes() == name)
     }
 
-    /// Whether a peer with this role may use the protocol.
+    /// Returns whether a peer with this role may use the protocol.
     fn allows(self, peer: &Peer, peer_dialled: bool) -> bool {
         match self {
             Alpn::Agent if peer_dialled => peer.is_agent(),
@@ -154,7 +154,7 @@ pub struct EndpointOptions {
     /// Enables generic segmentation offload (GSO). Some network cards implement it incorrectly
     /// (quinn #2399).
     pub segmentation_offload: bool,
-    /// Lets the node close links of its earlier process; see [`NodeKey::link_seed`].
+    /// Lets a restarted node reset the links of its previous process. See [`NodeKey::link_seed`].
     pub link_seed: Option<[u8; 32]>,
 }
 
@@ -254,7 +254,8 @@ impl Endpoint {
         self.incarnation
     }
 
-    /// Returns a receiver for the reason why the cluster dismissed this node, if it did.
+    /// Returns a receiver for the reason why the cluster rejected this node. The value is `None`
+    /// while the node is accepted.
     pub fn dismissal(&self) -> watch::Receiver<Option<Dismissal>> {
         self.dismissal.subscribe()
     }
@@ -322,7 +323,7 @@ impl Endpoint {
     /// Closes every link and notifies the peers, waiting at most a second for them.
     pub async fn close(&self) {
         self.quic.close(VarInt::from_u32(CLOSE_DONE), b"closing");
-        // A peer that misses the close notices it through its idle timeout.
+        // A peer that misses the close frame detects the closed link through its idle timeout.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.quic.wait_idle()).await;
     }
 
@@ -406,7 +407,8 @@ async fn accept_loop(quic: quinn::Endpoint, ready: mpsc::Sender<Link>) {
         tokio::spawn(async move {
             let addr = incoming.remote_address();
             match accept_link(incoming, addr, joins).await {
-                // Fails only when the endpoint is closed; then the link is not needed.
+                // Sending fails only if the endpoint is closed, in which case the link is not
+                // needed.
                 Ok(link) => drop(ready.send(link).await),
                 Err(error) => {
                     let error: &dyn std::error::Error = &error;

@@ -10,8 +10,8 @@ use std::io;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Bytes allocated before a body arrives. Further memory is allocated only for received bytes, so a
-/// header that claims megabytes costs nothing.
+/// Maximum allocation before a body arrives, in bytes. Beyond this, the buffer grows only as data
+/// is received, so a header that claims megabytes cannot exhaust memory.
 const RESERVE_BYTES_MAX: usize = 16 * 1024;
 /// Size of the chunks of a message that does not fit into one frame.
 const CHUNK_BYTES: usize = 1024 * 1024;

@@ -60,8 +60,9 @@ fn with_verifier(
         .user_agent(USER_AGENT)
 }
 
-/// If a request failed because the server's certificate is not valid yet, returns the Unix time in
-/// seconds from which it is. On a host without a hardware clock this is normal until NTP responds.
+/// If a request failed because the server's certificate is not valid yet, returns the start of its
+/// validity period in Unix seconds. This failure is normal on a host without a hardware clock until
+/// NTP has synchronized.
 pub fn certificate_valid_from(error: &(dyn Error + 'static)) -> Option<u64> {
     if let Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
         not_before,
@@ -92,8 +93,8 @@ fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// Verifies certificates against roots that are loaded on first use. They are loaded again after a
-/// failure, so a CA that the user adds in response needs no restart.
+/// Verifies certificates against roots that are loaded on first use. The roots are reloaded after a
+/// failure, so that the user can add a missing CA without a restart.
 #[derive(Debug)]
 struct TrustStore {
     provider: Arc<CryptoProvider>,

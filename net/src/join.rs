@@ -79,7 +79,8 @@ impl JoinError {
 pub struct JoiningNode<'a> {
     pub key: &'a NodeKey,
     pub name: &'a str,
-    /// Whether the name is a default. The cluster may change a default name if another node has it.
+    /// Whether the name is a default rather than chosen by a user. The cluster may change a default
+    /// name if another node already uses it.
     pub default_name: bool,
     pub role: NodeRole,
 }
@@ -129,17 +130,17 @@ enum JoinReply {
     },
 }
 
-/// A node that has proven its key and requests admission.
+/// A node that has proven possession of its key and requests admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// `admitted_at` is 0: the leader's clock sets it.
+    /// The node's record. `admitted_at` is 0 until the leader sets it from its own clock.
     pub node: Node,
     /// Lowercase hex SHA-256 of the secret that the node sent.
     pub secret_sha256: String,
     /// Whether the name is a default rather than chosen by a user.
     #[serde(default)]
     pub default_name: bool,
-    /// The features that the node supports: see `core::level`.
+    /// The feature level that the node supports. See `core::level`.
     #[serde(default)]
     pub level: u32,
 }
@@ -159,7 +160,7 @@ pub struct Admitted {
 /// Why a node is not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Retrying would not help.
+    /// A permanent rejection, which the node should not retry.
     Never(String),
     /// The cluster cannot decide right now, so the node should retry.
     NotNow(String),
@@ -221,7 +222,7 @@ async fn send_join_request(
     };
     let (mut send, mut recv) = link.connection.open_bi().await.map_err(JoinError::Connection)?;
     write_frame(&mut send, &request).await.map_err(JoinError::Frame)?;
-    // If this fails, reading the reply gives the better error.
+    // Ignore a failure here, because reading the reply returns a more useful error.
     let _ = send.finish();
     let reply = read_frame_within(&mut recv, JOIN_FRAME_BYTES_MAX).await;
     let reply = reply.map_err(JoinError::Frame)?.ok_or(JoinError::NoResponse)?;
@@ -279,7 +280,7 @@ async fn handle_join_request(link: &Link, admit: &dyn Admit) -> Result<(), JoinE
         }
     };
     write_frame(&mut send, &reply).await.map_err(JoinError::Frame)?;
-    // Fails only if the joining node has closed the stream and no longer wants a response.
+    // This fails only if the joining node has closed the stream and no longer expects a response.
     let _ = send.finish();
     Ok(())
 }

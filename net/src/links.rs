@@ -23,12 +23,13 @@ use tokio::time::Instant;
 
 /// Delay between starting the connection attempts to successive addresses.
 const STAGGER: Duration = Duration::from_millis(100);
-/// How long a link to a node's previous address may be silent before it is closed. A working link
-/// is never silent this long.
+/// How long a link to a node's previous address may receive no packets before it is closed. A
+/// working link is never silent for this long.
 const STALE_LINK_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Interval for checking links whose node may have moved.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay after every address of a node has failed, unless the directory changes.
+/// Retry delay after all addresses of a node have failed. A change in the directory ends the delay
+/// early.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Error)]
@@ -55,7 +56,7 @@ pub enum LinkError {
 pub struct Links {
     endpoint: Arc<Endpoint>,
     directory: Arc<Directory>,
-    /// By node and protocol.
+    /// Link states, keyed by node ID and protocol name.
     slots: Mutex<BTreeMap<(NodeId, &'static str), SharedSlot>>,
 }
 
@@ -130,7 +131,8 @@ impl Links {
         }
     }
 
-    /// Returns an error once if the link was closed with a dismissal. The next call reconnects.
+    /// Returns an error if the link was closed with a dismissal. The error is returned only once,
+    /// and the next call reconnects.
     fn check_dismissal(
         &self,
         node: &NodeId,
@@ -158,8 +160,8 @@ impl Links {
         node: &NodeId,
         alpn: Alpn,
     ) -> Result<(SendStream, RecvStream), LinkError> {
-        // The cached link may be dead without our knowing it yet. The second attempt uses a new
-        // link.
+        // The cached link may have failed without being detected yet, so a second attempt uses a
+        // new link.
         if let Ok(streams) = self.get_or_connect(node, alpn).await?.open_bi().await {
             return Ok(streams);
         }
@@ -194,15 +196,15 @@ impl Links {
             spoken(LinkError::Frame { node: node.clone(), reason: error.to_string() })
         };
         write_frame(&mut send, question).await.map_err(failed)?;
-        // If this fails, reading the response gives the better error.
+        // Ignore a failure here, because reading the response returns a more useful error.
         let _ = send.finish();
         let answer = read_frame(&mut receive).await.map_err(failed)?;
         consume_end(&mut receive);
         answer.ok_or_else(|| spoken(LinkError::NoResponse(node.clone())))
     }
 
-    /// Continuously closes links to addresses that their node has left. Such links are silent, and
-    /// would otherwise take seconds to time out.
+    /// Runs a loop that closes links to a node's previous address. Such links receive no packets
+    /// and would otherwise take seconds to time out.
     pub async fn close_stale_links(&self) {
         let mut changes = self.directory.changes();
         // Keyed by link ID and the address at which its node was last seen.
@@ -222,7 +224,8 @@ impl Links {
                 }
                 if known.packets != heard {
                     (known.packets, known.since) = (heard, now);
-                    // The node has both addresses.
+                    // If packets still arrive after the timeout, the node is reachable at both
+                    // addresses.
                     known.is_alive = known.suspected_at.elapsed() >= STALE_LINK_TIMEOUT;
                 } else if known.since.elapsed() >= STALE_LINK_TIMEOUT {
                     tracing::debug!(address = %link.remote_address(), "closing link to a node's previous address");
@@ -327,14 +330,13 @@ impl Links {
     }
 }
 
-/// Reads the end of a stream if it has arrived. Dropping the stream without this would send a
-/// STOP_SENDING frame, which costs a packet for every heartbeat.
+/// Consumes the end of a stream if it has already arrived. Otherwise, dropping the stream would
+/// send a STOP_SENDING frame, which costs an extra packet per heartbeat.
 pub fn consume_end(receive: &mut RecvStream) {
     let _ = receive.read(&mut [0]).now_or_never();
 }
 
-/// Connects to all addresses with staggered starts, and uses the first one at which the node
-/// responds.
+/// Dials all addresses with staggered starts, and returns the first link that is established.
 async fn race(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],

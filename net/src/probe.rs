@@ -1,8 +1,9 @@
-//! Checks whether a node is reachable from this node after another node has lost contact with it.
+//! Checks whether this node can reach a peer that another node has lost contact with.
 //!
-//! A handshake is the best check: it proves the node's key and that its process responds. Without a
-//! handshake, any response from the kernel shows that only bramble has stopped, and silence means
-//! that the host is down. Tasks keep running without bramble, but not without their host.
+//! A successful handshake proves the peer's identity and that its process is responsive. If the
+//! handshake fails, a response from the kernel means that only bramble has stopped, and no response
+//! means that the host is down. The distinction matters because tasks keep running while bramble is
+//! stopped.
 
 use super::echo;
 use super::endpoint::{Alpn, Endpoint};
@@ -16,8 +17,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::UdpSocket;
 
-/// Probe timeout, and the interval at which datagrams are resent within it because some may be
-/// lost.
+/// Timeout of a probe, and the interval at which its datagrams are resent in case of packet loss.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 const RESEND_INTERVAL: Duration = Duration::from_millis(300);
 /// An open port ignores this packet; a closed port triggers an ICMP error.
@@ -26,11 +26,11 @@ const PROBE_PACKET: [u8; 1] = [0];
 /// Result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeProbeResult {
-    /// The node responds.
+    /// The node completed a handshake.
     Here,
-    /// The host responds, but bramble is not running on it.
+    /// The host responds, but the node did not complete a handshake.
     MachineOnly,
-    /// Nothing responds.
+    /// Neither the node nor its host responds.
     Silent,
     /// None of the node's addresses is known.
     Unknown,
@@ -84,7 +84,8 @@ async fn host_responds(address: SocketAddr) -> bool {
     answered
 }
 
-/// Resolves if the host reports that this UDP port is closed. Silence proves nothing.
+/// Resolves if the host reports that this UDP port is closed. No response is inconclusive, so the
+/// future then stays pending.
 async fn reports_port_closed(address: SocketAddr) -> bool {
     let ask = async {
         let own: SocketAddr = match address {

@@ -21,10 +21,10 @@ use tokio::net::TcpStream;
 const HOSTS: &str = "/etc/hosts";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const MDNS_TIMEOUT: Duration = Duration::from_secs(3);
-/// Limit for all DNS servers and search domains together. It is shorter than the connect timeout
-/// of HTTP clients, so that their errors name DNS as the cause.
+/// Total timeout across all DNS servers and search domains. It is shorter than the connect timeout
+/// of HTTP clients, so that their errors identify DNS as the cause.
 const DNS_TIMEOUT: Duration = Duration::from_secs(8);
-/// Limit for one query, which leaves time for a second server.
+/// Timeout for one query. It leaves time to try a second server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Error)]
@@ -46,7 +46,7 @@ pub enum ResolveError {
 /// Resolves a host name or IP address. Returns at least one address, IPv4 first.
 ///
 /// # Errors
-/// No source knows the name.
+/// When the name cannot be resolved through the hosts file, DNS or mDNS.
 pub async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     let read =
         |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
@@ -87,7 +87,8 @@ pub fn split_address(address: &str) -> Result<(&str, u16), ResolveError> {
 /// # Errors
 /// As [`split_address`] and [`resolve`].
 pub async fn resolve_address(address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
-    // Only this form keeps the zone of a link-local address.
+    // Parse a literal socket address first, because only this path preserves the zone of a
+    // link-local address.
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
     }
@@ -108,7 +109,7 @@ fn normalized(host: &str) -> String {
     host.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// The addresses that need no network: a literal, entries of the hosts file, and `localhost`.
+/// Resolves a host without using the network: IP literals, hosts file entries and `localhost`.
 fn static_addresses(host: &str, hosts_file: &str) -> Vec<IpAddr> {
     if let Ok(ip) = host.parse() {
         return vec![ip];

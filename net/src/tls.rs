@@ -1,8 +1,9 @@
-//! TLS 1.3 between nodes: which peers are trusted, and why.
+//! TLS 1.3 configuration and peer verification for links between nodes.
 //!
 //! A peer is trusted if its certificate was issued by a known CA and it signs the handshake with
-//! that certificate's key. Names and dates are not checked: the wall clock is never read here,
-//! because a Pi has none at boot and a cluster may be off for months.
+//! that certificate's key. Names and dates are not checked. This module never reads the wall clock,
+//! because a Raspberry Pi does not know the time at boot and a cluster may be powered off for
+//! months.
 
 use super::pki::certificate::peer_of;
 use super::pki::identity::Identity;
@@ -26,9 +27,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 
-/// The time at which every certificate is verified: 2000-01-01, when all of them are valid.
+/// The fixed time at which certificates are verified: 2000-01-01, which is within every
+/// certificate's validity period.
 const VERIFY_AT_UNIX_S: u64 = 946_684_800;
-/// The name that every client requests; it is in no certificate and is never checked.
+/// The server name (SNI) that every client sends. It appears in no certificate and is never
+/// checked.
 pub(super) const SERVER_NAME: &str = "node.bramble.internal";
 
 #[derive(Debug, Error)]
@@ -48,8 +51,8 @@ pub enum TlsError {
 pub(super) struct NodeTrustStore {
     /// CA certificates (DER).
     pub cas: Vec<Vec<u8>>,
-    /// Masters pinned by key. A master that proves such a key is trusted regardless of which CA
-    /// certified it, because the CA may have been replaced while this node was off.
+    /// Masters pinned by key. A master that authenticates with a pinned key is trusted regardless
+    /// of which CA certified it, because the CA may have been replaced while this node was offline.
     pub pinned: BTreeSet<NodeId>,
 }
 
@@ -62,7 +65,8 @@ impl NodeTrustStore {
                 Err(error) => refused = error,
             }
         }
-        // The id is the hash of the key, and the handshake proves the key.
+        // The node ID is the hash of the public key, and the handshake proves possession of the
+        // private key.
         match peer_of(end_entity) {
             Ok(peer) if peer.is_master() && self.pinned.contains(&peer.node_id) => Ok(()),
             _ => Err(refused),
@@ -80,12 +84,12 @@ fn verify_chain(end_entity: &CertificateDer<'_>, roots: &RootCertStore) -> Resul
 #[derive(Clone, Debug)]
 pub(super) enum Trust {
     Nodes(Arc<NodeTrustStore>),
-    /// Trust the CA certificate with this SHA-256, which the server must send. A joining node knows
-    /// nothing else.
+    /// Trusts the CA certificate with this SHA-256, which the server must include in its chain.
+    /// This digest is all that a joining node knows about the cluster.
     Digest([u8; 32]),
 }
 
-/// A clock with a fixed time, so that no verifier can use the real one.
+/// A clock with a fixed time, so that no verifier can use the wall clock.
 #[derive(Debug)]
 struct FixedClock;
 
@@ -280,8 +284,8 @@ pub(super) fn client_config(
     quinn::crypto::rustls::QuicClientConfig::try_from(config).map(Arc::new).map_err(TlsError::Quic)
 }
 
-/// Returns the server configuration. Client certificates are optional; the endpoint only lets a
-/// client without one join.
+/// Returns the server configuration. Client certificates are optional, but the endpoint restricts
+/// clients without a certificate to the join protocol.
 ///
 /// # Errors
 /// When the identity is invalid.

@@ -16,22 +16,23 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Keep-alive interval of the connecting side. The acknowledgement shows that the link works, so
-/// one timer per link is enough.
+/// Keep-alive interval of the connecting side. The peer acknowledges each keep-alive, so the
+/// accepting side needs no timer.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Idle timeout in milliseconds. It spans several keep-alives, because packets get lost and small
 /// hosts stall.
 const IDLE_TIMEOUT_MS: u32 = 5_000;
 /// Receive window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Receive window of a link: initially, for an agent (image loads), and for a master (snapshots).
+/// Receive windows of a link: the initial size, the size for an agent (image loads), and the size
+/// for Raft (snapshots).
 const LINK_WINDOW_BYTES: u32 = 64 * 1024;
 const LINK_WINDOW_AGENT_BYTES: u32 = 512 * 1024;
 const LINK_WINDOW_RAFT_BYTES: u32 = 1024 * 1024;
 /// Receive window of a link that carries images.
 const LINK_WINDOW_PEER_BYTES: u32 = 2 * 1024 * 1024;
-/// Receive window of a link that carries API requests. It covers the windows of all its streams, so
-/// that clients that do not read cannot block others.
+/// Receive window of a link that carries API requests. It is the sum of all stream windows, so that
+/// a client that stops reading cannot block other clients.
 const LINK_WINDOW_API_BYTES: u32 = STREAMS_API_MAX * STREAM_WINDOW_BYTES;
 /// Maximum unacknowledged bytes per link.
 const SEND_WINDOW_BYTES: u64 = 1024 * 1024;
@@ -56,7 +57,8 @@ pub(super) fn socket(addr: SocketAddr) -> io::Result<UdpSocket> {
     if addr.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Small buffers drop packets in bursts. QUIC retransmits them, so this is not an error.
+    // Small buffers drop packets during bursts, but QUIC retransmits them, so a failure here is not
+    // fatal.
     if socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES).is_err()
         || socket.set_send_buffer_size(SOCKET_BUFFER_BYTES).is_err()
     {
@@ -147,8 +149,8 @@ pub(super) fn raise_limits(connection: &quinn::Connection, alpn: Alpn, dialled: 
     connection.set_receive_window(VarInt::from_u32(window));
 }
 
-/// Timestamps address validation tokens with the monotonic clock. They would seem expired if the
-/// wall clock jumped at boot.
+/// Timestamps address validation tokens with the monotonic clock. With the wall clock, tokens would
+/// appear expired when the time jumps after boot.
 struct MonotonicTimeSource(Instant);
 
 impl TimeSource for MonotonicTimeSource {

@@ -27,7 +27,7 @@ const SKIP_DURATION: Duration = Duration::from_secs(10);
 /// Multicast DNS (RFC 6762).
 const LOCAL: &str = "local";
 const MULTICAST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251)), 5353);
-/// Hosts normally respond in a fraction of this time.
+/// Timeout for a multicast query. Hosts normally respond in a fraction of this time.
 const MULTICAST_TIMEOUT: Duration = Duration::from_millis(700);
 /// Maximum size of a response.
 const RESPONSE_BYTES_MAX: usize = 65_535;
@@ -39,14 +39,14 @@ pub(super) struct Forwarder {
     misses: Mutex<BTreeMap<SocketAddr, Misses>>,
 }
 
-/// Consecutive queries that timed out.
+/// Consecutive timeouts of one upstream server.
 struct Misses {
     count: u32,
     last: Instant,
 }
 
 impl Forwarder {
-    /// Excludes these addresses from the upstream servers.
+    /// Excludes the gateway's own addresses from the upstream servers.
     pub fn skip(&self, own: Vec<IpAddr>) {
         *self.own.lock().unwrap_or_else(PoisonError::into_inner) = own;
     }
@@ -143,7 +143,7 @@ async fn over_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// Returns the query with a random ID to prevent spoofing, and that ID.
+/// Gives the query a random ID to prevent spoofing. Returns the new query and the ID.
 fn with_random_id(question: &[u8]) -> (Vec<u8>, [u8; 2]) {
     let id: [u8; 2] = rand::random();
     ([&id, question.get(2..).unwrap_or_default()].concat(), id)

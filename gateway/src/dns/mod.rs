@@ -21,7 +21,8 @@ use tokio::time::timeout;
 
 /// Maximum number of concurrent queries. Further queries are dropped, and clients retry.
 const QUERIES_MAX: usize = 256;
-/// How many of those queries may be forwarded upstream, so that they cannot starve local queries.
+/// Maximum number of concurrent queries that are forwarded upstream. It is below `QUERIES_MAX`, so
+/// that they cannot starve queries for cluster names.
 const FORWARDED_MAX: usize = 192;
 /// Maximum number of concurrent TCP connections.
 const CONNECTIONS_MAX: usize = 256;
@@ -67,7 +68,7 @@ impl Default for Dns {
 }
 
 impl Dns {
-    /// Serves names from this table.
+    /// Replaces the DNS records with the records for this service table.
     pub fn set_table(&self, table: ServiceTable) {
         *self.names.write().unwrap_or_else(PoisonError::into_inner) = DnsRecords::of(table).into();
     }
@@ -145,8 +146,8 @@ fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
     (is_question && bytes.len() >= 12).then(|| error.to_vec().ok())?
 }
 
-/// Returns whether this client may resolve all names or only the cluster's, or `None` if it is not
-/// served at all.
+/// Returns `Some(true)` if the client may resolve any name, `Some(false)` if it may resolve only
+/// cluster names, and `None` if it is not served at all.
 fn allows_recursion(at: DnsListener, client: IpAddr) -> Option<bool> {
     let DnsClients::Near(bits) = at.clients else { return Some(false) };
     let (IpAddr::V4(own), IpAddr::V4(client)) = (at.ip, client) else { return None };
@@ -162,7 +163,7 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
     loop {
         let (count, client) = match socket.recv_from(&mut bytes).await {
             Ok(received) => received,
-            // For example, an ICMP error from a client that did not wait for its response.
+            // One cause is an ICMP error from a client that did not wait for its response.
             Err(_) => {
                 tokio::time::sleep(ERROR_RETRY_DELAY).await;
                 continue;
@@ -176,7 +177,7 @@ pub(crate) async fn udp(dns: Arc<Dns>, socket: UdpSocket, at: DnsListener) {
                 .respond(&question, QueryContext { recursive: all, tcp: false, local_ip: at.ip })
                 .await
             {
-                // A client that is gone needs no response.
+                // Send errors are ignored because the client may have gone.
                 let _ = socket.send_to(&answer, client).await;
             }
             drop(turn);

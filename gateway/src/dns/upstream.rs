@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 /// The resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Used if the host lists no server other than this gateway. Two operators, so that DNS still works
-/// if one of them fails.
+/// Public DNS servers, used if the host lists no server other than this gateway. They have
+/// different operators, so that DNS survives an outage of either.
 const FALLBACK: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(9, 9, 9, 9)), DNS_PORT),
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(1, 1, 1, 1)), DNS_PORT),

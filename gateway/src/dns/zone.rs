@@ -37,7 +37,8 @@ pub(super) fn answer(names: &DnsRecords, question: &Message, at: IpAddr) -> Mess
         true => (Some(vec![at]), None),
         false => (names.addresses(&name), names.targets(&name)),
     };
-    // On a host without a network, containers reach each other at the address of this gateway.
+    // On a host without a network, tasks are registered with a loopback address. Containers reach
+    // them at this gateway's address instead.
     let near = |ip: &mut IpAddr| *ip = if ip.is_loopback() { at } else { *ip };
     addresses.iter_mut().flatten().for_each(near);
     targets.iter_mut().flatten().for_each(|target| near(&mut target.ip));

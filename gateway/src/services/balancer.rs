@@ -29,7 +29,7 @@ pub(super) struct AppUsage {
     pub total: u64,
 }
 
-/// Counts one connection until it is dropped.
+/// Counts a connection as open until the guard is dropped.
 pub(super) struct ConnectionGuard {
     server: SocketAddr,
     app: Option<AppId>,

@@ -56,7 +56,8 @@ pub(crate) struct Services {
     pub occupied: watch::Receiver<BTreeSet<u16>>,
     /// The version of the table that is currently applied.
     pub applied_version: watch::Receiver<u64>,
-    /// Why the nftables rules cannot be written.
+    /// The current alert, if the nftables rules cannot be written or a peer node has never been
+    /// reachable.
     pub alert: watch::Receiver<Option<HostAlert>>,
     relay: Arc<Relay>,
     draining: watch::Sender<bool>,
@@ -109,7 +110,8 @@ impl Services {
         self.relay.start_draining();
     }
 
-    /// Waits for all connections to close after [`Services::start_draining`], up to the given timeout.
+    /// Waits for all connections to close after [`Services::start_draining`]. The timeout starts
+    /// after the grace period.
     pub fn drained(&self, most: Duration) -> impl Future<Output = ()> + use<> {
         let relay = self.relay.clone();
         async move {
@@ -163,7 +165,7 @@ impl PeerNodes {
     }
 }
 
-/// The senders for the receivers of the same names in [`Services`].
+/// The sending ends of the watch channels with the same names in [`Services`].
 struct Reports {
     occupied: watch::Sender<BTreeSet<u16>>,
     applied_version: watch::Sender<u64>,
@@ -212,7 +214,8 @@ async fn reconcile_loop(
                 *known = occupied_now;
                 changed
             });
-            // Retry on the next pass: a port that was in use may become free.
+            // If a port could not be bound or the rules failed, retry on the next pass. The port
+            // may be free by then.
             last = refused.is_some_and(|all| all.is_empty()).then_some((plan, inside));
         }
         let gone: Vec<IpAddr> = silent.difference(&known_silent).copied().collect();
@@ -226,7 +229,7 @@ async fn reconcile_loop(
         serves.send_if_modified(|known| std::mem::replace(known, now.number) != now.number);
         let raised = &entrance.alert.clone().or_else(|| unreachable_alert(&never));
         alert.send_if_modified(|known| std::mem::replace(known, raised.clone()) != *raised);
-        // This runs last, so that reading the rules does not delay a change.
+        // Check the firewall last, so that reading its rules does not delay an update.
         if has_ports && checked.elapsed() > FIREWALL_POLL_INTERVAL {
             checked = Instant::now();
             if entrance.refresh_firewall().await {
@@ -247,8 +250,8 @@ async fn reconcile_loop(
     }
 }
 
-/// Returns the ports that other processes use. If the kernel query fails, the sets are empty, since
-/// the previous result would be stale too.
+/// Returns the ports that other processes use. If the kernel query fails, the sets are empty rather
+/// than filled from a stale earlier result.
 fn observe_host(entrance: &ServiceListeners, silent: BTreeSet<IpAddr>) -> HostObservation {
     let look = |tcp| ports_in_use_of(tcp).unwrap_or_default().into_iter();
     let foreign = |tcp| look(tcp).filter(move |port| !entrance.is_bound(tcp, *port)).collect();

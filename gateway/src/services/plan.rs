@@ -14,7 +14,8 @@ use std::sync::Arc;
 /// The ports on which HTTP routes are served.
 const WEB_PORTS: [(u16, PortKind); 2] = [(80, PortKind::Http), (443, PortKind::Https)];
 
-/// Maximum weight of a task, because the kernel works with the sum of all weights.
+/// Maximum weight of a task. The limit is needed because the nftables rule uses the sum of all
+/// weights.
 const WEIGHT_MAX: u32 = 100_000;
 
 /// The transport protocol of a port.
@@ -44,7 +45,7 @@ pub(crate) struct Target {
     /// The backends, in table order.
     pub servers: Vec<ResolvedBackend>,
     pub kind: PortKind,
-    /// The networks outside the cluster that may connect. Empty allows all.
+    /// The networks outside the cluster that may connect. An empty list allows all clients.
     pub clients: Vec<String>,
 }
 
@@ -181,7 +182,8 @@ impl LocalNode<'_> {
         published.next().map(|one| one.to.into())
     }
 
-    /// Returns whether a local task of the service has this port.
+    /// Returns whether a task of the service runs on this node with `number` as its port at index
+    /// `at`.
     fn has_local_task_on(&self, service: &Service, at: usize, number: u16) -> bool {
         let has = |task: &Backend| task.ports.get(at) == Some(&number);
         service.backends.iter().any(|task| is_local(task, self.machine) && has(task))
@@ -197,7 +199,7 @@ impl LocalNode<'_> {
         let reachable = |task: &Backend| !self.observed.unreachable.contains(&task.ip);
         let servers: Vec<ResolvedBackend> =
             service.serving_among(reachable).filter_map(server).collect();
-        // An unreachable backend is still worth a try if there is no other.
+        // If no backend is reachable, fall back to the unreachable backends.
         if servers.is_empty() { service.serving().filter_map(server).collect() } else { servers }
     }
 
@@ -217,8 +219,8 @@ impl LocalNode<'_> {
     }
 }
 
-/// Returns whether a task runs on this node. A node without a network identifies its tasks by the
-/// loopback address, which no other node does.
+/// Returns whether a task runs on this node. Only a node without a network registers its tasks with
+/// the loopback address.
 fn is_local(task: &Backend, machine: &NodeNetwork) -> bool {
     machine.reach == Some(task.ip) || (machine.reach.is_none() && task.ip.is_loopback())
 }

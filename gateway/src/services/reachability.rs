@@ -1,8 +1,9 @@
 //! Detects unreachable nodes, so that traffic avoids them long before the cluster marks them
 //! unreachable.
 //!
-//! A host's kernel responds to pings even while bramble is stopped there. Pings and TCP may be
-//! filtered separately, so a TCP probe of one of the node's tasks decides at first.
+//! A host's kernel responds to pings even while bramble is stopped on that host. A firewall may
+//! filter pings and TCP separately, so initial reachability is established with a TCP probe of one
+//! of the node's tasks.
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ const PING_INTERVAL: Duration = Duration::from_millis(400);
 const PINGS_PER_INTERVAL: usize = 20;
 /// Consecutive lost pings after which a node is unreachable.
 const LOST_PINGS_MAX: u32 = 3;
-/// Rounds between TCP probes, and the timeout of a probe.
+/// Number of ping rounds between TCP probes, and the timeout of a probe.
 const PROBE_INTERVAL_ROUNDS: u32 = 12;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// ICMP message types.
@@ -36,10 +37,11 @@ struct Peer {
     /// Whether the node has ever replied to a ping.
     has_replied: bool,
     unanswered: u32,
-    /// Whether the node has pinged this one since the last round, which saves a ping in return.
+    /// Whether the peer has pinged this node since the last round. If so, this node can skip its
+    /// own ping.
     pinged_us: bool,
     rounds: u32,
-    /// A TCP port of one of its tasks.
+    /// A TCP port of one of the peer's tasks.
     port: Option<u16>,
     /// The result of the last TCP probe.
     connects: Option<bool>,
@@ -110,9 +112,10 @@ enum Echo {
     Reply,
 }
 
-/// Returns whether packets reach a port and come back. A refused connection also proves that.
+/// Returns whether the port is reachable in both directions. A refused connection counts as
+/// reachable.
 ///
-/// The handshake ends with a reset in place of its last ACK, so the task never sees a connection.
+/// The handshake ends with a reset instead of the final ACK, so the task never sees a connection.
 async fn probe_tcp(ip: Ipv4Addr, port: u16) -> bool {
     let probe = async {
         let socket = TcpSocket::new_v4()?;
@@ -195,7 +198,7 @@ impl PingSocket {
         self.socket.try_send_to(&message, (to, 0).into())
     }
 
-    /// Returns the next node that replies to one of our pings or sends its own.
+    /// Waits for the next ping or ping reply from another host, and returns the sender's address.
     async fn receive(&self) -> io::Result<(Ipv4Addr, Echo)> {
         let mut packet = [0; 128];
         loop {

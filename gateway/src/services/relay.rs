@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum number of concurrent connections. Further clients wait in the accept queue.
 const CONNECTIONS_MAX: usize = 10_000;
-/// How long a task may take to accept a connection before the next one is tried.
+/// How long a task may take to accept a connection before the next backend is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of backends tried per client.
 const ATTEMPTS_MAX: usize = 4;
@@ -60,7 +60,7 @@ impl RoutingState {
 }
 
 impl Relay {
-    /// Creates the proxy. The receiver reports the unreachable nodes.
+    /// Creates the proxy. `silent` receives the set of unreachable nodes.
     pub fn new(run_dir: &Path, silent: watch::Receiver<UnreachableNodes>) -> Self {
         let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let (known, connections) =
@@ -96,7 +96,7 @@ impl Relay {
             };
             let relay = self.clone();
             tokio::spawn(async move {
-                // Connection errors are ignored: both peers notice them.
+                // Connection errors are ignored because both peers detect them.
                 let _ = relay.proxy_connection(stream, client, port).await;
                 drop(turn);
             });
@@ -205,8 +205,8 @@ impl Relay {
         self.web.set_certificates(&certificates);
     }
 
-    /// Selects the backend for a UDP client of a service port. The previous backend is kept while
-    /// it is still serving.
+    /// Selects the backend for a UDP client of a service port. The client stays with its previous
+    /// backend while that backend is still serving.
     pub fn udp_backend(
         &self,
         port: u16,
@@ -228,7 +228,7 @@ impl Relay {
     }
 }
 
-/// Returns the connection's destination before the kernel redirected it here.
+/// Returns the connection's destination before the kernel redirected it to the proxy.
 fn original_destination(client: &TcpStream) -> io::Result<SocketAddr> {
     match client.local_addr()? {
         SocketAddr::V4(_) => {

@@ -1,9 +1,9 @@
 //! Generates the nftables rules that route connections to tasks. Performs no I/O.
 //!
-//! The kernel routes IPv4 connections from other hosts and from containers directly to a task. All
-//! others go to the userspace proxy: those from local processes, those over IPv6, and those for
-//! which a label requires more than the kernel can do. No socket is bound to a service port, so
-//! another process can still bind it later.
+//! The kernel routes IPv4 connections from other hosts and from containers directly to a task. The
+//! userspace proxy handles the rest: connections from local processes, IPv6 connections, and
+//! connections to apps whose labels require a feature that nftables lacks. No socket is bound to a
+//! service port, so another process can still bind the port later.
 
 use super::plan::{Plan, PortKind, ResolvedBackend, Target, Transport};
 use bramble_core::services::{Balance, PortExposure, PortOptions};
@@ -46,7 +46,7 @@ const HOOKS: &str = "\
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RelayPorts {
     pub tcp: u16,
-    /// Service port -> port of the relay.
+    /// Maps each UDP service port to the port of its relay socket.
     pub udp: BTreeMap<u16, u16>,
 }
 
@@ -68,8 +68,8 @@ pub(super) struct Ruleset {
 }
 
 impl Ruleset {
-    /// Builds the rules for a plan. `inside` lists the cluster-internal networks, and `forwards`
-    /// says whether the kernel may forward packets.
+    /// Builds the rules for a plan. `inside` lists the cluster-internal networks, and `forwards` is
+    /// whether the kernel may forward packets.
     pub fn of(plan: &Plan, relays: &RelayPorts, inside: &[String], forwards: bool) -> Ruleset {
         let mut rules = Ruleset::default();
         let mut element = |set, element: String| rules.elements.insert((set, element));
@@ -104,8 +104,8 @@ impl Ruleset {
         rules
     }
 
-    /// Returns the nft commands that change a table from `before` to these rules. Without `before`,
-    /// they replace the whole table.
+    /// Returns the nft commands that update a table from `before` to this ruleset. If `before` is
+    /// `None`, the commands replace the whole table.
     pub fn script(&self, table: &str, before: Option<&Ruleset>) -> String {
         let mut text = String::new();
         let empty = Ruleset::default();
@@ -143,11 +143,11 @@ impl Ruleset {
     }
 }
 
-/// Writes a table with every kind of rule for service ports, and leaves it in place. The caller
-/// must be in a network namespace of its own.
+/// Writes a table with every kind of rule for service ports, and does not remove it. The caller
+/// must be in a separate network namespace.
 ///
 /// # Errors
-/// nft is missing, or the kernel rejects a rule.
+/// When nft is missing or the kernel rejects a rule.
 pub async fn self_test() -> Result<(), NftError> {
     let server =
         |weight| ResolvedBackend { address: ([10, 0, 0, 2], 31_000).into(), task: 1, weight };
@@ -201,7 +201,7 @@ fn chain_text(kind: &str, relay: u16, target: &Target, servers: &[DnatTarget]) -
         rules.push_str("meta nfproto ipv4 ip saddr != @inside return\n");
     }
     if !servers.is_empty() {
-        // Each backend gets a range of numbers as large as its weight.
+        // Each backend gets a range of random numbers whose size is its weight.
         let mut count = 0;
         let mut parts = Vec::new();
         for DnatTarget { ip, port, weight } in servers {

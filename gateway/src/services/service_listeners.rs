@@ -1,5 +1,6 @@
-//! How connections to service ports reach the gateway: through nftables rules, or through sockets
-//! bound to the ports themselves if nft is unusable or a firewall filters incoming traffic.
+//! Delivers connections on service ports to the gateway. Normally nftables rules redirect them. If
+//! nft is unusable or a firewall filters incoming traffic, the gateway binds the service ports
+//! directly.
 
 use super::plan::{Plan, ResolvedBackend, Transport};
 use super::relay::Relay;
@@ -27,7 +28,7 @@ const NFT_RETRY: Duration = Duration::from_secs(60);
 pub(super) struct ServiceListeners {
     run_dir: PathBuf,
     relays: RelayPorts,
-    /// Tasks that accept connections and datagrams, by bound port.
+    /// The tokio tasks that accept connections and datagrams, keyed by bound port.
     open: BTreeMap<(Transport, u16), JoinSet<()>>,
     /// The installed table name and rules.
     ruleset: Option<(String, Ruleset)>,
@@ -37,7 +38,7 @@ pub(super) struct ServiceListeners {
     closed_udp_ports: BTreeSet<u16>,
     /// UDP service ports that the rules cover.
     udp_service_ports: BTreeSet<u16>,
-    /// When the kernel rejected the rules or nft was missing.
+    /// When nftables last failed, because the kernel rejected the rules or nft was missing.
     nft_failed_at: Option<Instant>,
     firewall: Firewall,
     /// Why the last attempt to write the rules failed.
@@ -85,7 +86,8 @@ impl ServiceListeners {
             self.firewall.refresh().await;
         }
         if self.firewall.denies(Hook::Input) {
-            // The firewall would see the relay's port instead of the one that the user opened.
+            // After a redirect, the firewall would see the relay's port instead of the service port
+            // that the user opened.
             if self.ruleset.take().is_some() || has_table(table).unwrap_or(false) {
                 remove_table(table).await;
             }
@@ -113,7 +115,8 @@ impl ServiceListeners {
         self.firewall.refresh().await
     }
 
-    /// Returns whether an administrator or a starting firewall has removed the rules.
+    /// Returns whether the installed rules were removed, for example by an administrator or by a
+    /// firewall at startup.
     pub fn lost_rules(&self) -> bool {
         self.ruleset.as_ref().is_some_and(|(table, _)| has_table(table).is_ok_and(|has| !has))
     }
@@ -170,8 +173,8 @@ impl ServiceListeners {
         Ok(())
     }
 
-    /// Opens relay sockets on ephemeral ports. The kernel redirects traffic there if it cannot
-    /// route it directly to a task.
+    /// Opens relay sockets on ephemeral ports. The kernel redirects traffic to them if it cannot
+    /// route the traffic directly to a task.
     fn open_relays(&mut self, plan: &Plan, relay: &Arc<Relay>) -> io::Result<()> {
         if self.relays.tcp == 0 {
             let listener = listen_at(all_ipv4(0))?;

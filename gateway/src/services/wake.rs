@@ -1,5 +1,5 @@
-//! Scale from zero: the first request to an idle app requests an instance and waits until it is
-//! running.
+//! Scale from zero: the first request to an idle app triggers the start of an instance and waits
+//! until the instance is running.
 
 use super::relay::RoutingState;
 use bramble_core::model::AppId;
@@ -39,7 +39,8 @@ enum WakeAction {
 /// Sends wake requests, deduplicated per app.
 pub(super) struct Waker {
     socket: PathBuf,
-    /// When each app was last requested, and whether the response was that it stays stopped.
+    /// When the last wake request for each app was sent, and whether it was refused because the app
+    /// is stopped.
     requested: Mutex<HashMap<AppId, (Instant, bool)>>,
     /// Incremented on every routing update.
     updates: watch::Sender<u64>,
@@ -56,8 +57,8 @@ impl Waker {
         self.updates.send_modify(|number| *number += 1);
     }
 
-    /// Requests an instance of an app until the callback finds one. Returns `None` on timeout, or
-    /// if a user has stopped the app.
+    /// Sends wake requests for an app until `look` finds a running instance. Returns `None` on
+    /// timeout, or if a user has stopped the app.
     pub async fn wake<T>(
         &self,
         app: &AppId,
@@ -89,7 +90,7 @@ impl Waker {
         }
     }
 
-    /// Decides whether to send a wake request, or to wait because one was just sent.
+    /// Decides whether to send a wake request, based on the most recent request for the app.
     fn next_action(&self, app: &AppId) -> WakeAction {
         let mut asked = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
         asked.retain(|_, (at, _)| at.elapsed() < RETRY_DELAY);
@@ -120,7 +121,7 @@ impl Waker {
             .body(Empty::<Bytes>::new())
             .map_err(io::Error::other)?;
         let answer = sender.send_request(request).await.map_err(io::Error::other)?;
-        // An older master has no such endpoint.
+        // An older master lacks this endpoint, which also counts as a refusal.
         let refused = answer.status().is_client_error();
         answer.into_body().collect().await.map_err(io::Error::other)?;
         Ok(refused)

@@ -14,15 +14,15 @@ use tokio::sync::watch;
 const CANDIDACY_TYPE: &str = "_bramble-found._udp.local.";
 /// How long a candidate has to respond to a liveness query.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of candidates. There should be only one; this limits what unknown hosts can
-/// announce.
+/// Maximum number of tracked candidates. Normally there is only one; the limit protects against
+/// announcements from unknown hosts.
 const CANDIDATES_MAX: usize = 64;
 /// Value of the `founded` property of a node that has bootstrapped a cluster and is still its only
 /// node.
 const YES: &str = "yes";
 
-/// A node that is about to bootstrap a cluster, or has bootstrapped one that no other node has
-/// joined.
+/// A node that is about to bootstrap a cluster, or has bootstrapped a cluster that no other node
+/// has joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootstrapCandidate {
     pub cluster: String,
@@ -40,8 +40,9 @@ pub struct BootstrapCandidates {
 }
 
 impl BootstrapCandidate {
-    /// Returns whether this candidate wins over `other`: a node that has already bootstrapped wins,
-    /// then the smaller ID. Never true in both directions.
+    /// Returns whether this candidate takes precedence over `other`. A node that has already
+    /// bootstrapped wins; otherwise the smaller ID wins. Two candidates never both precede each
+    /// other.
     pub fn precedes(&self, other: &BootstrapCandidate) -> bool {
         let rank = |one: &BootstrapCandidate| (!one.bootstrapped, one.node_id.clone());
         rank(self) < rank(other)

@@ -14,7 +14,7 @@ use std::sync::{Arc, PoisonError};
 const PINNED_FILE: &str = "masters";
 
 impl Endpoint {
-    /// Sets the identity. New links present it and require its CA.
+    /// Sets the identity. New links present its certificate and trust its CA.
     ///
     /// # Errors
     /// When the identity is invalid.
@@ -66,10 +66,10 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Trusts these CAs (DER) in addition to the node's own.
+    /// Trusts these CAs (DER) in addition to the node's own CA.
     ///
     /// # Errors
-    /// When one of them is invalid.
+    /// When a certificate is invalid.
     pub fn set_extra_cas(&self, cas: Vec<Vec<u8>>) -> Result<(), EndpointError> {
         let _one_at_a_time = self.trust_update.lock().unwrap_or_else(PoisonError::into_inner);
         let pinned = self.trust_store.read().expect("no holder of this lock panics").pinned.clone();

@@ -16,7 +16,7 @@ use std::os::fd::AsRawFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// A client, and the local address that it sent to.
+/// A client's address, and the local address to which it sent its datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct UdpClient {
     pub client: SocketAddr,

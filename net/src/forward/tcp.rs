@@ -14,7 +14,7 @@ const BACKLOG: i32 = 1024;
 const BUFFER_BYTES: usize = 64 * 1024;
 
 thread_local! {
-    /// One buffer shared by all connections, so that idle connections hold none.
+    /// A buffer shared by all connections on this thread, so that idle connections need no buffer.
     static PIECE: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_BYTES].into());
 }
 

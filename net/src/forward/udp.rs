@@ -13,21 +13,23 @@ use tokio::task::JoinSet;
 
 /// Maximum number of concurrent clients per port.
 const CLIENTS_MAX: usize = 4096;
-/// Maximum number of queued datagrams per client. Further ones are dropped, as UDP allows.
+/// Maximum number of queued datagrams per client. Further datagrams are dropped, as UDP allows.
 const QUEUE_MAX: usize = 64;
-/// Idle timeouts of a client: in general, and after a single request that got its reply.
+/// Idle timeouts of a client. The shorter timeout applies if the client has sent a single request
+/// and received a reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const SINGLE_REQUEST_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Largest UDP payload, in bytes.
 const DATAGRAM_BYTES_MAX: usize = 65_507;
 
 thread_local! {
-    /// One buffer shared by all clients, so that idle clients hold none.
+    /// A buffer shared by all clients on this thread, so that idle clients need no buffer.
     static ANSWER: RefCell<Box<[u8]>> = RefCell::new(vec![0; DATAGRAM_BYTES_MAX].into());
 }
 
-/// Forwards every datagram that arrives at `socket`, and the replies. `server` selects a client's
-/// destination, given its previous one. If it returns `None`, the datagram is dropped.
+/// Forwards every datagram that arrives at `socket`, and the replies. The `server` callback selects
+/// a destination from the client's address and its previous destination. If the callback returns
+/// `None`, the datagram is dropped.
 pub async fn forward_udp(
     socket: WildcardUdpSocket,
     server: impl Fn(SocketAddr, Option<SocketAddr>) -> Option<SocketAddr>,

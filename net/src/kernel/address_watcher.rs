@@ -32,8 +32,8 @@ impl<S: Fn(&str) -> bool> AddressWatcher<S> {
         Ok(Self { notifications: messages.map(drop).boxed(), skip, known, _socket: socket })
     }
 
-    /// Resolves when a usable address was added or removed. `None` if no more changes will be
-    /// reported.
+    /// Waits until a usable address is added or removed. Returns `None` if the notification stream
+    /// has closed.
     pub(crate) async fn changed(&mut self) -> Option<()> {
         loop {
             self.notifications.next().await?;

@@ -16,7 +16,7 @@ const REQUEST: u16 = 0x1;
 const DUMP: u16 = 0x300;
 const DONE: u16 = 3;
 const ERROR: u16 = 2;
-/// Attributes: the two directions of a flow, and the parts of a direction.
+/// Attribute types: the two directions of a flow, and the fields within each direction.
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const ADDRESSES: u16 = 1;
@@ -28,7 +28,7 @@ const TARGET_PORT: u16 = 3;
 /// Bits of an attribute's type field that hold its number.
 const TYPE_MASK: u16 = 0x3fff;
 const HEADER_BYTES: usize = 16;
-/// Family, version and resource, before the attributes.
+/// Size of the `nfgenmsg` header (family, version and resource ID) that precedes the attributes.
 const FAMILY_BYTES: usize = 4;
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -50,7 +50,7 @@ pub fn delete_udp_flows(gone: impl Fn(u16, SocketAddrV4) -> bool) -> io::Result<
     delete_matching(|end| end.udp && gone(end.original_port, SocketAddrV4::new(end.ip, end.port)))
 }
 
-/// The replying end of a flow.
+/// The source of a flow's reply direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FlowEndpoint {
     ip: Ipv4Addr,
@@ -81,7 +81,7 @@ fn delete_matching(wanted: impl Fn(&FlowEndpoint) -> bool) -> io::Result<usize> 
         }
     }
     for original in &found {
-        // The response is not read: a flow that has ended in the meantime is already gone.
+        // The response is not read. An error would only mean that the flow has already expired.
         send(&netlink, DELETE, REQUEST, original)?;
     }
     Ok(found.len())
@@ -94,7 +94,7 @@ fn send(netlink: &OwnedFd, kind: u16, flags: u16, attributes: &[u8]) -> io::Resu
     message.extend_from_slice(&length.to_ne_bytes());
     message.extend_from_slice(&kind.to_ne_bytes());
     message.extend_from_slice(&flags.to_ne_bytes());
-    // Sequence and port stay 0: the socket has one request at a time.
+    // The sequence number and port ID are 0, because the socket has only one request in flight.
     message.extend_from_slice(&[0; 8]);
     message.extend_from_slice(&[nix::libc::AF_INET as u8, 0, 0, 0]);
     message.extend_from_slice(attributes);
@@ -131,7 +131,7 @@ fn aligned(length: usize) -> usize {
     length.next_multiple_of(4)
 }
 
-/// Returns the replying end of a flow, and the raw bytes of its original tuple.
+/// Returns the reply source of a flow, and the raw bytes of its original tuple.
 fn flow(message: &[u8]) -> Option<(FlowEndpoint, Vec<u8>)> {
     let all = message.get(FAMILY_BYTES..)?;
     let find = |bytes, wanted| attributes(bytes).find(move |(kind, ..)| *kind == wanted);

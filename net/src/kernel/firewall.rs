@@ -1,7 +1,7 @@
-//! Inspects the host's firewall, to find out whether it drops the traffic of containers.
+//! Inspects the host's firewall to detect whether it drops container traffic.
 //!
-//! bramble never edits an administrator's firewall. The one exception is `DOCKER-USER`, the chain
-//! that Docker provides for exceptions to its own FORWARD policy.
+//! bramble never edits an administrator's firewall, except for `DOCKER-USER`, the chain that Docker
+//! provides for overriding its own FORWARD policy.
 
 use crate::kernel::nft::{generation, output_of};
 use bramble_core::model::{HostAlert, HostAlertKind};
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// Legacy iptables has no change counter, so the rules are also read at this interval.
 const REREAD_INTERVAL: Duration = Duration::from_secs(60);
 const DOCKER_CHAIN: &str = "DOCKER-USER";
-/// Stands for the nftables family and table of chains in legacy iptables.
+/// Placeholder for the family and table of legacy iptables chains, which are not in nftables.
 const LEGACY_TABLE: &str = "iptables-legacy";
 
 /// The netfilter hooks at which firewalls filter.
@@ -32,21 +32,22 @@ struct Chain {
     /// Whether packets that match no rule are dropped or rejected.
     default_deny: bool,
     jumps: BTreeSet<String>,
-    /// Input interfaces that a rule accepts or hands to another chain; `*` at the end is a wildcard.
+    /// Input interfaces that a rule accepts or sends to another chain. A trailing `*` is a
+    /// wildcard.
     interfaces: BTreeSet<String>,
 }
 
-/// The filter chains of other programs, as of the last [`Firewall::refresh`].
+/// The filter chains installed by other software, as of the last [`Firewall::refresh`].
 #[derive(Debug, Default)]
 pub struct Firewall {
     chains: Vec<Chain>,
-    /// When they were read, and the nftables generation at that time.
+    /// When the chains were read, and the nftables generation at that time.
     read: Option<(Instant, Option<u32>)>,
 }
 
 impl Firewall {
-    /// Reads the rules again if they may have changed, and returns whether it did. Otherwise the
-    /// call costs one netlink request.
+    /// Reloads the rules if they may have changed, and returns whether they were reloaded. A call
+    /// without a reload costs one netlink request.
     pub async fn refresh(&mut self) -> bool {
         let now = generation().ok();
         if self.read.is_some_and(|(at, then)| then == now && at.elapsed() < REREAD_INTERVAL) {
@@ -58,17 +59,17 @@ impl Firewall {
         true
     }
 
-    /// Whether the rules have been read at all.
+    /// Returns whether the rules have been read at least once.
     pub fn is_loaded(&self) -> bool {
         self.read.is_some()
     }
 
-    /// Whether packets at this hook are dropped unless a rule accepts them.
+    /// Returns whether packets at this hook are dropped unless a rule accepts them.
     pub fn denies(&self, hook: Hook) -> bool {
         self.denying(hook).next().is_some()
     }
 
-    /// An alert for each hook at which traffic from `bridge` is dropped.
+    /// Returns an alert for each hook at which traffic from `bridge` is dropped.
     pub fn alerts(&self, bridge: &str) -> Vec<HostAlert> {
         let alert = |(hook, kind)| {
             let chain = self.blocking(hook, bridge)?;
@@ -81,8 +82,8 @@ impl Firewall {
             .collect()
     }
 
-    /// If Docker is installed and traffic from `bridge` is dropped, allows outbound connections
-    /// and their replies. Nothing is opened to other hosts.
+    /// Allows outbound connections from `bridge` and their replies, if Docker is installed and that
+    /// traffic is dropped. Inbound connections from other hosts stay blocked.
     pub async fn allow_beside_docker(&mut self, bridge: &str) {
         let Some(forward) = self.blocking(Hook::Forward, bridge) else { return };
         if !forward.jumps.contains(DOCKER_CHAIN) {
@@ -110,7 +111,8 @@ impl Firewall {
         self.chains.iter().filter(move |chain| chain.hook == Some(hook) && chain.default_deny)
     }
 
-    /// A default-deny chain from which no rule for `bridge` can be reached.
+    /// Returns a default-deny chain at this hook that has no rule for `bridge`, either directly or
+    /// through a jump.
     fn blocking(&self, hook: Hook, bridge: &str) -> Option<&Chain> {
         self.denying(hook).find(|chain| !self.allows(chain, bridge, &mut BTreeSet::new()))
     }
@@ -135,14 +137,15 @@ fn docker_rules(bridge: &str) -> [String; 2] {
     ]
 }
 
-/// Uses iptables rather than nft: Docker cannot read a table that contains native nft rules.
+/// Runs an iptables action on `DOCKER-USER` and returns whether it succeeded. nft is not used
+/// because Docker cannot read a table that contains native nft rules.
 async fn iptables(action: &str, rule: &str) -> bool {
     let arguments: Vec<&str> =
         ["-w", "5", action, DOCKER_CHAIN].into_iter().chain(rule.split(' ')).collect();
     output_of("iptables", &arguments).await.is_some()
 }
 
-/// The command that allows traffic from `bridge`, for the tool that manages the chain.
+/// Returns the command that allows traffic from `bridge`, using the tool that manages the chain.
 fn allow_command(chain: &Chain, hook: Hook, bridge: &str) -> String {
     let Chain { table, name, .. } = chain;
     let ufw = chain.jumps.iter().any(|target| target.starts_with("ufw-"));
@@ -172,7 +175,8 @@ async fn nft_list(arguments: &[&str]) -> Vec<Chain> {
     parse_nftables(&listing.unwrap_or_default())
 }
 
-/// Lists the rules only of tables that can filter IPv4, because bramble's own may be large.
+/// Reads the tables that can filter IPv4. bramble's own tables are skipped because they may be
+/// large.
 async fn read_nftables() -> Vec<Chain> {
     let filters = nft_list(&["chains"]).await.into_iter().filter(|chain| chain.hook.is_some());
     let tables: BTreeSet<String> = filters.map(|chain| chain.table).collect();

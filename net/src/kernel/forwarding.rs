@@ -8,14 +8,15 @@ use std::io;
 use std::path::Path;
 
 const IP_FORWARD_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
-/// File in the run directory that records that bramble enabled forwarding. A reboot resets both.
+/// Marker file in the run directory that records that bramble enabled forwarding. A reboot clears
+/// both the marker and the setting.
 const MARKER_FILE: &str = "forwarding";
 /// Enables IP forwarding.
 ///
 /// # Errors
 /// When the sysctl or the marker file cannot be accessed.
 pub fn enable_forwarding(run_dir: &Path) -> io::Result<()> {
-    // In a container the file may be read-only.
+    // Read before writing, because the sysctl may be read-only in a container.
     if fs::read_to_string(IP_FORWARD_SYSCTL)?.trim() == "1" {
         return Ok(());
     }
@@ -36,8 +37,8 @@ pub async fn restore_forwarding(run_dir: &Path) -> io::Result<bool> {
     fs::write(IP_FORWARD_SYSCTL, "0").map(|()| true)
 }
 
-/// Returns whether any bridge or tunnel exists. Once bramble's bridge is gone, these belong to
-/// other software.
+/// Returns whether any bridge or tunnel exists. Once bramble's bridge is removed, any such
+/// interface belongs to other software.
 async fn has_bridges_or_tunnels() -> io::Result<bool> {
     let (connection, handle, _) = new_connection()?;
     let serving = tokio::spawn(connection);

@@ -12,9 +12,9 @@ use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// Programs are looked up in PATH first, then in the directories that a PATH without sbin lacks.
+/// Search order for firewall tools: PATH first, then the sbin directories, which PATH may lack.
 const DIRECTORIES: [&str; 3] = ["", "/usr/sbin/", "/sbin/"];
-/// Maximum number of characters of nft's error in an alert.
+/// Maximum length of the nft error message in an alert, in characters.
 const ALERT_CHARS_MAX: usize = 300;
 /// Messages of `linux/netfilter/nf_tables.h`.
 const GET_TABLE: u16 = (10 << 8) | 1;
@@ -109,7 +109,7 @@ fn request(kind: u16, family: i32, attribute: &[u8]) -> io::Result<Vec<u8>> {
     let mut message = length.to_ne_bytes().to_vec();
     message.extend_from_slice(&kind.to_ne_bytes());
     message.extend_from_slice(&REQUEST.to_ne_bytes());
-    // Sequence and port stay 0: the socket has one request.
+    // The sequence number and port ID are 0, because the socket sends only one request.
     message.extend_from_slice(&[0; 8]);
     message.extend_from_slice(&[family as u8, 0, 0, 0]);
     message.extend_from_slice(attribute);

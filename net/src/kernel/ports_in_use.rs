@@ -1,7 +1,8 @@
 //! Lists the host's ports that have a listening TCP socket or a bound UDP socket.
 //!
-//! Netlink can list sockets by state. The tables in `/proc` contain all sockets, and the cost of
-//! reading them grows with the host's memory: 2 ms with 24 GB, even without any connections.
+//! Netlink is preferred because it can filter sockets by state. The tables in `/proc` contain all
+//! sockets, and the cost of reading them grows with the host's memory: 2 ms with 24 GB, even
+//! without any connections.
 
 use netlink_packet_core::{
     NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
@@ -18,7 +19,8 @@ struct Table {
     protocol: u8,
     family: u8,
     state: StateFlags,
-    /// `thread-self`, because a thread may be in another network namespace.
+    /// Path of the table in `/proc`. It uses `thread-self` because a thread may be in another
+    /// network namespace.
     path: &'static str,
     /// The state as it appears in that file (include/net/tcp_states.h).
     proc_state: &'static str,
@@ -40,7 +42,7 @@ const TCP: [Table; 2] = [
         proc_state: "0A",
     },
 ];
-/// A bound UDP socket without a peer is "closed".
+/// The kernel reports a bound, unconnected UDP socket in the `CLOSE` state.
 const UDP: [Table; 2] = [
     Table {
         protocol: IPPROTO_UDP,

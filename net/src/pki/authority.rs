@@ -1,7 +1,8 @@
 //! The cluster CA, which certifies that a key belongs to a node of this cluster with a given role.
 //!
-//! The CA never sees a node's private key. Its certificates practically never expire, because a Pi
-//! has no clock at boot. A node is revoked by removing it from the membership.
+//! The CA never sees a node's private key. Its certificates effectively never expire, because a
+//! Raspberry Pi does not know the time at boot. To revoke a node, remove it from the cluster's
+//! membership.
 
 use super::certificate::{CertificateError, cluster_id_of, role_text};
 use super::identity::{IdentityError, NodeKey};
@@ -129,7 +130,7 @@ impl ClusterCa {
         Ok(ClusterCa { key, certificate })
     }
 
-    /// Returns the CA's private key (PKCS #8), to be encrypted.
+    /// Returns the CA's private key (PKCS #8). Callers must encrypt it before storing it.
     pub fn private_key(&self) -> Secret {
         Secret::new(self.key.pkcs8().to_vec())
     }
@@ -249,7 +250,7 @@ mod tests {
         ca.save(&path, &node).expect("saves");
         let holds_key = || {
             let bytes = fs::read(&path).expect("reads");
-            // As a list of numbers, as early versions wrote it.
+            // Early versions stored the key as a list of numbers.
             let plain = to_bytes(&ca.key.pkcs8().to_vec()).expect("encodes");
             bytes.windows(plain.len()).any(|part| part == plain)
         };

@@ -23,7 +23,7 @@ pub enum CertificateError {
     NameIsNotKey { named: String, keyed: NodeId },
 }
 
-/// The other end of a link, from its verified certificate.
+/// The identity of a link's peer, taken from its verified certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub node_id: NodeId,
@@ -36,7 +36,7 @@ impl Peer {
         matches!(self.role, NodeRole::Full | NodeRole::Master)
     }
 
-    /// Whether this node may run tasks.
+    /// Returns whether this node may run tasks.
     pub fn is_agent(&self) -> bool {
         matches!(self.role, NodeRole::Full | NodeRole::Agent)
     }

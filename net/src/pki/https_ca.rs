@@ -1,8 +1,8 @@
-//! The HTTPS CA, which signs the certificates that browsers see for apps without their own.
+//! The HTTPS CA, which signs certificates for apps that have no certificate of their own.
 //!
 //! Browsers do not support the cluster CA's key type (Ed25519), so this CA uses ECDSA P-256. Users
-//! either trust its certificate on their computers or replace it with a CA that those already
-//! trust.
+//! either install its certificate on their computers or replace it with a CA that their computers
+//! already trust.
 
 use bramble_protocol::secret::Secret;
 use rcgen::{
@@ -21,7 +21,7 @@ const NAME: &str = "bramble HTTPS authority";
 const VALID_DAYS: i64 = 800;
 /// Days by which a certificate is backdated, to allow for clock skew.
 const BACKDATE_DAYS: i64 = 2;
-/// A cluster clock before this year is certainly wrong.
+/// The earliest plausible year. An earlier date means that the cluster's clock is wrong.
 const YEAR_FIRST: i32 = 2025;
 const YEAR_LAST: i32 = 2099;
 /// Maximum number of retained cross-certificates from earlier CAs.
@@ -273,7 +273,7 @@ mod tests {
     fn certificates_have_one_host_and_a_limited_validity() {
         let made = HttpsCa::generate("3f1c").expect("mints");
         let authority = HttpsCa::open(&made).expect("opens");
-        // The end of 2026, and a clock that was never set.
+        // Test with the end of 2026, and with a clock that was never set.
         for (now, years) in [(1_798_000_000, 2), (0, 99)] {
             let issued = authority.issue(&["shop.lan".into()], now).expect("issues");
             let pems: Vec<Pem> =

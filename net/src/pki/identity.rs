@@ -24,7 +24,7 @@ use thiserror::Error;
 const KEY_FILE: &str = "node.key";
 const CERTIFICATE_FILE: &str = "node.crt";
 const CA_FILE: &str = "ca.crt";
-/// Journal file with the certificate and CA that are about to replace the two files.
+/// Journal file that holds a renewed certificate and its CA until both files have been replaced.
 const RENEWED_FILE: &str = "renewed";
 /// DER prefix of every Ed25519 SubjectPublicKeyInfo (RFC 8410); 32 key bytes follow.
 const SPKI_PREFIX: [u8; 12] =
@@ -87,8 +87,8 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// Returns a secret that lets only this node reset the links of its earlier processes; see
-    /// [`super::EndpointOptions::link_seed`].
+    /// Returns the secret seed with which this node, and no other, can reset the links of its
+    /// previous processes. See [`super::EndpointOptions::link_seed`].
     pub fn link_seed(&self) -> [u8; 32] {
         Sha256::new()
             .chain_update(b"links of a former life")
@@ -151,7 +151,8 @@ impl NodeKey {
         self.pair.sign(message).as_ref().to_vec()
     }
 
-    /// Returns the private key. Only for the TLS configuration, the CA file and encryption.
+    /// Returns the private key. Use it only for the TLS configuration, the CA file and key
+    /// derivation.
     pub(crate) fn pkcs8(&self) -> &[u8] {
         &self.pkcs8
     }
@@ -213,8 +214,8 @@ impl Identity {
         Ok(Identity { key, certificate, ca })
     }
 
-    /// Writes all parts to `directory`. The certificate is written last, so the identity is
-    /// complete if it exists.
+    /// Writes the key and both certificates to `directory`. The node certificate is written last,
+    /// so its presence means that the identity is complete.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -311,7 +312,7 @@ mod tests {
         renewed.replace(dir.path()).expect("replaces");
         let load = || Identity::load(dir.path()).expect("reads").expect("is there");
         assert_eq!(load().ca, new.certificate());
-        // The CA's file was written, but not the certificate's.
+        // Simulate a crash after the CA file was written but before the certificate file was.
         let both =
             PendingRenewal { certificate: renewed.certificate.clone(), ca: renewed.ca.clone() };
         let left = dir.path().join(RENEWED_FILE);

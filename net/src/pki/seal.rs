@@ -1,4 +1,4 @@
-//! Encrypts values that are stored on disk or in the log.
+//! Encrypts values that are stored on disk or in the Raft log.
 //!
 //! Uses ChaCha20-Poly1305, because Raspberry Pis before the Pi 5 have no AES instructions. Each
 //! ciphertext is bound to a context (its kind and owner) and cannot be decrypted in another

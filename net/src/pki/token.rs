@@ -1,8 +1,8 @@
-//! The join token, with which a new node identifies the right cluster and is admitted.
+//! The join token, which lets a new node verify the cluster and prove that it may join.
 //!
 //! The format is `BRAMBLE-1-<ca hash>-<secret>`: 64 hex digits of the CA certificate's SHA-256,
-//! then 32 hex digits of secret and 8 of checksum. Users type tokens, so each kind of mistake has
-//! its own message.
+//! then 32 hex digits of secret and 8 of checksum. Users may type tokens by hand, so each kind of
+//! mistake has its own error message.
 
 use rand::TryRngCore;
 use rand::rngs::OsRng;

@@ -10,10 +10,10 @@ use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::task::spawn_blocking;
 
-/// Number of cached credentials. Verification takes milliseconds, and browsers send credentials
-/// with every request.
+/// Maximum number of cached credentials. The cache is needed because verification takes
+/// milliseconds and browsers send credentials with every request.
 const CACHE_MAX: usize = 1000;
-/// Maximum number of rounds in a password hash. More would use the CPU for too long.
+/// Maximum number of rounds in a password hash, which bounds the CPU time of one verification.
 const ROUNDS_MAX: u32 = 200_000;
 
 /// Verifies credentials and caches the valid ones.
@@ -33,7 +33,8 @@ impl BasicAuth {
             return true;
         }
         let _turn = self.checking.lock().await;
-        // A request that waited ahead of this one may have had the same credentials.
+        // Another request may have verified the same credentials while this request waited for the
+        // lock.
         if self.cache().contains(&login) {
             return true;
         }

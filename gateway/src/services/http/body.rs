@@ -13,7 +13,7 @@ pub(super) enum ResponseBody {
     Task(Incoming, Option<InFlightRequest>),
 }
 
-/// A request to a task, held until the last frame of its response.
+/// The resources of a proxied request, held until the last frame of its response.
 pub(super) struct InFlightRequest {
     /// `None` if the connection is multiplexed with other requests.
     pub lease: Option<Lease>,

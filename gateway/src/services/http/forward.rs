@@ -81,7 +81,8 @@ impl HttpProxy {
             }
             let Some(server) = servers.get(tries % servers.len().max(1)).copied() else { break };
             let Some(sent) = content.take() else { break };
-            // A pooled connection may close while a request is in flight, so retries use a new one.
+            // A pooled connection may close while a request is in flight, so retries use a new
+            // connection.
             let answer =
                 self.send_request((&target, server), &parts, sent, (http2, tries > 0)).await;
             failure = match answer {
@@ -170,7 +171,8 @@ fn task_body(body: Incoming, request: body::InFlightRequest) -> ResponseBody {
 type SendResult =
     Result<Response<Incoming>, hyper::client::conn::TrySendError<Request<RequestBody>>>;
 
-/// Prepares a task's response for the client, and joins both connections after a protocol upgrade.
+/// Prepares a task's response for the client. After a protocol upgrade, also starts copying data
+/// between the two connections.
 fn finish_response(
     mut answer: Response<ResponseBody>,
     route: &HttpRoute,
@@ -184,7 +186,7 @@ fn finish_response(
         tokio::spawn(async move {
             if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
                 let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
-                // Each side notices when the other one disconnects.
+                // Errors are ignored because each peer detects a disconnect by itself.
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
                 drop(counted);
             }

@@ -22,7 +22,7 @@ const HOP_BY_HOP: [HeaderName; 4] = [
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
 ];
-/// Half a year, in seconds.
+/// The `Strict-Transport-Security` header value. `max-age` is half a year, in seconds.
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=15768000");
 
 /// Returns the request's host in lowercase and without the port.
@@ -97,7 +97,8 @@ fn drop_connection_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Merges cookie headers: HTTP/2 sends one per cookie, but HTTP/1.1 allows only one.
+/// Merges cookie headers. HTTP/2 sends a header per cookie, but HTTP/1.1 allows only a single
+/// header.
 fn join_cookies(headers: &mut HeaderMap) {
     let all: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if all.len() > 1

@@ -22,7 +22,8 @@ const IDLE_AFTER: Duration = Duration::from_millis(500);
 /// How long a connection may be idle before it is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Serves the requests of a connection until it closes. The callback serves it until it is idle.
+/// Serves requests until the connection closes. The `talk` callback serves each period of activity
+/// and returns when the connection becomes idle.
 ///
 /// All per-request state is in a separate allocation, which is freed while the connection is idle.
 pub(super) async fn serve<S, F>(mut stream: S, talk: impl Fn(S, Bytes) -> F)
@@ -75,7 +76,7 @@ where
     loop {
         let before = life.started.load(Relaxed);
         tokio::select! {
-            // Connection errors are ignored: both peers notice them.
+            // Connection errors are ignored because both peers detect them.
             _ = &mut connection => return None,
             () = sleep(IDLE_AFTER) => {}
         }
@@ -91,9 +92,9 @@ where
 /// Tracks the activity on a connection.
 #[derive(Default)]
 struct Activity {
-    /// Requests so far.
+    /// Number of requests received so far.
     started: AtomicUsize,
-    /// Requests whose response is complete.
+    /// Number of requests whose response is complete.
     completed: AtomicUsize,
     /// Whether a write is pending.
     blocked: AtomicBool,
@@ -110,7 +111,7 @@ impl Activity {
     }
 }
 
-/// Marks a request as in flight until it is dropped.
+/// Marks a request as in flight until the guard is dropped.
 struct RequestGuard(Arc<Activity>);
 
 impl RequestGuard {

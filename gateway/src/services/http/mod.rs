@@ -72,7 +72,7 @@ pub(super) struct HttpProxy {
     counters: Counters,
 }
 
-/// How a client is connected.
+/// The address, port and TLS status of a client's connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientInfo {
     pub client: SocketAddr,
@@ -189,7 +189,7 @@ impl HttpProxy {
             return Box::pin(self.serve_tls(stream, visit)).await;
         }
         let mut first = [0; HTTP2_PREFACE.len()];
-        // A timeout or EOF means that there is no request.
+        // After a timeout or EOF there is no request to serve.
         let Ok(Ok(1..)) = timeout(HEADER_READ_TIMEOUT, stream.peek(&mut first)).await else {
             return;
         };
@@ -249,7 +249,7 @@ impl HttpProxy {
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .serve_connection(TokioIo::new(stream), service);
         let (mut connection, mut leaves) = (pin!(connection), self.draining.subscribe());
-        // Connection errors are ignored: both peers notice them.
+        // Connection errors are ignored because both peers detect them.
         let _ = tokio::select! {
             ended = &mut connection => ended,
             true = async { leaves.wait_for(|leaves| *leaves).await.is_ok() } => {

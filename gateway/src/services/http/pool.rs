@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of idle connections per task.
 const IDLE_MAX: usize = 64;
 /// Idle time after which a connection is not reused. Many servers close idle connections after 5
-/// seconds, and a request must not race with that.
+/// seconds, and a request must not race with that close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The request body for a task: the client's body, or empty.
@@ -36,7 +36,7 @@ struct PoolState {
     shared: HashMap<SocketAddr, http2::SendRequest<RequestBody>>,
 }
 
-/// A connection for one request.
+/// A connection that is checked out of the pool for one request.
 pub(super) struct Lease {
     pub sender: Sender,
     server: SocketAddr,

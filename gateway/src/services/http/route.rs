@@ -11,7 +11,8 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use std::sync::{Arc, LazyLock};
 
-/// Default route for an app that has none but shares its service port with apps that do.
+/// The route for an app that defines no HTTP route but whose service port also serves the routes of
+/// other apps.
 static DEFAULT_ROUTE: LazyLock<Arc<HttpRoute>> = LazyLock::new(Arc::default);
 
 impl HttpProxy {
@@ -47,7 +48,8 @@ impl HttpProxy {
             return answer;
         }
         let (route, mut target) = (route.clone(), target.clone());
-        // A long-running response must not keep an old table alive.
+        // Release the routing state, so that a long-running response does not keep an old version
+        // in memory.
         drop(known);
         let app = target.app.clone();
         let asking = app.as_ref().map(|app| self.counters.start_request(app));
@@ -61,7 +63,7 @@ impl HttpProxy {
         let request = Request::from_parts(parts, body);
         let mut answer = self.forward(&route, target, request, (host, &path), visit).await;
         drop(asking);
-        // For the access log.
+        // Attach the app ID for the metrics and the access log.
         app.into_iter().for_each(|app| _ = answer.extensions_mut().insert(app));
         answer
     }

@@ -31,7 +31,7 @@ struct CounterState {
 /// The in-flight requests of an app.
 struct InFlight {
     requests: u32,
-    /// When the count last changed, and the summed duration of all requests up to then.
+    /// When the request count last changed, and the total duration of all requests up to that time.
     changed: Instant,
     before: Duration,
 }
@@ -48,7 +48,7 @@ impl InFlight {
     }
 }
 
-/// Counts a request as in flight until it is dropped.
+/// Counts a request as in flight until the guard is dropped.
 pub(super) struct InFlightGuard<'a>(&'a Counters, &'a AppId);
 
 impl Drop for InFlightGuard<'_> {
@@ -85,7 +85,8 @@ struct Entry {
     client: IpAddr,
     status: u16,
     took_ms: u64,
-    /// The lengths of method, host, path and app. The last is 0 if there is no app.
+    /// The lengths of the method, host, path and app ID in bytes. The app ID's length is 0 if no
+    /// app matched.
     texts: [u16; 4],
 }
 
