@@ -113,8 +113,8 @@ fn same_host(origin: &str, host: &str) -> bool {
         .is_some_and(|authority| authority.eq_ignore_ascii_case(host))
 }
 
-/// Whether `host` is a name that an attacker could own in the public DNS and set to 127.0.0.1 (DNS
-/// rebinding). Addresses, single labels and the local and cluster domains cannot be.
+/// Returns whether `host` is a public DNS name that an attacker could own and point at 127.0.0.1
+/// (DNS rebinding). IP addresses, single-label names, and local and cluster domains are safe.
 fn could_be_rebound(host: &str) -> bool {
     if host.starts_with('[') {
         return false;
@@ -207,7 +207,7 @@ mod tests {
         let ask = |open| check(far, &Method::GET, &HeaderMap::new(), open, false).unwrap_err();
         assert!(matches!(ask(true), ApiError::ExternalNetwork { .. }));
         assert!(matches!(ask(false), ApiError::AccessDenied { .. }));
-        // A user may come from another machine, but not from the internet.
+        // Users can log in from another host, but not from the internet.
         let login = |peer| check(peer, &Method::GET, &HeaderMap::new(), false, true);
         assert!(matches!(login(far), Err(ApiError::ExternalNetwork { .. })));
         assert!(login(Peer::Tcp(FAR.parse().unwrap())).is_ok());

@@ -10,16 +10,21 @@ use bramble_protocol::rest::error::FieldError;
 
 /// Total size of all current app, pod and job definitions. Every master holds them in memory.
 const DEFINITIONS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Changes that add less are not counted: the sum takes time, and small fixes must stay possible.
+/// Changes that add fewer bytes skip the total size check, because computing the total is slow and
+/// small fixes must remain possible.
 const GROWTH_BYTES_MIN: usize = 8 * 1024;
 /// Each task costs its node and the leader several copies of its definition. A large definition
 /// must therefore request this multiple of its size as memory, which bounds the total on any node.
 const MEMORY_PER_BYTE: u64 = 16;
-/// Smaller definitions cost less than the task's executor.
+/// Definitions up to this size are exempt from the memory requirement, because they cost less than
+/// the task's executor.
 const LARGE_BYTES: usize = 64 * 1024;
 
+/// Checks the definitions in a command against the cluster-wide limits.
+///
 /// # Errors
-/// The definitions would be too large together, or not every master can evaluate them.
+/// The total size of all definitions would exceed the limit, a large definition requests too little
+/// memory, or a constraint is not supported by every master.
 pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
     let definitions = command.definitions();
     let refuse = |path: &str, message: String| {
@@ -56,7 +61,8 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Why `app` requests too little memory for its size. A deployed app may stay as it is.
+/// Returns an error message if `app` requests too little memory for the size of its definition. An
+/// app that is already deployed is accepted unless its definition grows or its memory shrinks.
 fn lacks_memory(state: &State, app: &App) -> Option<String> {
     let (bytes, memory) = (app.size_bytes(), app.resources.mem_bytes);
     let needed = bytes as u64 * MEMORY_PER_BYTE;

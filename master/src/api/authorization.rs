@@ -24,7 +24,7 @@ enum Decision {
     Allowed,
     /// Allowed, with the state filtered to the user's groups.
     Filtered,
-    /// The command has to be checked, too.
+    /// Allowed if the resulting command also passes [`permit`].
     ByCommand,
     /// Allowed once the serving node has verified the user's token.
     NeedsToken,
@@ -127,7 +127,8 @@ pub(super) fn permit_secret(call: &Call, name: &str) -> Result<(), ApiError> {
     call.who.user().map_or(Ok(()), |login| permit_path(login, name))
 }
 
-/// `path` is an app's or group's id, which begins with a slash, or the name of a secret.
+/// Checks that the user may change `path`: an app or group id (with a leading slash), or a secret
+/// name.
 fn permit_path(login: &Login, path: &str) -> Result<(), ApiError> {
     match is_cluster_secret(path) {
         true => require_role(login, Role::Admin, CLUSTER_SCOPE),
@@ -168,7 +169,7 @@ fn permission_denied(login: &Login, grade: Role, path: &str) -> ApiError {
     ApiError::PermissionDenied { user: login.name.clone(), needed, place: place.to_string() }
 }
 
-/// Whether a request names a task by its whole id.
+/// Returns whether the request path contains a full task id.
 fn names_task(target: &RouteMatch) -> bool {
     target.resource.path.contains("{task+}") && target.params.text(0).contains(".instance-")
 }
@@ -189,7 +190,7 @@ fn target_path(target: &RouteMatch) -> String {
     CLUSTER_SCOPE.into()
 }
 
-/// The paths of everything that a command changes or reads.
+/// Returns the paths of all resources that a command changes or reads.
 fn affected_paths(state: &State, command: &Command) -> Vec<String> {
     let of_deployment = |id: &DeploymentId| match state.deployments.get(id) {
         Some(deployment) => deployment.affected().into_iter().map(|id| id.0).collect(),

@@ -24,7 +24,7 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The data that all requests share.
+/// State shared by all requests.
 pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) open_api: bool,
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) view_cache: ViewCache,
     /// The node's name.
     pub(crate) hostname: String,
-    /// The name for container networks whose definition gives none.
+    /// Default name for container networks that are defined without a name.
     pub(crate) default_network_name: Option<String>,
     /// Bound HTTP port.
     pub(crate) port: u16,
@@ -55,7 +55,7 @@ pub(crate) struct Shared {
     pub(crate) counts: Counts,
 }
 
-/// Requests since start, for `/metrics`.
+/// Request counters since startup, for `/metrics`.
 #[derive(Default)]
 pub(crate) struct Counts {
     pub(crate) requests: AtomicU64,
@@ -85,7 +85,7 @@ impl Shared {
         matches!(*self.api.masters.leader_route().borrow(), LeaderRoute::Local { .. })
     }
 
-    /// Requests being handled now.
+    /// Returns the number of in-flight requests.
     pub(crate) fn active(&self) -> usize {
         REQUESTS_MAX.saturating_sub(self.requests.available_permits())
     }
@@ -94,7 +94,7 @@ impl Shared {
 /// The body of a request and its pending protocol upgrade.
 pub(crate) struct Content {
     pub(crate) body: Body,
-    /// Present when the client asked to switch protocols.
+    /// Set if the client requested a protocol upgrade.
     pub(crate) upgrade: Option<hyper::upgrade::OnUpgrade>,
 }
 
@@ -115,19 +115,18 @@ pub(crate) struct Call {
     pub(crate) aim: Option<ForwardTarget>,
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
-    /// Path and query, as the client wrote them.
+    /// Path and query, exactly as the client sent them.
     pub(crate) uri: Uri,
-    /// Path of the request, as the client wrote it.
+    /// Request path, exactly as the client sent it.
     pub(crate) path: String,
     pub(crate) query: Query,
-    /// Cancelling this token ends the client's connection at once.
+    /// Cancelling this token closes the client's connection immediately.
     pub(crate) hangup: CancellationToken,
     pub(crate) access: Access,
 }
 
 impl Call {
-    /// Read a body that defines apps, pods or groups, and add the defaults from this node's
-    /// settings.
+    /// Applies the defaults from this node's settings to a body that defines apps, pods or groups.
     pub(crate) fn definition(&self, mut body: Value) -> Value {
         if let Some(name) = &self.shared.default_network_name {
             name_networks(&mut body, name);
@@ -145,13 +144,13 @@ impl Call {
         Call { api_override: Some(Api { store, ..self.shared.api.clone() }), ..self.clone() }
     }
 
-    /// `host:port` that the client used for this node.
+    /// Returns the `host:port` that the client used to reach this node.
     pub(crate) fn host(&self) -> String {
         let host = self.headers.get(header::HOST).and_then(|host| host.to_str().ok());
         host.map_or_else(|| self.shared.address(), str::to_string)
     }
 
-    /// The client's address, as events show it.
+    /// Returns the client's IP address as it appears in events.
     pub(crate) fn client_ip(&self) -> String {
         self.peer.address().unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string()
     }

@@ -1,4 +1,4 @@
-//! Writes the changes of a handler to the log, and reports the started deployment to the client.
+//! Commits a handler's changes to the Raft log and reports the resulting deployment to the client.
 
 use super::Api;
 use super::call::Call;
@@ -60,7 +60,7 @@ pub(crate) async fn with_propose_timeout<T>(
     proposed.map_err(|_| ApiError::ProposeTimeout)
 }
 
-/// Change apps in one deployment.
+/// Changes several apps in a single deployment.
 pub(crate) async fn apps(
     call: &Call,
     changes: Vec<AppChange>,
@@ -69,7 +69,7 @@ pub(crate) async fn apps(
     start(call, changes, force, false).await
 }
 
-/// Changes a single app or pod. Events report the request as targeting only that one.
+/// Changes a single app or pod. Events report the request as targeting only that app or pod.
 pub(crate) async fn one(call: &Call, change: AppChange, force: bool) -> Result<Started, ApiError> {
     start(call, vec![change], force, true).await
 }

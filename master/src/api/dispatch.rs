@@ -1,4 +1,4 @@
-//! Handles every request in this order: access, limits, endpoint, handler, common headers.
+//! The request pipeline: access check, limits, routing, handler and common headers, in that order.
 
 use super::access;
 use super::edit_locks::EditLocks;
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 const METRONOME_PATHS: [&str; 2] = ["/v1/jobs", "/service/metronome"];
 
-/// Build the router of the whole API.
+/// Builds the router for the whole API.
 pub(crate) fn router(
     api: Api,
     config: &ApiConfig,
@@ -160,7 +160,7 @@ async fn admit(shared: Arc<Shared>, mut request: Request<Body>) -> Result<Reply,
     Ok(call.access.attach(reply))
 }
 
-/// A URI without scheme and host: a proxy request contains those of this node.
+/// Strips the scheme and host from a URI. Proxy-style requests include this node's scheme and host.
 fn origin_form(uri: Uri) -> Uri {
     uri.path_and_query().cloned().map_or(Uri::from_static("/"), Uri::from)
 }
@@ -175,8 +175,8 @@ pub(crate) async fn serve_locally(
         Some(endpoint) => {
             let asked;
             let call = match call.who {
-                // Only a node without the cluster state serves an unauthenticated request itself,
-                // so a master must verify it.
+                // Only a node without the cluster state serves an unverified request locally, so a
+                // master must verify the credentials.
                 Principal::Unverified => {
                     asked = Call { who: login::verify_on_master(call).await?, ..call.clone() };
                     revocation::watch(&asked);
@@ -208,7 +208,7 @@ pub(crate) async fn serve_locally(
     }
 }
 
-/// Whether the method only reads; HEAD is a GET for which hyper omits the body.
+/// Returns whether the method is read-only. HEAD is handled as a GET whose body hyper omits.
 pub(crate) fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 /// for each other.
 const STRIPES: usize = 256;
 
-/// The locks for changes.
+/// A global lock and striped per-app locks for changes to definitions.
 pub(crate) struct EditLocks {
     all: RwLock<()>,
     apps: Vec<Mutex<()>>,

@@ -94,7 +94,7 @@ pub(crate) enum ResponseFormat {
     Json,
     /// The handler chooses.
     Any,
-    /// A stream, so there is no HEAD for it.
+    /// A streaming response. HEAD is not supported.
     Stream,
 }
 
@@ -102,13 +102,14 @@ pub(crate) enum ResponseFormat {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PathBehavior {
     Usual,
-    /// For methods that it does not list, the path matches another resource.
+    /// Requests with a method that the path does not list fall through to the next matching
+    /// resource.
     OwnMethodsOnly,
     /// An idempotent change that can be resent if its response was lost.
     Repeatable,
-    /// The body is read while it arrives, even if it is short.
+    /// The request body is streamed instead of buffered, even if it is small.
     Streamed,
-    /// Needs no login.
+    /// Does not require authentication.
     Public,
 }
 
@@ -137,10 +138,10 @@ pub(crate) struct RouteMatch {
     pub(crate) params: PathParams,
 }
 
-/// Find the resource for a path; `None`: there is none.
+/// Returns the resource that matches a request path, if any.
 pub(crate) fn find(method: &Method, path: &str) -> Option<RouteMatch> {
     let mut segments = path::segments(path);
-    // Chronos' paths before its version 3.
+    // Before version 3, Chronos' paths had no `/v1` prefix.
     if segments.first().is_some_and(|first| first == "scheduler") {
         segments.insert(0, "v1".into());
     }
@@ -170,7 +171,7 @@ impl RouteMatch {
         self.resource.endpoint(method)
     }
 
-    /// The methods of this path, for the `Allow` header.
+    /// Returns the value of the `Allow` header for this path.
     pub(crate) fn allow(&self) -> String {
         let own = self.resource.endpoints.iter().map(|endpoint| endpoint.method.as_str());
         let head = self.endpoint(&Method::HEAD).map(|_| "HEAD");
@@ -224,7 +225,7 @@ mod tests {
         for resource in RESOURCES {
             for endpoint in resource.endpoints {
                 let reads = endpoint.method == Method::GET;
-                // A plugin is always unknown, whatever the method.
+                // Plugin paths respond with 404 for every method.
                 let fits = reads
                     || endpoint.requirement > Requirement::ViewAll
                     || resource.path.contains("plugin");

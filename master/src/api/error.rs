@@ -33,7 +33,8 @@ pub(crate) enum ApiError {
     WrongType { details: Vec<FieldError> },
     #[error("Object is not valid")]
     NotValid { details: Vec<FieldError> },
-    /// A bad argument outside the body: timestamp, selector, a combination of query keys.
+    /// An invalid argument outside the body, such as a timestamp, a selector or a combination of
+    /// query parameters.
     #[error("{0}")]
     Argument(String),
     #[error("You cannot use scale and wipe at the same time.")]
@@ -78,7 +79,8 @@ pub(crate) enum ApiError {
     ImageUnknown(String),
     #[error("There is no leader")]
     NoLeader,
-    /// Tells the forwarding node that nothing was changed and that it must retry on the leader.
+    /// Signals to the forwarding node that nothing was changed and that it must retry on the
+    /// leader.
     #[error("this master is no longer the leader. Retry the request")]
     NotLeader,
     #[error("{0}")]
@@ -171,7 +173,8 @@ pub(crate) enum ApiError {
     TooManyStreams,
     #[error("{max} event streams are already open. Try again after one closes")]
     TooManyEventStreams { max: usize },
-    /// `away` lists the unreachable candidates: the user most likely wants to remove one of them.
+    /// `away` lists the unreachable candidates, which are the nodes that the user most likely wants
+    /// to remove.
     #[error("'{name}' could be any of: {}", format_candidates(candidates, away))]
     Ambiguous { name: String, candidates: Vec<String>, away: Vec<String> },
     #[error("task {0} is not running")]
@@ -292,7 +295,7 @@ impl ApiError {
         }
     }
 
-    /// The message for the client.
+    /// Returns the error message for the client.
     pub(crate) fn message(&self) -> String {
         match self {
             ApiError::Propose(ProposeError::Rejected(rejection)) => rejection_message(rejection),

@@ -16,7 +16,7 @@ const LOOKUP_ATTEMPTS_MAX: usize = 3;
 /// Defines which local clients may use this node's API.
 #[derive(Clone, Debug)]
 pub struct LocalAccess {
-    /// The user that started the node, besides root.
+    /// The user who started the node. This user is trusted in addition to root.
     pub owner: Option<u32>,
     /// The cgroup that holds all tasks of this node.
     pub tasks: String,
@@ -32,7 +32,7 @@ pub(crate) enum LocalClient {
     Unknown,
 }
 
-/// A socket in the kernel's list.
+/// A socket entry from `/proc/net/tcp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     uid: u32,
@@ -67,7 +67,7 @@ impl LocalAccess {
         Ok(false)
     }
 
-    /// Whether a process is in the tasks' cgroup, in any hierarchy.
+    /// Returns whether a process is in the tasks' cgroup, in any hierarchy.
     fn is_in_task_cgroup(&self, process: &Path) -> bool {
         let cgroups = fs::read_to_string(process.join("cgroup")).unwrap_or_default();
         cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
@@ -92,7 +92,7 @@ fn find_socket(client: SocketAddr) -> Option<Entry> {
 fn find_socket_once(client: SocketAddr) -> Option<Entry> {
     let sought = [
         ("/proc/self/net/tcp", proc_format(client)),
-        // A socket for both families lists an IPv4 address as a mapped one.
+        // A dual-stack socket lists its IPv4 address as an IPv4-mapped IPv6 address.
         ("/proc/self/net/tcp6", proc_format(mapped(client))),
     ];
     sought.iter().find_map(|(path, address)| {
@@ -120,7 +120,7 @@ fn proc_format(address: SocketAddr) -> String {
     format!("{}:{:04X}", words.collect::<String>(), address.port())
 }
 
-/// Parse a line if its local address is `local` and a process holds the socket.
+/// Parses a socket table line if its local address is `local` and a process holds the socket.
 fn entry(line: &str, local: &str) -> Option<Entry> {
     let mut fields = line.split_whitespace().skip(1);
     if fields.next() != Some(local) {

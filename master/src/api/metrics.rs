@@ -16,11 +16,11 @@ use std::sync::atomic::Ordering;
 
 /// Maximum number of apps with per-app metrics. Further apps are omitted.
 const APPS_MAX: usize = 1000;
-/// Milliseconds of a tick in `/proc`.
+/// Length of a clock tick in `/proc`, in milliseconds.
 const TICK_MS: u64 = 10;
 
-/// JSON in Dropwizard's format, or text in Prometheus' format for a scraper and at
-/// `/metrics/prometheus`.
+/// Serves the metrics as Prometheus text to scrapers and at `/metrics/prometheus`, and as
+/// Dropwizard JSON otherwise.
 pub(crate) async fn metrics(call: &Call, text: bool) -> Reply {
     let classic = MarathonMetrics::read(call);
     if !text && !is_scraper(&call.headers) {
@@ -85,7 +85,7 @@ fn process_metrics(out: &mut PrometheusText, call: &Call) {
     out.head("bramble_build_info", "gauge", "The version of bramble.");
     out.value("bramble_build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
     let stat = read("stat");
-    // The name of the program is in parentheses, and may contain spaces.
+    // The process name is in parentheses and may contain spaces.
     let fields: Vec<&str> =
         stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |place: usize| fields.get(place).and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
@@ -306,7 +306,7 @@ fn cluster_metrics(out: &mut PrometheusText, state: &State) {
     }
 }
 
-/// Metrics with the names of Marathon 1.8, and their present values.
+/// Current values of the metrics that use Marathon 1.8's names.
 struct MarathonMetrics {
     gauges: Vec<(&'static str, f64)>,
     counters: Vec<(&'static str, u64)>,
@@ -375,7 +375,7 @@ impl MarathonMetrics {
     }
 }
 
-/// The number of groups that contain apps, with the root.
+/// Counts the groups that contain apps, including the root group.
 fn groups<'a>(apps: impl Iterator<Item = &'a AppId>) -> usize {
     let mut all: BTreeSet<&str> = ["/"].into();
     for id in apps {

@@ -65,14 +65,14 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Where the API listens and how it names its node.
+/// Configuration of the API server.
 #[derive(Clone)]
 pub struct ApiConfig {
-    /// TCP address to bind; port 0 takes any (see [`Listeners::http`]).
+    /// TCP address to bind. Port 0 selects a free port (see [`Listeners::http`]).
     pub http: SocketAddr,
     /// A second TCP address that serves the same API (`--chronos`).
     pub chronos: Option<SocketAddr>,
-    /// Path of the local socket, made with mode 0600.
+    /// Path of the local socket, which is created with mode 0600.
     pub socket: PathBuf,
     /// Accept requests from other hosts (`--open-api`).
     pub open_api: bool,
@@ -83,11 +83,12 @@ pub struct ApiConfig {
     pub locals: LocalAccess,
     /// The node's name, as shown in the leader's address.
     pub hostname: String,
-    /// Name of container networks whose definition gives none (`--default-network-name`).
+    /// Default name for container networks that are defined without a name
+    /// (`--default-network-name`).
     pub default_network_name: Option<String>,
     /// Origins allowed to read responses (`--access-control-allow-origin`).
     pub allow_origins: Vec<String>,
-    /// The store for artifacts, if there is one.
+    /// The artifact store, if enabled.
     pub artifacts: Option<Arc<Artifacts>>,
     /// Every setting of the node, as `/config` shows it.
     pub settings: serde_json::Value,
@@ -156,7 +157,7 @@ pub struct Api {
     /// Only on a master.
     pub roster: Option<Arc<Roster>>,
     pub callers: Arc<Callers>,
-    /// The reason why the cluster refuses this node, if it does.
+    /// Set if the cluster has rejected this node.
     pub verdict: watch::Receiver<Option<Dismissal>>,
 }
 
@@ -177,14 +178,14 @@ impl Api {
         self.roster.as_ref()?.membership.log_damage()
     }
 
-    /// Whether `store` can stand in for the leader's state. The empty store of a master that has
-    /// lost its log would claim that there are no apps.
+    /// Returns whether `store` can substitute for the leader's state. A master that has lost its
+    /// log has an empty store, which would wrongly report that there are no apps.
     pub(crate) fn knows_cluster(&self) -> bool {
         self.has_state && self.log_damage().is_none()
     }
 
-    /// The reason why the cluster refuses this node, if it does; a master may also find it in its
-    /// log.
+    /// Returns why the cluster has rejected this node, if it has. A master can also learn of its
+    /// removal from its own log.
     pub(crate) fn dismissal(&self) -> Option<Dismissal> {
         let own = self.roster.as_ref().map(|roster| &roster.own);
         let removed = self.store.read(|s| own.is_some_and(|own| s.removed.contains_key(own)));

@@ -29,7 +29,7 @@ mod tests {
     use bramble_protocol::rest::parse::{Kind, unread_keys};
     use serde_json::{Map, Value};
 
-    /// An object with every field of a schema, and one element in each list.
+    /// Builds a sample object with every field of a schema and one element in each list.
     fn sample(schema: &Value) -> Value {
         if let Some(fields) = schema["properties"].as_object() {
             let all = fields.iter().map(|(key, field)| (key.clone(), sample(field)));

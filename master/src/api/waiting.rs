@@ -24,7 +24,7 @@ pub async fn while_waiting<T>(
 async fn refuse(listeners: &Listeners, why: &str) -> std::convert::Infallible {
     let answer = unavailable_response(why);
     loop {
-        // A client that could not be accepted tries again.
+        // Accept errors are ignored; the client will retry.
         tokio::select! {
             Ok((stream, _)) = listeners.tcp.accept() => respond(stream, answer.clone()),
             Ok((stream, _)) = listeners.unix.accept() => respond(stream, answer.clone()),

@@ -1,13 +1,13 @@
-//! `uris` and `fetch`.
+//! Normalizes the `uris` and `fetch` fields.
 
 use bramble_core::model::Fetch;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::update::AppUpdate;
 
-/// Endings of archives that `uris` unpacked.
+/// File extensions of archives that the legacy `uris` field extracts.
 const ARCHIVES: [&str; 7] = [".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"];
 
-/// The files to fetch, or `None` if the request does not contain them.
+/// Returns the files to fetch, or `None` if the request does not set them.
 pub(super) fn fetch(update: &AppUpdate, errors: &mut Vec<FieldError>) -> Option<Vec<Fetch>> {
     let uris = update.uris.given();
     let fetch = update.fetch.given();

@@ -1,4 +1,4 @@
-//! The container and its port mappings, from the old and the new keys.
+//! Normalizes the container and its port mappings from legacy and current fields.
 
 use bramble_core::model::*;
 use bramble_protocol::rest::error::FieldError;
@@ -7,7 +7,8 @@ use bramble_protocol::rest::update::{
 };
 use std::collections::BTreeMap;
 
-/// The container of the result: the complete one from the request, else the base's.
+/// Returns the container from the request, which replaces the base's entirely, or else the base's
+/// container.
 pub(super) fn resolve(
     update: &AppUpdate,
     base: Option<&App>,
@@ -29,7 +30,7 @@ pub(super) fn resolve(
     }
 }
 
-/// The container for an app that has a network but no container.
+/// Returns the default container for an app that has a network but no container.
 fn empty() -> Container {
     Container {
         kind: ContainerKind::Mesos,
@@ -86,7 +87,7 @@ fn image(docker: &DockerUpdate) -> DockerImage {
     }
 }
 
-/// `ipAddress.discovery.ports`, which were never mapped to the host.
+/// Converts `ipAddress.discovery.ports` to port mappings. These ports never have a host port.
 fn with_discovery(
     mut container: Container,
     ports: &[DiscoveryPort],
@@ -109,16 +110,17 @@ fn with_discovery(
     container
 }
 
-/// Remove the mappings of an app on the host network. With `keeps`, mappings that the request has
-/// together with `networks` stay, so that `core::validate` reports them.
+/// Removes the port mappings of an app on the host network. With `keeps`, mappings that the request
+/// sets together with `networks` are retained, so that `core::validate` can report them.
 pub(super) fn drop_mappings(container: &mut Container, keeps: bool) {
     if !(keeps && container.port_mappings.as_ref().is_some_and(|m| !m.is_empty())) {
         container.port_mappings = None;
     }
 }
 
-/// Give an app off the host network its mappings: the default one if there are none, more if
-/// `ports` has more entries, and on the bridge a host port for each.
+/// Completes the port mappings of an app that is not on the host network. Adds a default mapping if
+/// none are set, and one for each extra entry in `ports`. On a bridge network, every mapping gets a
+/// host port.
 pub(super) fn with_mappings(
     container: Option<Container>,
     is_bridge: bool,

@@ -1,23 +1,24 @@
-//! The defaults of an app (Marathon's contract, section 3).
+//! Default values for apps (Marathon's contract, section 3).
 
 use bramble_core::model::*;
 use bramble_protocol::rest::update::{AppUpdate, UpgradeUpdate};
 
-/// For apps with volumes, which cannot be in two places: never exceeds the desired instance count.
+/// For apps with volumes: never exceeds the desired instance count, because a volume cannot be in
+/// two places at once.
 const UPGRADE_WITH_VOLUMES: UpgradeStrategy =
     UpgradeStrategy { min_health_ppm: PPM / 2, max_over_ppm: 0 };
-/// For singletons: the old instance ends before the new one starts.
+/// For singletons: the old instance stops before the new instance starts.
 const UPGRADE_SINGLE: UpgradeStrategy = UpgradeStrategy { min_health_ppm: 0, max_over_ppm: 0 };
 const UNREACHABLE: UnreachableStrategy =
     UnreachableStrategy::After { inactive_ms: 0, expunge_ms: 0 };
 const RELAUNCH_ESCALATION_MS: u64 = 3_600_000;
 
-/// A new app with only default values.
+/// Creates an app with default values.
 pub(super) fn app(id: AppId, now: Time) -> App {
     App { version: now, last_scaling: now, last_config_change: now, ..App::with_defaults(id) }
 }
 
-/// Set the defaults that depend on the kind of the app.
+/// Sets the defaults that depend on the kind of app.
 pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
     if app.is_resident() && app.residency.is_none() {
         app.residency = Some(Residency {
@@ -25,14 +26,14 @@ pub(super) fn for_kind(update: &AppUpdate, base: Option<&App>, app: &mut App) {
             task_lost_behavior: "WAIT_FOREVER".into(),
         });
     }
-    // Residency depends on volumes: without volumes it must be removed.
+    // Residency only applies to apps with volumes.
     if !app.is_resident() {
         app.residency = None;
     }
     let usual = default_upgrade(app);
     match (update.upgrade.given(), base) {
         (Some(given), _) => app.upgrade = upgrade(given),
-        // A default value is replaced by the new default if the kind of the app changes.
+        // Keep a customized strategy. A default strategy follows changes in the kind of app.
         (None, Some(base)) if base.upgrade != default_upgrade(base) => {}
         (None, _) => app.upgrade = usual,
     }
@@ -59,7 +60,7 @@ fn default_unreachable(app: &App) -> UnreachableStrategy {
     if app.is_resident() { UnreachableStrategy::Disabled } else { UNREACHABLE }
 }
 
-/// A given object replaces the whole strategy; missing keys get Marathon's normal default.
+/// Builds a complete strategy from the request. Omitted keys get Marathon's standard defaults.
 fn upgrade(given: &UpgradeUpdate) -> UpgradeStrategy {
     UpgradeStrategy {
         min_health_ppm: given.min_health_ppm.unwrap_or(UPGRADE_DEFAULT.min_health_ppm),

@@ -1,7 +1,8 @@
-//! Translates a group in a request into changes: relative ids, replaced members, scaling.
+//! Translates a group request into changes: resolves relative ids, replaces members and scales
+//! apps.
 //!
-//! Without IO, like the rest of this module. `core` finds conflicts with existing apps, locks and
-//! cycles when the changes are applied.
+//! Like the rest of `normalize`, this module performs no I/O. `core` detects conflicts with
+//! existing apps, locks and dependency cycles when it applies the changes.
 
 use super::normalize;
 use bramble_core::command::{AppChange, GroupChange};
@@ -13,24 +14,24 @@ use bramble_protocol::rest::update::{AppUpdate, Field};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Largest number of instances of an app (Marathon's 32-bit integer).
+/// Maximum number of instances per app (a 32-bit integer in Marathon).
 const INSTANCES_MAX: u64 = i32::MAX as u64;
-/// Largest number of errors for one request; more would only repeat the same.
+/// Maximum number of errors reported per request. More errors would only be repetitive.
 const ERRORS_MAX: usize = 200;
 
 const NOT_EXCLUSIVE: &str = "not allowed in conjunction with other properties.";
 
-/// The changes from a request about a group.
+/// The changes that result from a group request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupChanges {
     pub groups: Vec<GroupChange>,
     pub apps: Vec<AppChange>,
 }
 
-/// Resolve a group's id, as written in the request, relative to the group `base`.
+/// Resolves a group id from a request relative to the group `base`.
 ///
 /// # Errors
-/// All rules that the id breaks, at `/id`.
+/// Every rule that the id violates, reported at `/id`.
 pub fn resolve_group_id(text: &str, base: &GroupId) -> Result<GroupId, FieldError> {
     match validate::resolve_path(text, base.as_str()) {
         Ok(path) => Ok(GroupId(path)),
@@ -38,11 +39,11 @@ pub fn resolve_group_id(text: &str, base: &GroupId) -> Result<GroupId, FieldErro
     }
 }
 
-/// Check that a request is either a single command (`scaleBy`, `version`) or a definition, never
-/// both.
+/// Checks that a request is either a single operation (`scaleBy`, `version`) or a definition, but
+/// not both.
 ///
 /// # Errors
-/// The command's key, if the request also has other keys.
+/// An error at the operation's key, if the request also has other keys.
 pub fn check_exclusive(update: &GroupUpdate) -> Result<(), Vec<FieldError>> {
     let orders =
         [("/scaleBy", update.scale_by_ppm.is_given()), ("/version", update.version.is_given())];
@@ -53,10 +54,10 @@ pub fn check_exclusive(update: &GroupUpdate) -> Result<(), Vec<FieldError>> {
     Err(given.map(|(path, _)| FieldError::new(*path, NOT_EXCLUSIVE)).collect())
 }
 
-/// The changes that give the group `id` the definition in `update`.
+/// Returns the changes that apply the definition in `update` to group `id`.
 ///
 /// # Errors
-/// All errors in the whole tree, each with its path.
+/// All validation errors in the tree, each with its path.
 pub fn define(
     update: &GroupUpdate,
     id: &GroupId,
@@ -107,7 +108,8 @@ impl<'a> Walk<'a> {
             None => known.unwrap_or_default(),
         };
         self.work.groups.push(GroupChange::Put { id: id.clone(), dependencies });
-        // Pods are defined separately: a group's `pods` are only copied from an earlier response.
+        // Ignore `pods`: they are defined through their own endpoint, and appear here only if the
+        // client copied an earlier response.
         if let Some(apps) = update.apps.given() {
             for (i, app) in apps.iter().enumerate() {
                 self.member(app, id, &format!("{path}/apps({i})"));
@@ -134,7 +136,7 @@ impl<'a> Walk<'a> {
         ids
     }
 
-    /// Remove the apps directly in a group that the request does not define.
+    /// Removes the group's direct child apps that the request does not define.
     fn remove_others(&mut self, group: &GroupId) {
         let members = self.current.apps_below(group);
         let gone = members.filter(|(id, app)| {
@@ -143,7 +145,8 @@ impl<'a> Walk<'a> {
         self.work.apps.extend(gone.map(|(id, _)| AppChange::Remove(id.clone())));
     }
 
-    /// The id of an app or a pod, if it is valid and used only once.
+    /// Resolves an app or pod id. Records an error and returns `None` if the id is invalid or
+    /// duplicated.
     fn own_id(&mut self, id: &Field<String>, group: &GroupId, path: &str) -> Option<AppId> {
         let resolved = match id.given() {
             Some(text) => validate::resolve(text, group.as_str())
@@ -255,8 +258,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// A member with an absolute id must be a direct child of its group; a relative id must not lead
-/// out of the group.
+/// Checks a member's id. An absolute id must be a direct child of the group, and a relative id must
+/// not escape the group.
 fn check_child(text: &str, id: &str, group: &GroupId) -> Result<(), FieldError> {
     let inside = id.starts_with(&group.prefix()) && id != group.as_str();
     let child = !text.starts_with('/') || group.is_root() || is_direct(id, group);
@@ -270,10 +273,10 @@ fn is_direct(id: &str, group: &GroupId) -> bool {
     GroupId::parent_of(id).as_ref() == Some(group)
 }
 
-/// The changes that multiply the count of every app below `id`, rounded up.
+/// Returns the changes that multiply the instance count of every app below `id`, rounding up.
 ///
 /// # Errors
-/// The new count of an app is too large, at `/scaleBy`.
+/// An app's new instance count is too large, reported at `/scaleBy`.
 pub fn scale(
     current: &Group,
     id: &GroupId,
@@ -295,7 +298,7 @@ pub fn scale(
     if broken.is_empty() { Ok(work) } else { Err(fields(&broken)) }
 }
 
-/// The changes that restore everything below `id` to its state in `earlier`.
+/// Returns the changes that restore everything below `id` to its state in `earlier`.
 pub fn restore(current: &Group, id: &GroupId, earlier: &Group) -> GroupChanges {
     let mut work = GroupChanges::default();
     let own = |group: &Group| group.groups.get(id).map(|r| (id.clone(), r.dependencies.clone()));

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 const DISCONNECT_S_MAX: u64 = 7 * 24 * 3600;
-/// The file in the sandbox to which a command that is a URL is downloaded.
+/// Name of the sandbox file that a command URL is downloaded to.
 const FETCHED_COMMAND: &str = "command";
 /// Chronos' defaults.
 const RETRIES: u64 = 2;
@@ -121,7 +121,7 @@ pub fn job(
 /// Returns the app for a run with overridden arguments.
 pub fn with_arguments(job: &Job, arguments: &str) -> App {
     let mut app = (*job.app).clone();
-    // A shell reads quotes itself.
+    // Shell commands need no splitting, because the shell parses the quotes.
     let quoted = if job.shell { None } else { shlex::split(arguments) };
     let words = quoted.unwrap_or_else(|| {
         let words = arguments.split_whitespace().map(str::to_string);
@@ -163,7 +163,7 @@ fn invocation(
     }
 }
 
-/// Chronos downloads and runs a command that is a URL.
+/// Returns the URL at the start of a shell command. Chronos downloads such a command and runs it.
 fn command_url(command: &str, shell: bool) -> Option<&str> {
     let first = command.split_whitespace().next().filter(|_| shell)?;
     (first.starts_with("http://") || first.starts_with("https://")).then_some(first)
@@ -241,7 +241,7 @@ fn with_job_path(error: FieldError) -> FieldError {
     FieldError { path, ..error }
 }
 
-/// Whether a schedule is an ISO 8601 repeat without a start.
+/// Returns whether the schedule is an ISO 8601 repeating interval without a start time.
 fn starts_now(object: &Map<String, Value>) -> bool {
     let schedule = object.get("schedule").and_then(Value::as_str).unwrap_or_default();
     schedule.split('/').nth(1).is_some_and(|start| start.trim().is_empty())

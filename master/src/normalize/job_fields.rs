@@ -99,7 +99,7 @@ pub fn unknown(body: &Value) -> Vec<FieldError> {
     job.into_iter().chain(outer).chain(inner).chain(items).collect()
 }
 
-/// The fields of an object that are not among the known ones.
+/// Returns an error for each field of an object that is not in `known`.
 fn unknown_fields(
     object: Option<&Value>,
     path: &str,

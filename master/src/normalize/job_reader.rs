@@ -157,8 +157,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the policy for missed runs. With Chronos 2's `epsilon`, runs that are later than that
-    /// are skipped by default.
+    /// Reads the policy for missed runs. If Chronos 2's `epsilon` is set, the default is to skip
+    /// runs that are more than `epsilon` late.
     pub fn missed(&mut self) -> MissedRunPolicy {
         match self.text("missed").to_ascii_lowercase().as_str() {
             "" if self.get("epsilon").is_some() => MissedRunPolicy::Skip,
@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The items of a list.
+    /// Reads a list field.
     fn items(&mut self, field: &str) -> &'a [Value] {
         match self.get(field) {
             None => &[],
@@ -222,7 +222,7 @@ impl<'a> Reader<'a> {
         Some(json!({ "type": kind, "docker": docker, "volumes": of("volumes", json!([])) }))
     }
 
-    /// `uris` is the older form of `fetch`.
+    /// Reads `fetch` and merges in its legacy equivalent, `uris`.
     pub fn fetch(&mut self) -> Value {
         let uris = self.texts("uris").into_iter();
         let uris = uris.map(|uri| json!({ "uri": uri, "extract": true }));
@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
             one
         };
         let fetch = self.items("fetch").iter().map(named);
-        // A list that Chronos printed has the same files in both fields.
+        // Jobs exported from Chronos list the same files in both fields.
         let mut all: Vec<Value> = fetch.collect();
         let uri = |one: &Value| one.get("uri").cloned();
         let more: Vec<Value> =
@@ -265,7 +265,8 @@ impl<'a> Reader<'a> {
         Value::Array(read)
     }
 
-    /// Variables, and the secrets that they name: the value may be `{"secret": "name"}`.
+    /// Reads the environment variables and the secrets that they reference. A value may be
+    /// `{"secret": "name"}`.
     pub fn environment(&mut self) -> (Map<String, Value>, Map<String, Value>) {
         let (mut env, mut secrets) = (Map::new(), Map::new());
         let pairs = self.items("environmentVariables").iter().map(|one| {

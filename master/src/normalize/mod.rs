@@ -1,9 +1,10 @@
-//! Translates a request into an app: defaults, legacy keys, merging with the current definition.
+//! Translates a request into an app: applies defaults, converts legacy keys and merges with the
+//! current definition.
 //!
-//! Without IO, like `core`: the same request, base and time give the same app. `core::validate`
-//! checks the result; here only mixtures of old and new keys are refused, because they are not
-//! visible in the result. Service ports stay 0 and versions are a proposal: the state machine sets
-//! both when it applies the change.
+//! Like `core`, this module performs no I/O: the same request, base and time always produce the
+//! same app. `core::validate` validates the result. This module only rejects conflicts between
+//! legacy and current keys, which are not visible in the result. Service ports stay 0 and versions
+//! are provisional; the state machine assigns both when it applies the change.
 
 mod artifact;
 mod container;
@@ -24,19 +25,19 @@ use bramble_core::validate;
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::update::{AppUpdate, Field};
 
-/// Resolve an app id, as written in the request, relative to the absolute path `base` (`/` for the
-/// root).
+/// Resolves an app id from a request relative to the absolute path `base` (`/` for the root).
 ///
 /// # Errors
-/// All rules of Marathon's contract, section 3.1, that the id breaks, at `/id`.
+/// Every rule in section 3.1 of Marathon's contract that the id violates, reported at `/id`.
 pub fn resolve_id(text: &str, base: &str) -> Result<AppId, FieldError> {
     validate::resolve(text, base).map_err(|errors| FieldError { path: "/id".into(), errors })
 }
 
-/// The app that results from `update`: a new one without `base`, else `base` with the given values
-/// (objects and lists are replaced as a whole). To replace a definition completely, omit `base`.
+/// Returns the app that results from `update`. With `base`, the update is applied on top of it, and
+/// objects and lists are replaced rather than merged. Omit `base` to create an app or to replace a
+/// definition completely.
 ///
-/// `id` is the resolved id; the one in `update` is ignored.
+/// `id` is the resolved id; the id in `update` is ignored.
 ///
 /// # Errors
 /// All invalid combinations of keys, by path.
@@ -79,12 +80,12 @@ pub fn normalize(
 }
 
 fn merge_command(update: &AppUpdate, app: &mut App) {
-    // An empty list counts as missing, and so does an empty command with an image: definitions from
-    // 2015 have one.
+    // Treat empty `args` as missing, and likewise an empty `cmd` with an image, which occurs in
+    // definitions from 2015.
     let has_image = app.container.as_ref().is_some_and(|c| c.docker.is_some());
     app.cmd = update.cmd.or_option(app.cmd.take()).filter(|cmd| !(has_image && cmd.is_empty()));
     app.args = update.args.or_option(app.args.take()).filter(|args| !args.is_empty());
-    // An app has one of the two, so a new one replaces the other.
+    // `cmd` and `args` are mutually exclusive, so setting either clears the other.
     match (&update.cmd, &update.args) {
         (Field::Given(_), Field::Absent) => app.args = None,
         (Field::Absent, Field::Given(args)) if !args.is_empty() => app.cmd = None,
@@ -140,7 +141,7 @@ fn dependencies(update: &AppUpdate, errors: &mut Vec<FieldError>) -> Option<Vec<
     let mut ids: Vec<AppId> = Vec::new();
     for (i, text) in texts.iter().enumerate() {
         match validate::resolve(text, "/") {
-            // Dependencies are a set: a repeated app has no effect.
+            // Dependencies are a set, so duplicates are ignored.
             Ok(id) if ids.contains(&id) => {}
             Ok(id) => ids.push(id),
             Err(messages) => {
@@ -151,7 +152,7 @@ fn dependencies(update: &AppUpdate, errors: &mut Vec<FieldError>) -> Option<Vec<
     Some(ids)
 }
 
-/// Combine the errors to one entry for each path, like Marathon.
+/// Merges the errors into one entry per path, as Marathon does.
 fn grouped(errors: Vec<FieldError>) -> Vec<FieldError> {
     let mut out: Vec<FieldError> = Vec::new();
     for error in errors {
@@ -163,7 +164,7 @@ fn grouped(errors: Vec<FieldError>) -> Vec<FieldError> {
     out
 }
 
-/// Take a given value; if it is absent or null, the old value stays.
+/// Overwrites `place` if the field is set. An absent or null field leaves it unchanged.
 fn assign<T: Clone>(field: &Field<T>, place: &mut T) {
     if let Some(value) = field.given() {
         place.clone_from(value);

@@ -1,5 +1,5 @@
-//! Networks and ports: the old forms are converted to the present one (Marathon's contract, section
-//! 4).
+//! Normalizes networks and ports, converting legacy fields to the current format (Marathon's
+//! contract, section 4).
 
 use super::container;
 use bramble_core::model::*;
@@ -7,24 +7,25 @@ use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::update::{AppUpdate, DockerNetwork, NetworkMode, NetworkUpdate};
 use std::collections::BTreeMap;
 
-/// The name with which `ipAddress` selects the agents' own bridge (Marathon's `mesos_bridge_name`).
+/// The network name in `ipAddress` that selects the agent's bridge (Marathon's
+/// `mesos_bridge_name`).
 const BRIDGE_NAME: &str = "mesos-bridge";
 
-/// The result for networks, container and ports together.
+/// The normalized networks, container and ports of an app.
 pub(super) struct Networking {
     pub networks: Vec<Network>,
     pub container: Option<Container>,
     pub port_definitions: Vec<PortDefinition>,
 }
 
-/// The form in which the request gives its networks.
+/// The syntax that the request uses for its networks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NetworkSyntax {
     /// `networks`.
     Canonical,
     /// `container.docker.network` or `ipAddress`.
     Legacy,
-    /// The request has none.
+    /// The request does not specify a network.
     Unspecified,
 }
 
@@ -88,7 +89,7 @@ fn refuse_mixtures(update: &AppUpdate, errors: &mut Vec<FieldError>) {
         "/",
         "cannot mix deprecated and canonical network APIs",
     );
-    // An empty list is ignored if the other one is given: typed clients write both.
+    // Ignore an empty list if the other list is set, because typed clients send both.
     let ports = update.ports.given().filter(|ports| !ports.is_empty());
     let definitions = update.port_definitions.given().filter(|d| !d.is_empty());
     let has_ports = ports.is_some() || definitions.is_some();
@@ -111,7 +112,7 @@ fn refuse_mixtures(update: &AppUpdate, errors: &mut Vec<FieldError>) {
     refuse(fixed.len() != count, "/ports", "ports must be unique");
 }
 
-/// The networks in the request, and their form.
+/// Returns the networks in the request and the syntax that it uses.
 fn requested_networks(
     update: &AppUpdate,
     errors: &mut Vec<FieldError>,
@@ -166,7 +167,7 @@ fn canonical(index: usize, network: &NetworkUpdate, errors: &mut Vec<FieldError>
     }
 }
 
-/// The port definitions in the request, from the new or the old key.
+/// Returns the port definitions in the request, from `portDefinitions` or the legacy `ports`.
 fn definitions(update: &AppUpdate) -> Option<Vec<PortDefinition>> {
     let of_port = |&port: &u16| PortDefinition {
         port,
@@ -183,7 +184,7 @@ fn definitions(update: &AppUpdate) -> Option<Vec<PortDefinition>> {
     }
 }
 
-/// The default for an app on the host network without ports.
+/// Returns the default port definition for an app on the host network that defines no ports.
 fn default_definition() -> PortDefinition {
     PortDefinition {
         port: 0,

@@ -1,7 +1,7 @@
-//! Translates a request for a pod into a pod.
+//! Normalizes pod definitions.
 //!
-//! Fields that pods share with apps are normalised like an app's; a pod's ports and containers are
-//! in its own part, not in the app that contains it.
+//! A pod is stored as an `App`, and the fields that pods share with apps are normalized in the same
+//! way. A pod's ports and containers are in the app's `pod` field, not in the app's own fields.
 
 use super::{defaults, normalize};
 use bramble_core::model::{App, AppId, BYTES_PER_MIB, Network, Pod, Resources, Time};
@@ -9,8 +9,8 @@ use bramble_core::validate::{self, Violation};
 use bramble_protocol::rest::error::FieldError;
 use bramble_protocol::rest::pod::PodUpdate;
 
-/// Marathon's default for the resources of an executor besides its containers. It is shown but not
-/// reserved: here an executor needs less than one megabyte.
+/// Marathon's default resources for a pod's executor, in addition to its containers. They are
+/// reported but not reserved, because bramble's executor needs less than one megabyte.
 const EXECUTOR_RESOURCES: Resources = Resources {
     cpus_milli: 100,
     mem_bytes: 32 * BYTES_PER_MIB,
@@ -18,7 +18,7 @@ const EXECUTOR_RESOURCES: Resources = Resources {
     gpus: 0,
 };
 
-/// The pod from `update`, which always contains a complete definition.
+/// Builds a pod from `update`, which is always a complete definition.
 ///
 /// # Errors
 /// All invalid combinations of keys, by path.
@@ -38,8 +38,8 @@ pub fn normalize_pod(update: &PodUpdate, id: AppId, now: Time) -> Result<App, Ve
     Ok(app)
 }
 
-/// An endpoint without a host port gets any free one, except on networks where containers have
-/// their own reachable addresses.
+/// Requests a dynamic host port for each endpoint that has none, except on container networks,
+/// where containers have their own routable addresses.
 fn with_host_ports(mut pod: Pod, networks: &[Network]) -> Pod {
     if !networks.iter().any(|network| matches!(network, Network::Container { .. })) {
         for endpoint in pod.containers.iter_mut().flat_map(|c| &mut c.endpoints) {
@@ -49,7 +49,8 @@ fn with_host_ports(mut pod: Pod, networks: &[Network]) -> Pod {
     pod
 }
 
-/// All rules that a pod breaks, including those for changes of an existing pod.
+/// Returns all validation errors for a pod, including those that apply when updating an existing
+/// pod.
 pub fn pod_violations(app: &App, old: Option<&App>) -> Vec<Violation> {
     let mut broken = validate::validate(app);
     broken.extend(validate::validate_new(old, app));

@@ -21,7 +21,7 @@ const CHRONOS2_PREFIX: &str = "/scheduler/";
 const NATIVE_PREFIX: &str = "/v1/bramble/";
 const DONE: StatusCode = StatusCode::NO_CONTENT;
 
-/// `POST iso8601`: without a schedule, the job starts now, once.
+/// `POST iso8601`. A job without a schedule runs once, immediately.
 pub(in crate::api) async fn put_scheduled(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let put = async {
         let mut body = body::any_json(&call.headers, body).await?;
@@ -51,7 +51,7 @@ pub(in crate::api) async fn put_dependent(call: &Call, body: Body) -> Result<Rep
     as_chronos(put.await.map(|()| reply::empty(DONE)))
 }
 
-/// Create or replace a job.
+/// Creates or replaces a job.
 pub(super) async fn put(call: &Call, body: &Value) -> Result<(), ApiError> {
     let dialect = match &call.path {
         path if path.starts_with(CHRONOS2_PREFIX) => Dialect::Chronos2,
@@ -76,7 +76,7 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
     as_chronos(removed.map(|_| reply::empty(DONE)))
 }
 
-/// `PUT job/{job}?arguments=`: run it now.
+/// `PUT job/{job}?arguments=`: runs the job immediately.
 pub(in crate::api) async fn run(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let run = start(call, name, call.query.get("arguments")).await;
     as_chronos(run.map(|_| reply::empty(DONE)))

@@ -1,4 +1,4 @@
-//! Jobs: Chronos' endpoints (`/v1/scheduler`), and bramble's own.
+//! Job endpoints: the Chronos API (`/v1/scheduler`) and the native API.
 
 mod change;
 mod chronos;
@@ -25,7 +25,7 @@ use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
 
-/// Chronos' form of an error.
+/// An error body in Chronos' format.
 #[derive(Serialize)]
 struct ErrorView {
     message: String,
@@ -69,7 +69,7 @@ fn join_errors(details: &[FieldError]) -> String {
     details.iter().map(one).collect::<Vec<_>>().join("; ")
 }
 
-/// A job that a request names.
+/// Looks up a job by name.
 fn find(call: &Call, name: &str) -> Result<Arc<JobRecord>, ApiError> {
     let name = JobName::new(name);
     let found = call.api().store.read(|state| state.jobs.get(&name).cloned());

@@ -208,7 +208,7 @@ pub(in crate::api) async fn kill(call: &Call, name: &str) -> Result<Reply, ApiEr
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// `POST /v1/bramble/runs`: the body is an app's definition, which runs once.
+/// `POST /v1/bramble/runs`: runs the app definition in the body once.
 pub(in crate::api) async fn run_once(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let body = call.definition(body::any_json(&call.headers, body).await?);
     let (mut app, errors) = checked(&body, call.api().store.now());
@@ -242,7 +242,7 @@ fn one_off_name(body: &Value) -> String {
     if own.is_empty() { format!("run-{number}") } else { format!("{own}-{number}") }
 }
 
-/// The run that a command has added.
+/// Returns the id of the run that a committed command added.
 pub(super) fn added_run(committed: &Committed) -> Option<InstanceId> {
     committed.events.iter().find_map(|event| match event {
         Event::RunAdded { instance_id, .. } => Some(instance_id.clone()),

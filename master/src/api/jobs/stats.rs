@@ -8,7 +8,7 @@ use bramble_core::model::{Instance, JobRecord, Outcome, PastRun, Time};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-/// Runs in the history of a job (Chronos' default).
+/// Maximum number of past runs in a job's history (Chronos' default).
 const HISTORY_MAX: usize = 5;
 
 /// Returns the run durations in milliseconds, sorted in ascending order.
@@ -29,7 +29,7 @@ fn mean(sorted: &[u64]) -> f64 {
     sorted.iter().sum::<u64>() as f64 / sorted.len().max(1) as f64
 }
 
-/// `GET job/stat/{job}`: milliseconds.
+/// `GET job/stat/{job}`: run duration statistics in milliseconds, and the recent run history.
 pub(in crate::api) fn stat(call: &Call, name: &str) -> Result<Reply, ApiError> {
     as_chronos(find(call, name).map(|record| {
         let taken = durations(&record);
@@ -86,14 +86,14 @@ fn past(name: &str, run: &PastRun) -> Value {
     })
 }
 
-/// `12/31/26 23:59:59`, in UTC.
+/// Formats a time in UTC as `12/31/26 23:59:59`.
 fn us_date_time(time: Time) -> String {
     let text = time.to_timestamp();
     let part = |from: usize, to: usize| text.get(from..to).unwrap_or_default();
     format!("{}/{}/{} {}", part(5, 7), part(8, 10), part(2, 4), part(11, 19))
 }
 
-/// `GET stats/{percentile}`: seconds, the longest first.
+/// `GET stats/{percentile}`: each job's run duration in seconds, longest first.
 pub(in crate::api) fn percentile(call: &Call, which: &str) -> Reply {
     let number = which.strip_suffix("thPercentile").and_then(|number| number.parse::<f64>().ok());
     let part = match which {

@@ -10,13 +10,13 @@ use sha2::{Digest, Sha256};
 
 /// Name of the cookie that holds the web UI's session token.
 pub(crate) const SESSION_COOKIE: &str = "bramble-session";
-/// The prefix of tokens, by which people and secret scanners recognise them.
+/// Prefix that makes tokens recognizable to people and secret scanners.
 pub(super) const TOKEN_PREFIX: &str = "bramble-";
 
 /// The credentials in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Credentials {
-    /// A name, and its password or one of its tokens.
+    /// A user name with that user's password or one of their tokens.
     Password {
         name: String,
         password: Secret,
@@ -38,7 +38,7 @@ impl Credentials {
         }
     }
 
-    /// The hash of the token, also of one that is sent in place of a password.
+    /// Returns the hash of the token, including a token that was sent in place of a password.
     pub fn token_hash(&self) -> Option<String> {
         match self {
             Credentials::Token(token) => Some(token_hash(token)),
@@ -84,7 +84,7 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     all.find_map(|one| one.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
 }
 
-/// The stored hash of a token. Tokens are random, so a fast hash is sufficient.
+/// Returns the hash under which a token is stored. Tokens are random, so a fast hash is sufficient.
 pub(crate) fn token_hash(token: &Secret) -> String {
     Sha256::digest(token.expose()).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -59,7 +59,7 @@ pub(crate) struct Login {
 pub(crate) struct Logins {
     passwords: Passwords,
     throttle: LoginThrottle,
-    /// Held while users are changed, or the code for the first one is created.
+    /// Held while changing users or generating the setup code for the first user.
     pub(crate) editing: tokio::sync::Mutex<()>,
 }
 
@@ -162,7 +162,8 @@ pub(crate) enum Authentication {
 }
 
 impl Authentication {
-    /// The expiry of a new token, which must not outlast the token that creates it.
+    /// Caps the expiry of a new token so that it cannot outlive the token that was used to create
+    /// it.
     pub(crate) fn limit(self, wanted: Option<Time>) -> Option<Time> {
         match self {
             Authentication::Password => wanted,
@@ -171,8 +172,10 @@ impl Authentication {
     }
 }
 
+/// Returns how a user's request was authenticated.
+///
 /// # Errors
-/// The request's token has been removed meanwhile.
+/// The request's token has since been revoked.
 pub(crate) fn authentication(call: &Call, login: &Login) -> Result<Authentication, ApiError> {
     kind_of(&call.shared, login, Credentials::of(&call.headers))
 }
@@ -269,7 +272,7 @@ fn login(state: &State, name: &str) -> Option<Arc<Login>> {
     Some(Arc::new(Login { name: name.to_string(), rights }))
 }
 
-/// Has a master authenticate a request that this node cannot verify.
+/// Asks a master to authenticate a request that this node cannot verify.
 ///
 /// # Errors
 /// No master is reachable, or the credentials are invalid.
@@ -279,7 +282,8 @@ pub(crate) async fn verify_on_master(call: &Call) -> Result<Principal, ApiError>
     identity(route_boxed(whoami()?, &question, content).await?).await
 }
 
-/// Boxed, because a handler may call [`verify_on_master`] in turn.
+/// Routes a request. The future is boxed because a handler may call [`verify_on_master`]
+/// recursively.
 fn route_boxed(
     target: RouteMatch,
     call: &Call,
@@ -292,7 +296,7 @@ fn whoami() -> Result<RouteMatch, ApiError> {
     endpoint::find(&Method::GET, WHOAMI_PATH).ok_or(ApiError::NoRoute)
 }
 
-/// A `whoami` request with a client's credentials, for a master to check.
+/// Builds a `whoami` request with a client's credentials for a master to verify.
 fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call {
     let uri = Uri::from_static(WHOAMI_PATH);
     Call {
@@ -311,7 +315,7 @@ fn whoami_request(shared: &Arc<Shared>, peer: Peer, headers: &HeaderMap) -> Call
     }
 }
 
-/// Read the response to a [`whoami_request`].
+/// Parses the response to a [`whoami_request`].
 async fn identity(answer: Reply) -> Result<Principal, ApiError> {
     let unavailable =
         || ApiError::NoMaster("no master is available to verify the credentials".into());

@@ -80,7 +80,7 @@ impl Passwords {
         store.read(is_same).then(|| user.clone())
     }
 
-    /// The user to whom these credentials belong.
+    /// Verifies credentials, caches them if they are valid, and returns their user.
     pub async fn check(&self, store: &Store, credentials: &Credentials) -> Option<String> {
         let (user, version, left) = self.find(store, credentials).await?;
         let mut known = self.lock_cache();
@@ -180,7 +180,7 @@ pub(crate) async fn hash(password: Secret) -> Option<String> {
     hashing.await.ok()?.ok().map(|hash| hash.to_string())
 }
 
-/// A new token.
+/// Generates a random token.
 pub(crate) fn new_token() -> Secret {
     let mut bytes = [0; TOKEN_BYTES];
     rand::rng().fill_bytes(&mut bytes);

@@ -1,4 +1,4 @@
-//! Ends a user's open requests and streams when their credential or permissions are revoked.
+//! Terminates a user's open requests and streams when their credential or permissions are revoked.
 
 use super::credentials::Credentials;
 use super::{Login, Principal, verify_on_master};
@@ -22,11 +22,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for a request that revokes its own credential, such as a logout, to get its response.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The access of one request. It is checked for as long as a clone exists.
+/// Tracks whether a request is still authorized. The checks continue for as long as a clone exists.
 #[derive(Clone, Default)]
 pub(crate) struct Access {
-    /// Cancelled when the access is revoked or the node shuts down. Upgraded connections must hold
-    /// this `Access` and end with the token.
+    /// Cancelled when access is revoked or the node shuts down. Upgraded connections must hold this
+    /// `Access` and close when the token is cancelled.
     pub(crate) ended: CancellationToken,
     watcher: Arc<OnceLock<AbortOnDropHandle<()>>>,
 }
@@ -36,7 +36,7 @@ impl Access {
         Self { ended: shutdown.child_token(), watcher: Arc::default() }
     }
 
-    /// Keep checking until the body of the response has been sent.
+    /// Keeps the checks running until the response body has been sent.
     pub(crate) fn attach(self, reply: Reply) -> Reply {
         match self.watcher.get() {
             Some(_) => reply.map(|body| Body::new(Watched { body, _access: self })),
@@ -45,7 +45,7 @@ impl Access {
     }
 }
 
-/// Start checking the access of a request, if it is a user's.
+/// Starts periodic access checks if the request belongs to a user.
 pub(crate) fn watch(call: &Call) {
     let Principal::User(login) = call.who.clone() else { return };
     let (access, hangup) = (call.access.clone(), call.hangup.clone());

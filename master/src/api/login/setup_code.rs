@@ -1,5 +1,5 @@
-//! Setup code for the first user of a cluster of node images, where nobody has a shell. Anyone who
-//! can read the code from a node's console or SD card may create that user.
+//! Setup code for creating the first user when nodes boot from OS images and nobody has shell
+//! access. Anyone who can read the code from a node's console or SD card may create that user.
 
 use super::{Shared, token_hash};
 use crate::api::access::Peer;

@@ -17,14 +17,14 @@ use std::io;
 use std::sync::Arc;
 use tokio_util::io::ReaderStream;
 
-/// Largest number of bytes in a multipart body besides the file.
+/// Maximum size of a multipart body in bytes, excluding the file.
 const OVERHEAD_BYTES_MAX: u64 = 64 * 1024;
 
 fn store(call: &Call) -> Result<&Arc<Artifacts>, ApiError> {
     call.shared.artifacts.as_ref().ok_or(ApiError::NoArtifactStore)
 }
 
-/// `POST /v2/artifacts`, and `POST` or `PUT` with a path: the multipart field `file`.
+/// `POST /v2/artifacts`, and `POST` or `PUT` with a path: stores the multipart field `file`.
 pub(crate) async fn put(call: &Call, path: String, body: Body) -> Result<Reply, ApiError> {
     let store = store(call)?;
     let kind = call.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
@@ -82,7 +82,7 @@ fn chunk_stream(
     })
 }
 
-/// The artifact's URL, with the host name that the client used for this node.
+/// Returns the artifact's URL, with the host name that the client used to reach this node.
 fn location(call: &Call, path: &ArtifactPath) -> String {
     let mut url = format!("http://{}/v2/artifacts/", call.host());
     for byte in path.as_str().bytes() {

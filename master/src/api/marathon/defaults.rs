@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-/// Give container networks without a name the name from `--default-network-name`: in an app, a pod,
-/// a group with everything below it, or a list of these.
+/// Applies `--default-network-name` to unnamed container networks. `definition` can be an app, a
+/// pod, a group (processed recursively) or a list of these.
 pub(crate) fn name_networks(definition: &mut Value, name: &str) {
     match definition {
         Value::Array(all) => all.iter_mut().for_each(|one| name_networks(one, name)),

@@ -21,14 +21,14 @@ pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &all))
 }
 
-/// The results of the readiness checks for tasks with an app's current configuration.
+/// Returns the readiness check results of the tasks that run an app's current configuration.
 fn readiness_of_new_tasks(state: &State, app_id: &AppId) -> Vec<ReadinessCheckResultJson> {
     let Some(record) = state.apps.get(app_id) else { return Vec::new() };
     let new = state.instances_of(app_id).filter(|i| record.is_current(i.version));
     new.filter_map(|i| i.task.as_ref()).flat_map(readiness_results).collect()
 }
 
-/// Roll a deployment back, or with `force=true` only stop it.
+/// Rolls back a deployment. With `force=true`, cancels it without a rollback.
 pub(crate) async fn delete(call: &Call, id: String) -> Result<Reply, ApiError> {
     let id = DeploymentId::new(id);
     if call.query.flag("force", false) {

@@ -88,7 +88,7 @@ pub(crate) async fn subscribe(call: &Call) -> Result<Reply, ApiError> {
     Ok(publish_and_respond(call, EventBody::Subscribe { client_ip, callback_url: url }))
 }
 
-/// `DELETE /v2/eventSubscriptions?callbackUrl=`. An unsubscribed URL gets the same response.
+/// `DELETE /v2/eventSubscriptions?callbackUrl=`. Also succeeds if the URL is not subscribed.
 pub(crate) async fn unsubscribe(call: &Call) -> Result<Reply, ApiError> {
     let url = callback_url(call);
     CallbackUrl::parse(&url).map_err(|error| ApiError::Argument(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! `/logging` (Marathon's contract, section 2.6): the levels of this process's log.
+//! `/logging` (Marathon's contract, section 2.6): this process's log levels.
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A requested change, which is also the response.
+/// A requested log level change, which is echoed in the response.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Change {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const MESOS_VERSION: &str = "1.9.0";
 const ROLE: &str = "*";
 
-/// The kinds of requests to a Mesos master.
+/// The emulated endpoints of a Mesos master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MasterEndpoint {
     State,
@@ -30,7 +30,7 @@ enum MasterEndpoint {
 }
 
 impl MasterEndpoint {
-    /// The last part of a path, to which old tools add `.json`.
+    /// Parses the last path segment. Older tools append `.json` to it.
     fn of(name: &str) -> Option<Self> {
         match name.trim_end_matches(".json") {
             "state" => Some(Self::State),
@@ -43,7 +43,7 @@ impl MasterEndpoint {
     }
 }
 
-/// A master's name and address.
+/// A master's IP address and whether it is the leader.
 struct Master {
     is_leader: bool,
     ip: String,
@@ -165,8 +165,9 @@ fn leader(masters: &[Master]) -> &str {
     masters.iter().find(|master| master.is_leader).map_or("", |master| &master.ip)
 }
 
-/// Masters with their addresses: the agent's address if the node is also an agent, else the one
-/// that the leader sees. For the leader itself it is then the address that the client used.
+/// Returns the masters and their addresses. A master that is also an agent is listed at its agent's
+/// address. Other masters are listed at the address that the leader sees, and the leader itself at
+/// the address that the client used.
 fn masters(call: &Call) -> Vec<Master> {
     let own = &call.api().node_id;
     let views = call.api().store.read(|state| {
@@ -194,7 +195,7 @@ fn masters(call: &Call) -> Vec<Master> {
     })
 }
 
-/// `HOST` of `HOST:PORT`, without brackets; `127.0.0.1` for `localhost`.
+/// Extracts the host from `HOST:PORT`, strips brackets, and maps `localhost` to `127.0.0.1`.
 fn host_of(address: &str) -> String {
     let host = match address.rsplit_once(':') {
         Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => host,
@@ -286,7 +287,7 @@ impl View<'_> {
         });
         let tasks = self.state.tasks_on(&agent.id).map(|(_, task)| task.state);
         add(&mut slave, counts(tasks));
-        // A fault domain of Mesos is stored here in two attributes, with Marathon's names.
+        // bramble stores a Mesos fault domain as two attributes with Marathon's names.
         let field =
             |name: &str| attributes.get(&format!("@{name}")).or_else(|| attributes.get(name));
         if let (Some(region), Some(zone)) = (field("region"), field("zone")) {
@@ -402,7 +403,7 @@ impl View<'_> {
     }
 }
 
-/// The host ports of a task with their names from the definition.
+/// Returns a task's host ports with their names from the definition.
 fn ports(app: &App, task: &Task) -> Vec<Value> {
     let defined: Vec<_> = match app.is_host_network() {
         true => app.port_definitions.iter().map(|p| (p.protocol, &p.name)).collect(),
@@ -423,7 +424,7 @@ fn ports(app: &App, task: &Task) -> Vec<Value> {
         .collect()
 }
 
-/// How many tasks are in each of Mesos' states.
+/// Counts the tasks in each Mesos state.
 fn counts(states: impl Iterator<Item = TaskState>) -> Value {
     const COUNTED: [TaskState; 7] = [
         TaskState::Staging,
@@ -455,7 +456,7 @@ fn resources(resources: &Resources, ports: &str) -> Value {
     all
 }
 
-/// `[31000-31009, 31020-31020]`, the only form that Mesos tools understand.
+/// Formats port ranges as `[31000-31009, 31020-31020]`, the only format that Mesos tools accept.
 fn ranges(ranges: &[PortRange]) -> String {
     let texts: Vec<String> = ranges.iter().map(|r| format!("{}-{}", r.begin, r.end)).collect();
     if texts.is_empty() { String::new() } else { format!("[{}]", texts.join(", ")) }

@@ -57,7 +57,7 @@ fn unused(entry: &QueueEntry) -> Vec<Value> {
     entry.last_offers.iter().map(|offer| unused_offer(entry, offer, &at)).collect()
 }
 
-/// `reason` holds Marathon's names; `/v1/bramble/why` also gives amounts.
+/// Formats an unused offer. `reason` uses Marathon's names; `/v1/bramble/why` also reports amounts.
 fn unused_offer(entry: &QueueEntry, offer: &Offer, at: &str) -> Value {
     let reasons = entry.last.iter().find(|(agent, _)| *agent == offer.agent_id);
     let reason: Vec<&str> =
@@ -94,7 +94,7 @@ fn offer_json(offer: &Offer) -> Value {
     })
 }
 
-/// `DELETE /v2/queue/{id}/delay`: launch at once.
+/// `DELETE /v2/queue/{id}/delay`: resets the backoff delay so that the app launches immediately.
 pub(crate) async fn reset_delay(call: &Call, id: AppId) -> Result<Reply, ApiError> {
     let queued = call.api().store.read(|state| state.instances_of(&id).any(|i| i.is_waiting()));
     if !queued {

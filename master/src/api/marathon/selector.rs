@@ -3,7 +3,7 @@
 use crate::api::error::ApiError;
 use std::collections::BTreeMap;
 
-/// One condition on one label. Each needs the label to be present, also the negative ones.
+/// A condition on one label. Every condition requires the label to exist, even a negated condition.
 #[derive(Debug, PartialEq, Eq)]
 enum Condition {
     Present,
@@ -18,17 +18,17 @@ enum Condition {
 pub(crate) struct Selector(Vec<(String, Condition)>);
 
 impl Selector {
-    /// Read a selector.
+    /// Parses a selector.
     ///
     /// # Errors
-    /// 422 with the text if it is not a selector.
+    /// 422, quoting the input, if it is not a valid selector.
     pub(crate) fn parse(text: &str) -> Result<Selector, ApiError> {
         Parser { text: text.chars().collect(), at: 0 }
             .selector()
             .ok_or_else(|| ApiError::Argument(format!("Couldn't parse label selector '{text}'.")))
     }
 
-    /// Whether an app with these labels is selected.
+    /// Returns whether these labels match the selector.
     pub(crate) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         self.0.iter().all(|(key, condition)| {
             labels.get(key).is_some_and(|value| match condition {
@@ -90,7 +90,7 @@ impl Parser {
         Some(all)
     }
 
-    /// `[-A-Za-z0-9_.]` or any character after a backslash.
+    /// Parses a term made of `[-A-Za-z0-9_.]` and backslash-escaped characters.
     fn term(&mut self) -> Option<String> {
         self.spaces();
         let mut out = String::new();

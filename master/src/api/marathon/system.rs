@@ -10,7 +10,8 @@ use bramble_protocol::rest::system::{self as rest, LeaderJson, System};
 use http::StatusCode;
 use serde_json::json;
 
-/// `pong` in the format that the client accepts; a client that accepts none of them gets no body.
+/// Responds with `pong` as text, JSON or HTML. The body is empty if the client accepts none of
+/// these.
 pub(crate) fn ping(call: &Call) -> Reply {
     match accept::negotiate(&call.headers, &[TEXT, JSON, HTML]) {
         Some(JSON) => reply::typed(StatusCode::OK, JSON, "\"pong\""),
@@ -31,8 +32,7 @@ pub(crate) fn step_down(call: &Call) -> Result<Reply, ApiError> {
     if !call.shared.is_leader() {
         return Err(ApiError::NoLeader);
     }
-    // In Marathon these options write the store to a backup, or restore it, while there is no
-    // leader.
+    // Marathon uses these options to back up or restore its store while there is no leader.
     if let Some(key) = ["backup", "restore"].into_iter().find(|key| call.query.get(key).is_some()) {
         let message =
             format!("{key} is not supported: the log is stored on the masters' local disks");
@@ -42,7 +42,7 @@ pub(crate) fn step_down(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &json!({ "message": "Leadership abdicated" })))
 }
 
-/// Every setting of this node, with where it comes from.
+/// Responds with every setting of this node and its source.
 pub(crate) fn config(call: &Call) -> Reply {
     reply::json(StatusCode::OK, &call.shared.settings)
 }

@@ -15,9 +15,9 @@ use bramble_core::model::{
 use bramble_protocol::native::{AgentPatch, AgentView, Amounts, DeviceView, HardwareView};
 use http::StatusCode;
 
-/// Longest name of an attribute or role, in bytes.
+/// Maximum length of an attribute or role name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// Longest value of an attribute, in bytes.
+/// Maximum length of an attribute value, in bytes.
 const VALUE_BYTES_MAX: usize = 1024;
 
 /// `GET agents`.
@@ -51,7 +51,7 @@ pub(in crate::api) async fn change(call: &Call, name: &str, body: Body) -> Resul
     one(call, name)
 }
 
-/// Find an agent by its id, its name, or the start of its id if that is unique.
+/// Finds an agent by id, name or unique id prefix.
 pub(super) fn find<'a>(state: &'a State, name: &str) -> Result<&'a Agent, ApiError> {
     if let Some(agent) = state.agents.get(&AgentId::new(name)) {
         return Ok(agent);
@@ -102,7 +102,7 @@ fn is_valid_name(name: &str) -> bool {
     fits && !taken && !name.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
-/// Mesos' rules for roles.
+/// Returns whether a role name is valid under Mesos' rules.
 fn is_role(role: &str) -> bool {
     is_valid_name(role) && !role.starts_with(['-', '.']) && !role.contains('/')
 }
@@ -178,7 +178,7 @@ fn device_view(state: &State, agent_id: &AgentId, device: &OfferedDevice) -> Dev
     }
 }
 
-/// The drain state of an agent, as one word.
+/// Returns an agent's drain state: `open`, `draining` or `drained`.
 pub(super) fn drain_state(state: &State, agent_id: &AgentId) -> &'static str {
     match (state.is_draining(agent_id), state.tasks_on(agent_id).next()) {
         (false, _) => "open",

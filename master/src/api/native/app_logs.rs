@@ -18,11 +18,11 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Tasks whose output is read at once.
+/// Maximum number of tasks whose output is read concurrently.
 const TASKS_MAX: usize = 20;
 /// Chunks buffered for a slow reader.
 const CHUNKS_MAX: usize = 16;
-/// Characters of an instance's id that are shown.
+/// Number of instance id characters in a line prefix.
 const INSTANCE_CHARS: usize = 6;
 
 /// A task whose output is read.
@@ -64,7 +64,7 @@ pub(in crate::api) fn logs_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiE
     Ok(answer)
 }
 
-/// Read the output of each task; with `follow`, also of those that come later.
+/// Reads the output of each task. With `follow`, also picks up tasks that start later.
 async fn gather(
     shared: &Arc<Shared>,
     id: &AppId,

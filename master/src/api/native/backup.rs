@@ -1,4 +1,4 @@
-//! The data and keys of this cluster, for `bramble backup`.
+//! Exports the cluster's data and keys for `bramble backup`.
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
@@ -7,7 +7,7 @@ use crate::backup;
 use bramble_protocol::secret::Secret;
 use http::StatusCode;
 
-/// Shortest passphrase in characters.
+/// Minimum passphrase length in characters.
 const PASSPHRASE_MIN: usize = 8;
 
 /// `GET backup`. The response contains every key unencrypted; the client encrypts it.

@@ -1,4 +1,5 @@
-//! A command inside a running task: an HTTP upgrade whose bytes are relayed unchanged.
+//! Runs a command inside a running task, over an upgraded HTTP connection that is relayed
+//! unchanged.
 
 use super::task_lookup::find;
 use super::{open, stream_permit};
@@ -18,10 +19,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-/// Size of the terminal if the client gives none.
+/// Default terminal size.
 const ROWS: u16 = 24;
 const COLUMNS: u16 = 80;
-/// Size in bytes of the buffer for input.
+/// Size of the input buffer in bytes.
 const INPUT_BYTES: usize = 16 * 1024;
 
 /// `POST tasks/{name}/exec?arg=...&tty=&rows=&columns=`.
@@ -36,7 +37,7 @@ pub(in crate::api) async fn exec(
     let (permit, stream) = begin(call, name, call.query.flag("tty", false)).await?;
     let (access, name) = (call.access.clone(), name.to_string());
     tokio::spawn(async move {
-        // Moved as a whole: a closure would capture only the token.
+        // Move the whole `Access`; otherwise the async block would capture only its token.
         let (_permit, access) = (permit, access);
         match upgrade.await {
             Ok(upgraded) => {
@@ -97,9 +98,8 @@ fn is_exec_upgrade(headers: &HeaderMap) -> bool {
     has(header::CONNECTION, "upgrade") && has(header::UPGRADE, EXEC_UPGRADE)
 }
 
-/// Copy both ways until the command has ended or the client is gone. The end of the client's
-/// connection must end the command too, so it does not count as the end of input: there is a
-/// separate frame for that.
+/// Copies data in both directions until the command exits or the client disconnects. A disconnect
+/// must terminate the command, so it does not signal the end of input; a separate frame does.
 async fn relay(
     client: impl AsyncRead + AsyncWrite,
     mut agent: AgentStream,
@@ -114,20 +114,21 @@ async fn relay(
             () = &mut input => Ok(()),
             down = tokio::io::copy(&mut agent.receive, &mut to_client) => {
                 to_client.shutdown().await?;
-                // Closing a socket with unread input resets it, and the client could lose the exit
-                // code: read on until the client has read it and closes.
+                // Closing a socket with unread input resets the connection, and the client could
+                // lose the exit code. Keep reading until the client has received the code and
+                // disconnects.
                 let _ = tokio::time::timeout(LINGER_TIMEOUT, input).await;
                 down.map(drop)
             }
         }
     };
-    // Both fail only if the stream is already closed, which is their purpose.
+    // These calls fail only if the stream is already closed, which is the desired outcome.
     let _ = agent.send.finish();
     let _ = agent.receive.stop(0u32.into());
     ended
 }
 
-/// Copy the client's input to the command; returns once the client is gone.
+/// Copies the client's input to the command until the client disconnects.
 async fn forward_input(
     client: &mut (impl AsyncRead + Unpin),
     command: &mut (impl AsyncWrite + Unpin),
@@ -135,7 +136,7 @@ async fn forward_input(
     let mut buffer = vec![0; INPUT_BYTES];
     let mut taken = true;
     while let Ok(count @ 1..) = client.read(&mut buffer).await {
-        // A command that has ended accepts no more input. Its earlier output may still be arriving.
+        // A command that has exited accepts no more input, but its output may still be in transit.
         taken = taken && command.write_all(&buffer[..count]).await.is_ok();
     }
 }

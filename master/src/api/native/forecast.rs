@@ -56,7 +56,7 @@ fn reason(state: &State, agent: &AgentId, reason: &Reason) -> ReasonView {
     ReasonView { reason: reason.as_str().into(), missing, change }
 }
 
-/// Which task holds the missing port on an agent, and what the user can do.
+/// Describes which app holds a required port on an agent, and suggests a fix.
 fn held_port(state: &State, agent: &AgentId, missing: &[u16]) -> Option<(String, String)> {
     let (port, holder) = missing.iter().find_map(|port| {
         let mut tasks = state.tasks_on(agent);

@@ -1,7 +1,7 @@
-//! Images on the agents: loading an archive into the agents, listing and removing images.
+//! Loads image archives onto agents, and lists and removes images.
 //!
-//! An archive is never buffered or stored here: each piece goes to every agent before the next one
-//! is read, so the slowest agent limits the speed.
+//! The master never buffers or stores an archive. Each chunk is sent to every agent before the next
+//! chunk is read, so the slowest agent limits the speed.
 
 use super::{open, query_agent, stream_permit};
 use crate::api::call::{Call, Shared};
@@ -26,7 +26,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc;
 
-/// QUIC's error code of an upload that ended early.
+/// QUIC error code for an aborted upload.
 const ABORTED: u32 = 1;
 
 /// `GET images`: the images of the connected agents. Agents that do not respond are omitted.
@@ -34,7 +34,7 @@ pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &all(call).await))
 }
 
-/// The images of the connected agents.
+/// Returns the images on the connected agents.
 pub(in crate::api) async fn all(call: &Call) -> Vec<ImageView> {
     let agents = call.api().streams.connected();
     let held =
@@ -52,7 +52,7 @@ pub(in crate::api) async fn all(call: &Call) -> Vec<ImageView> {
     merge(all)
 }
 
-/// One item per reference, digest and platform, with all agents that have it.
+/// Groups images by reference, digest and platform, listing the agents that have each image.
 fn merge(held: Vec<(AgentId, ImageSummary)>) -> Vec<ImageView> {
     let mut merged: BTreeMap<(String, String, String), ImageView> = BTreeMap::new();
     for (agent, image) in held {
@@ -90,7 +90,7 @@ pub(in crate::api) async fn load(call: &Call, archive: Body) -> Result<Reply, Ap
             false => open(call.api(), &agent, StreamRequest::LoadImage).await,
         };
         if stream.is_err() && name.is_none() && file.is_some() {
-            // An older agent, which takes names only from archives.
+            // Fall back for older agents, which only read image names from the archive.
             stream = open(call.api(), &agent, StreamRequest::LoadImage).await;
         }
         match stream {
@@ -145,7 +145,7 @@ pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, Api
     Ok(reply::json(StatusCode::OK, &images))
 }
 
-/// `DELETE images`: all images that no version of any app uses.
+/// `DELETE images`: removes all images that no version of any app uses.
 pub(in crate::api) async fn prune(call: &Call) -> Result<Reply, ApiError> {
     let agents = call.api().streams.connected();
     let held =
@@ -161,14 +161,14 @@ pub(in crate::api) async fn prune(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &images))
 }
 
-/// Full names of the images of all jobs, and of all versions of apps and pods.
+/// Returns the fully qualified image names used by any job or by any version of an app or pod.
 fn referenced_images(state: &State) -> BTreeSet<String> {
     let records = state.apps.values().chain(state.leaving.values());
     let versions = records.flat_map(|record| record.versions.iter().chain([&record.app]));
     versions.flat_map(|app| app.images()).chain(state.image_users().into_keys()).collect()
 }
 
-/// Remove images from every connected agent. Returns the agents that had each image.
+/// Removes images from every connected agent. Returns the agents that had each image.
 async fn remove_all(
     call: &Call,
     references: Vec<String>,
@@ -198,7 +198,7 @@ async fn remove_all(
     Ok(images)
 }
 
-/// Send an archive to agents while their progress comes back, line by line.
+/// Sends an archive to agents and streams their progress to the client line by line.
 pub(super) async fn upload(
     call: &Call,
     agents: Vec<AgentId>,
@@ -213,7 +213,7 @@ pub(super) async fn upload(
     start_upload(call, opened, archive, None)
 }
 
-/// Start the upload. `names`: where to record the names of the loaded images.
+/// Starts the upload. If `names` is set, the loaded image names are recorded in the cluster state.
 fn start_upload(
     call: &Call,
     agents: Vec<(AgentId, AgentStream)>,
@@ -232,7 +232,7 @@ fn start_upload(
         let _permit = permit;
         tokio::select! {
             () = stop.cancelled() => {}
-            // The client no longer reads the progress: it is gone, and its archive too.
+            // The client has disconnected, so the rest of the archive will not arrive.
             () = lines.closed() => {}
             () = relay(archive, upload, receivers, &lines, names.as_deref()) => {}
         }
@@ -246,7 +246,7 @@ fn start_upload(
     Ok(reply::typed(StatusCode::OK, "application/x-ndjson", Body::from_stream(body)))
 }
 
-/// Wait for the first agent to connect; returns the connected agents.
+/// Waits until at least one agent is connected, and returns the connected agents.
 async fn wait_for_agents(call: &Call) -> Result<Vec<AgentId>, ApiError> {
     let looking = async {
         loop {
@@ -260,7 +260,7 @@ async fn wait_for_agents(call: &Call) -> Result<Vec<AgentId>, ApiError> {
     tokio::time::timeout(AGENT_CONNECT_TIMEOUT, looking).await.map_err(|_| ApiError::NoAgent)
 }
 
-/// An agent by id or by its node's name.
+/// Finds an agent by id or node name.
 fn find_agent(call: &Call, name: &str) -> Result<AgentId, ApiError> {
     let known = call.api().store.read(|state| {
         let mut agents = state.agents.values();
@@ -269,7 +269,8 @@ fn find_agent(call: &Call, name: &str) -> Result<AgentId, ApiError> {
     known.ok_or_else(|| ApiError::Argument(format!("agent '{name}' does not exist")))
 }
 
-/// Copy the archive to every agent while their progress comes back; the last line is the result.
+/// Copies the archive to every agent while relaying their progress. The last line reports the
+/// result.
 async fn relay(
     mut archive: Body,
     mut upload: Upload,
@@ -283,7 +284,7 @@ async fn relay(
         async move { (agent, follow_progress(seat, receive, progress).await) }
     }));
     let mut verdicts = std::pin::pin!(verdicts);
-    // An agent that refuses the archive reports that before it has read everything.
+    // An agent that rejects the archive responds before it has read all of it.
     let (sent, verdicts) = tokio::select! {
         verdicts = verdicts.as_mut() => (Ok(()), verdicts),
         sent = upload.copy(&mut archive) => {
@@ -306,13 +307,13 @@ async fn relay(
     let _ = lines.send(last).await;
 }
 
-/// The sending halves of an upload. Streams that are dropped before their end are reset, while
-/// quinn alone would finish them normally: half an archive must not look like a whole one.
+/// The send streams of an upload. Unfinished streams are reset on drop, because quinn would finish
+/// them normally and a truncated archive would look complete.
 #[derive(Default)]
 struct Upload(Vec<quinn::SendStream>);
 
 impl Upload {
-    /// Send the whole archive to every agent, and finish the streams.
+    /// Sends the whole archive to every agent and finishes the streams.
     async fn copy(&mut self, archive: &mut Body) -> Result<(), String> {
         while let Some(chunk) = body::next(archive).await.map_err(|error| error.to_string())? {
             let writes = self.0.iter_mut().map(|send| send.write_chunk(chunk.clone()));
@@ -346,7 +347,7 @@ impl Drop for Upload {
 /// The kind of output line for an agent's failure to load an archive, and the reason.
 type LoadFailure = (fn(String) -> LoadLine, String);
 
-/// Relay the progress of one agent until its result.
+/// Relays an agent's progress until it reports a result.
 async fn follow_progress(
     seat: usize,
     mut receive: quinn::RecvStream,
@@ -371,8 +372,8 @@ async fn follow_progress(
     }
 }
 
-/// An agent that was lost meanwhile fetches the image from others later, so it counts as a failure
-/// only if no agent has the image.
+/// Combines the agents' results. An agent that disconnected during the upload fetches the image
+/// from its peers later, so it counts as a failure only if no agent has the image.
 fn combine_results(
     mut verdicts: Vec<(AgentId, Result<Vec<ImageSummary>, LoadFailure>)>,
 ) -> LoadLine {
@@ -393,8 +394,8 @@ fn combine_results(
     LoadLine::Done(merge(all))
 }
 
-/// Progress of all agents together. If the reader is slow, lines are dropped: the archive must not
-/// wait for them.
+/// Combined progress of all agents. Lines are dropped if the reader is slow, so that they never
+/// stall the upload.
 struct Progress<'a> {
     read: Mutex<Vec<u64>>,
     lines: &'a mpsc::Sender<LoadLine>,

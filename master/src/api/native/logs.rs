@@ -55,8 +55,8 @@ async fn open_exited_task_log(call: &Call, name: &str) -> Option<AgentStream> {
     None
 }
 
-/// Dropped together with the response body: then both halves of the quinn stream tell the agent
-/// that there is no reader.
+/// Owned by the response body. Dropping it closes both halves of the QUIC stream, which notifies
+/// the agent that the reader is gone.
 struct Relay {
     stream: AgentStream,
     stop: CancellationToken,

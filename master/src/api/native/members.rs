@@ -1,4 +1,4 @@
-//! Members of the cluster: listing masters, removing nodes, replacing the join token.
+//! Cluster membership endpoints: list masters, remove nodes and rotate the join token.
 
 use super::agents::LiveAgents;
 use crate::api::call::Call;
@@ -26,7 +26,8 @@ pub(in crate::api) fn masters(call: &Call) -> Result<Reply, ApiError> {
 pub(in crate::api) fn views(call: &Call) -> Result<Vec<MasterView>, ApiError> {
     let roster = call.api().roster.as_ref().ok_or(ApiError::NoLeader)?;
     let mut views = call.api().store.read(|state| roster.views(state));
-    // A request reaches a follower only if no leader responds. Raft still names the last one.
+    // A follower serves this request only if no leader responds, but Raft still reports the last
+    // known leader.
     views.iter_mut().for_each(|view| view.leader &= call.shared.is_leader());
     Ok(views)
 }

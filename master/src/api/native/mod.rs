@@ -104,7 +104,7 @@ async fn query_agent<T: DeserializeOwned>(
     answer.map_err(|_| ApiError::AgentTimeout)?.map_err(ApiError::Stream)
 }
 
-/// Reserve one more open stream, if the limit allows it.
+/// Acquires a permit for a new stream, or fails if the limit has been reached.
 fn stream_permit(shared: &Shared) -> Result<OwnedSemaphorePermit, ApiError> {
     shared.streams.clone().try_acquire_owned().map_err(|_| ApiError::TooManyStreams)
 }

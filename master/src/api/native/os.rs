@@ -47,8 +47,8 @@ pub(in crate::api) async fn one(call: &Call, name: &str) -> Result<Reply, ApiErr
     Ok(reply::json(StatusCode::OK, &OsView { slots, ..view }))
 }
 
-/// `POST agents/{agent}/os`: install an update file in the spare slot. Progress is reported as for
-/// images.
+/// `POST agents/{agent}/os`: installs an update file in the spare slot. Progress is reported in the
+/// same format as for image uploads.
 pub(in crate::api) async fn stage(call: &Call, name: &str, file: Body) -> Result<Reply, ApiError> {
     let (id, _) = find_node(call, name)?;
     // Query first, so that a node without slots fails before a hundred megabytes are uploaded.

@@ -3,7 +3,7 @@
 use crate::api::call::Call;
 use bramble_protocol::native::AlertView;
 
-/// The alert for a request that is served without a leader; `None` on the leader.
+/// Returns the alert for a request that is served without a leader, or `None` on the leader.
 pub(super) async fn outage(call: &Call) -> Option<AlertView> {
     if call.shared.is_leader() {
         return None;
@@ -19,7 +19,7 @@ pub(super) async fn outage(call: &Call) -> Option<AlertView> {
     })
 }
 
-/// The leader's alerts about data that has too few copies.
+/// Returns the leader's alerts about under-replicated data.
 pub(super) fn data_at_risk(call: &Call) -> Vec<AlertView> {
     let api = call.api();
     let lost = api.roster.iter().flat_map(|roster| roster.membership.lost_logs());

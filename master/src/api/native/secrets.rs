@@ -67,8 +67,7 @@ fn cross_signed(call: &Call, next: Secret) -> Result<Secret, ApiError> {
     })
 }
 
-/// `DELETE secrets/{name}`. Tasks that have the secret keep it; new tasks of apps that need it
-/// wait.
+/// `DELETE secrets/{name}`. Running tasks keep the secret; new tasks that need it stay pending.
 pub(in crate::api) async fn remove(call: &Call, name: &str) -> Result<Reply, ApiError> {
     let name = checked(name)?;
     authorization::permit_secret(call, name)?;
@@ -105,7 +104,7 @@ fn checked(name: &str) -> Result<&str, ApiError> {
     })
 }
 
-/// Read the JSON form. Error messages never repeat any part of the body.
+/// Parses the JSON form of a value. Error messages never include any part of the body.
 fn of_json(bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
     let form = || {
         ApiError::Argument(

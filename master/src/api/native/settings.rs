@@ -1,4 +1,4 @@
-//! The settings of the whole cluster.
+//! Reads and changes cluster-wide settings.
 
 use crate::api::call::Call;
 use crate::api::change;

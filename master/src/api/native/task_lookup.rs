@@ -1,4 +1,4 @@
-//! Finds a task by a name that users type: its id, the start of its id, or its app.
+//! Resolves a user-supplied name to a task: a task id, an id prefix or an app id.
 
 use crate::api::error::ApiError;
 use bramble_core::model::{
@@ -14,7 +14,7 @@ pub(super) struct TaskMatch {
 }
 
 impl TaskMatch {
-    /// The entries that a user can select for a task: the task itself, or each container of a pod.
+    /// Returns the selectable entries for a task: the task itself, or each container of a pod.
     fn all_of(task: &Task) -> Vec<TaskMatch> {
         let agent_id = &task.agent_id;
         if task.containers.is_empty() {
@@ -36,9 +36,13 @@ impl TaskMatch {
     }
 }
 
-/// Find the one task that `name` means: an exact task id, an app (its longest running task, else
-/// any, else the one that ended last), a pod followed by the name of a container (not needed if the
-/// pod has only one), or a prefix of only one task id.
+/// Resolves `name` to a single task. The name can be:
+///
+/// - an exact task id;
+/// - an app id, which selects its longest-running task, otherwise any of its tasks, otherwise the
+///   task that exited last;
+/// - a pod id followed by a container name, which is optional if the pod has only one container;
+/// - a unique task id prefix.
 ///
 /// # Errors
 /// 404 if nothing matches, 409 with the candidates if several tasks match equally well.
@@ -70,7 +74,7 @@ fn unique_match(name: &str, mut fits: Vec<TaskMatch>) -> Result<TaskMatch, ApiEr
     fits.pop().ok_or_else(|| ApiError::TaskUnknown(name.to_string()))
 }
 
-/// The entries that a user can select for an app's best task.
+/// Returns the selectable entries for an app's preferred task, in the order described at [`find`].
 fn of_app(state: &State, record: &AppRecord) -> Vec<TaskMatch> {
     let tasks = state.instances_of(&record.app.id).filter_map(|i| i.task.as_ref());
     let best =

@@ -79,7 +79,7 @@ async fn relay_session(browser: Browser, agent: AgentStream) {
             }
         }
     }
-    // Both fail only if the stream is closed already.
+    // These calls fail only if the stream is already closed.
     let _ = send.finish();
     let _ = receive.stop(0u32.into());
 }
@@ -96,7 +96,7 @@ async fn forward_input(browser: &mut SplitStream<Browser>, command: &mut quinn::
             Message::Close(_) => return,
             _ => continue,
         };
-        // A command that has ended reads no more; its last output may still arrive.
+        // Ignore write errors: the command may have exited while its output is still in transit.
         let _ = write_frame(command, &input).await;
     }
 }

@@ -23,7 +23,7 @@ pub(in crate::api) async fn translate(call: &Call, body: Body) -> Result<Reply, 
         // Do not leak this node's environment variables.
         false => compose(&text, &project, &|_| None),
     };
-    // A large file takes long enough to block the runtime.
+    // Translating a large file is slow enough to block the async runtime.
     let made = tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::TooManyRequests)?;
     let Translation { apps, mut notes } =
         made.map_err(|error| ApiError::Argument(error.to_string()))?;

@@ -17,7 +17,7 @@ pub(in crate::api) async fn usage(call: &Call) -> Result<Reply, ApiError> {
     let agents = api.streams.connected();
     let measured = |agent| query_agent::<UsageReport>(api, agent, StreamRequest::Measure);
     let measured = join_all(agents.iter().map(measured)).await;
-    // Users see their own apps.
+    // Filter to the apps that the user may see.
     let answer: Vec<NodeUsageView> = call.api().store.read(|state| {
         let of = |(id, measured): (&AgentId, Result<UsageReport, ApiError>)| {
             let mut measured = measured.ok()?;

@@ -1,4 +1,4 @@
-//! Users of the API, and their tokens.
+//! Manages API users and their tokens.
 
 use crate::api::call::Call;
 use crate::api::change;
@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
-/// Shortest password in characters.
+/// Minimum password length in characters.
 const PASSWORD_MIN: usize = 8;
 /// Maximum password length in bytes, which bounds the hashing time.
 const PASSWORD_BYTES_MAX: usize = 1024;
@@ -43,7 +43,7 @@ struct Change {
     create: bool,
     /// Roles by group.
     rights: Option<BTreeMap<String, Role>>,
-    /// Roles to add to those that the user has in other groups.
+    /// Roles to grant. The user's roles in other groups stay unchanged.
     #[serde(default)]
     grant: BTreeMap<String, Role>,
 }
@@ -62,7 +62,7 @@ struct OwnPassword {
 struct TokenChange {
     /// Lifetime in days. If omitted, the token is valid until it is removed.
     days: Option<u32>,
-    /// Lets the new token outlast the one that the request was sent with.
+    /// Allows the new token to outlive the token that authenticated the request.
     current_password: Option<String>,
 }
 
@@ -229,7 +229,7 @@ pub(in crate::api) async fn remove_own_token(call: &Call, name: &str) -> Result<
     remove_token(call, (current_user(call)?, name)).await
 }
 
-/// How the client has proven its identity, counting a password in the request's body.
+/// Returns how the client authenticated, taking into account a password in the request body.
 async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication, ApiError> {
     match (call.who.user(), password) {
         (None, _) => Ok(Authentication::Password),
@@ -246,7 +246,7 @@ async fn confirm(call: &Call, password: Option<String>) -> Result<Authentication
     }
 }
 
-/// A stolen token must not be enough to take over its account.
+/// Requires password authentication, so that a stolen token is not enough to take over an account.
 async fn require_password(call: &Call, password: Option<String>) -> Result<(), ApiError> {
     match confirm(call, password).await? {
         Authentication::Password => Ok(()),
@@ -256,7 +256,7 @@ async fn require_password(call: &Call, password: Option<String>) -> Result<(), A
     }
 }
 
-/// Whether a change would leave no administrator who can log in.
+/// Returns whether a change would leave no administrator who can log in.
 fn removes_last_admin(state: &State, name: &str, change: &UserChange, now: Time) -> bool {
     let is_admin = |user: &User| {
         user.rights.get(&GroupId::root()) == Some(&Role::Admin)

@@ -16,12 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Key = (AgentId, VolumeId);
 
-/// `GET volumes`: the volumes in the state, with what the connected agents find on their disks.
+/// `GET volumes`: the volumes in the cluster state, merged with those that connected agents find on
+/// disk.
 pub(in crate::api) async fn list(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &views(call).await))
 }
 
-/// Every volume.
+/// Returns all volumes, including orphaned volumes on connected agents.
 pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
     let agents = call.api().streams.connected();
     let found =
@@ -60,7 +61,7 @@ pub(in crate::api) async fn views(call: &Call) -> Vec<VolumeView> {
     views.into_values().collect()
 }
 
-/// Every volume of the replicated state.
+/// Returns the volumes recorded in the replicated state.
 fn volumes_in_state(state: &State) -> BTreeMap<Key, VolumeView> {
     let mut views = BTreeMap::new();
     for instance in state.instances.values() {

@@ -1,4 +1,4 @@
-//! Explains why an app is not running: its present state, and how its last tasks ended.
+//! Explains why an app is not running, based on its current state and recent task exits.
 
 use super::forecast::view;
 use crate::api::call::Call;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// Milliseconds in a second, for rounding up.
 const SECOND_MS: u64 = 1000;
-/// Largest number of tasks whose progress is shown.
+/// Maximum number of tasks whose progress is shown.
 const PROGRESS_MAX: usize = 10;
 
 /// `GET /v1/bramble/why/{app}`.
@@ -76,7 +76,7 @@ fn explain(state: &State, offers: Vec<Offer>, id: &AppId, now: Time) -> Option<W
         unreached,
         ..Why::default()
     };
-    // Outside a deployment no task is resized.
+    // Tasks are only resized during a deployment.
     let sizes = if why.deployments.is_empty() { Vec::new() } else { state.resizable(id) };
     for instance in state.instances_of(id) {
         let Some(task) = &instance.task else {
@@ -141,7 +141,7 @@ fn describe_autoscaling(record: &AppRecord) -> Option<String> {
     record.notes.iter().find_map(own)
 }
 
-/// A sentence for each node that cannot reach the app's tasks on another node.
+/// Returns a message for each node that cannot reach the app's tasks on another node.
 fn unreachable_peers(state: &State, offers: &[Offer], id: &AppId) -> Vec<String> {
     let tasks = state.instances_of(id).filter_map(|instance| instance.task.as_ref());
     let hosts: BTreeMap<_, _> =
@@ -213,8 +213,8 @@ fn rollback_view(back: &RollbackRecord) -> RolledBackView {
     }
 }
 
-/// The last other configuration that worked; if there is none, the same configuration with another
-/// count.
+/// Returns the last working configuration other than the current one. Falls back to the previous
+/// version if only its instance count differs.
 fn rollback_target(record: &AppRecord) -> Option<&App> {
     let config = record.app.last_config_change;
     let scaled =

@@ -18,7 +18,7 @@ pub(super) struct ReplayableContent {
 }
 
 enum BodyState {
-    /// In memory: it can be sent as often as needed.
+    /// Held in memory, so it can be resent any number of times.
     Buffered(Bytes),
     /// Too large or of unknown length, so it is streamed and sent only once.
     Streaming(Body),
@@ -26,10 +26,10 @@ enum BodyState {
 }
 
 impl ReplayableContent {
-    /// Read a short body into memory, so that a change of leaders does not lose it.
+    /// Buffers a small body so that it can be resent after a leader change.
     ///
     /// # Errors
-    /// As [`body::read`].
+    /// See [`body::read`].
     pub(super) async fn of(
         target: &RouteMatch,
         headers: &HeaderMap,
@@ -38,7 +38,7 @@ impl ReplayableContent {
         let Content { body, upgrade } = content;
         let body = match body.size_hint().exact() {
             Some(0) => BodyState::Buffered(Bytes::new()),
-            // Agents read an archive while it arrives, even if it is short.
+            // Agents process an archive as it arrives, so even a small archive is streamed.
             Some(length)
                 if length <= RESENT_BYTES_MAX
                     && target.resource.special != PathBehavior::Streamed =>
@@ -50,12 +50,12 @@ impl ReplayableContent {
         Ok(ReplayableContent { body, upgrade })
     }
 
-    /// Whether the content can still be sent to a node.
+    /// Returns whether the content can still be sent to a node.
     pub(super) fn can_send(&self) -> bool {
         !matches!(self.body, BodyState::Consumed)
     }
 
-    /// The body, for one attempt.
+    /// Returns the body for the next attempt.
     pub(super) fn body(&mut self) -> Body {
         match &self.body {
             BodyState::Buffered(bytes) => Body::from(bytes.clone()),

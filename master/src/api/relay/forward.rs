@@ -45,7 +45,7 @@ pub(super) async fn forward(
         Err(_) => return Attempt::NotExecuted,
     };
     let permit = match kept.upgrade.is_some() {
-        // A connection that switches protocols continues after its request.
+        // An upgraded connection outlives its request, so it counts as a stream.
         true => match call.shared.streams.clone().try_acquire_owned() {
             Ok(permit) => Some(permit),
             Err(_) => return Attempt::Completed(Err(ApiError::TooManyStreams)),
@@ -59,7 +59,7 @@ pub(super) async fn forward(
     drop(sender);
     let answer = tokio::select! {
         answer = answer => answer,
-        // It takes seconds to notice a dead leader's link; the next leader is known earlier.
+        // Detecting a dead link takes seconds, and a new leader is usually elected sooner.
         () = leader_lost(call, node) => return Attempt::Indeterminate,
     };
     match answer {
@@ -109,10 +109,11 @@ async fn leader_lost(call: &Call, node: &NodeId) {
     let (mut lead, sent, packets) = (masters.leader_route(), Instant::now(), masters.packets(node));
     loop {
         if lead.wait_for(|lead| !lead.routes_to(node)).await.is_err() {
-            // This node is shutting down, which ends the connection too.
+            // This node is shutting down, which also closes the connection.
             std::future::pending::<()>().await;
         }
-        // A host that has not even acknowledged the request by then will not respond to it.
+        // If the host has not even acknowledged the request within the grace period, it will not
+        // respond, so no extra time is granted.
         let noticed = Instant::now();
         sleep_until(sent + LOST_LEADER_GRACE).await;
         if packets.is_none() || masters.packets(node) != packets {

@@ -21,7 +21,7 @@ const LEADER_FOR_USER: &str = "leader-for-user";
 const MASTER_FOR_USER: &str = "master-for-user";
 /// Sent instead of a user name when the forwarding node could not verify the credentials.
 pub(crate) const UNCHECKED: &str = "?";
-/// Marks a response that means that this node is not the leader and changed nothing.
+/// Set on a response to signal that this node is not the leader and made no changes.
 pub(crate) const NOT_LEADER_HEADER: HeaderName = HeaderName::from_static("x-bramble-not-leader");
 /// The nodes that forwarded a request or response (Marathon's contract, section 1.1).
 pub(crate) const VIA_HEADER: HeaderName = HeaderName::from_static("x-marathon-via");
@@ -32,7 +32,7 @@ const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection")
 /// forwarded again, which prevents loops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ForwardTarget {
-    /// Only the leader; another node refuses.
+    /// Only the leader. Any other node rejects the request.
     Leader,
     /// Any master, which may forward the request to the leader.
     Master,
@@ -44,13 +44,13 @@ pub(crate) struct Origin {
     pub(crate) peer: Peer,
     /// The user, as reported by the forwarding node.
     pub(crate) user: Option<String>,
-    /// `None`: this node got the request first.
+    /// The forwarding target, or `None` if the client contacted this node directly.
     pub(crate) aim: Option<ForwardTarget>,
     /// Whether the client connected to this node over HTTPS.
     pub(crate) secure: bool,
 }
 
-/// Remove the headers that only nodes may send from a client's request.
+/// Removes node-to-node headers from a client's request.
 pub(crate) fn strip_internal_headers(headers: &mut HeaderMap) {
     for name in [PEER_HEADER, AIM_HEADER, USER_HEADER, NOT_LEADER_HEADER] {
         headers.remove(name);
@@ -85,7 +85,7 @@ pub(crate) fn request(
     upgrades: bool,
 ) -> HeaderMap {
     let mut headers = end_to_end(of, upgrades);
-    // This node has told the client to continue, or will do so once the body is read.
+    // This node handles `Expect` itself: it sends `100 Continue` when it reads the body.
     headers.remove(EXPECT);
     let peer = match peer {
         Peer::Unix => "unix".to_string(),
@@ -119,7 +119,7 @@ pub(crate) fn response(status: StatusCode, of: &HeaderMap, own: &str) -> HeaderM
     if status == StatusCode::UPGRADE_REQUIRED
         && let Some(protocol) = of.get(UPGRADE)
     {
-        // Here the header is advice to the client, not about this connection.
+        // In a 426 response, the header is advice to the client and does not apply to this hop.
         headers.insert(UPGRADE, protocol.clone());
     }
     add_via(&mut headers, own);

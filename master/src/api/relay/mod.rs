@@ -51,7 +51,8 @@ const STALE_HEADER: HeaderName = HeaderName::from_static("x-bramble-stale");
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Forwarded;
 
-/// The time since which no leader has responded, so that not every read waits for the full timeout.
+/// Records when the leader stopped responding, so that later reads do not each wait for the full
+/// timeout.
 #[derive(Default)]
 pub(crate) struct LeaderlessSince(Mutex<Option<Instant>>);
 
@@ -81,7 +82,7 @@ pub(crate) async fn route_request(
     call: &Call,
     content: Content,
 ) -> Result<Reply, ApiError> {
-    // Which methods a path has is the same on every node.
+    // Every node knows a path's methods, so `OPTIONS` is served locally too.
     if target.resource.served_by == ServedBy::Node || call.method == Method::OPTIONS {
         return dispatch::serve_locally(&target, call, content).await;
     }
@@ -90,8 +91,8 @@ pub(crate) async fn route_request(
     let mut lead = call.api().masters.leader_route();
     let arrived = Instant::now();
     loop {
-        // The leader would close this node's connection without a response, which is
-        // indistinguishable from a lost response.
+        // Do not forward from a rejected node. The leader would close the connection without
+        // responding, which is indistinguishable from a lost response.
         if call.aim.is_none() && call.api().dismissal().is_some() {
             return serve_without_leader(&target, call, kept).await;
         }
@@ -108,7 +109,7 @@ pub(crate) async fn route_request(
             }
             Attempt::NotExecuted | Attempt::Indeterminate => {}
         }
-        // The node that got the request first waits and decides; it may know another leader.
+        // Leave retries to the node that the client contacted, which may know of another leader.
         if call.aim == Some(ForwardTarget::Leader) || !kept.can_send() {
             return Err(ApiError::NotLeader);
         }
@@ -127,7 +128,7 @@ pub(crate) async fn route_request(
     }
 }
 
-/// Send a request without a body to the leader, if that is another node. It is tried once.
+/// Sends a request without a body to the leader, if the leader is another node. Does not retry.
 pub(crate) async fn query_leader(target: &RouteMatch, call: &Call) -> Option<Reply> {
     let LeaderRoute::Remote(leader) = call.api().masters.leader_route().borrow().clone() else {
         return None;
@@ -182,7 +183,8 @@ async fn serve_as_leader(
     let answer = dispatch::serve_locally(target, call, kept.content()).await;
     match answer {
         Err(ApiError::Propose(ProposeError::NotLeader)) => Attempt::NotExecuted,
-        // A refusal that did not come from the log is based on this node's state, which may be old.
+        // A rejection that did not come from the Raft log is based on this node's state, which may
+        // be stale.
         Err(error) if !reads && !matches!(error, ApiError::Propose(_)) => {
             let certain = !error.status().is_client_error()
                 || api.gate.read_barrier().await.is_ok()
@@ -203,7 +205,8 @@ async fn serve_without_leader(
     if target.resource.path == LEADER_PATH {
         return Err(ApiError::NoLeader);
     }
-    // The node that got the request first may have the task, and this one knows no more about it.
+    // The node that the client contacted may be running the task, and this node has no better
+    // information.
     if answers == ServedBy::Task && call.aim.is_some() {
         return Err(ApiError::NotLeader);
     }
@@ -211,14 +214,14 @@ async fn serve_without_leader(
     let dismissal = api.dismissal();
     let sayable = match (api.knows_cluster(), answers) {
         (_, ServedBy::Task) => true,
-        // A leader that was replaced must not admit nodes.
+        // A deposed leader must not admit nodes.
         (true, answers) => answers != ServedBy::LeaderAlone,
         // JSON only: load balancers treat the text format as the complete task list and ignore
         // warning headers.
         (false, ServedBy::Tasks) => accept::negotiate(&call.headers, &[JSON, TEXT]) == Some(JSON),
         (false, _) => false,
     };
-    // A command in a task does not change the cluster's state.
+    // Running a command in a task does not change the cluster state, so it counts as a read.
     let reads = dispatch::is_read(&call.method) || answers == ServedBy::Task;
     if !reads || !sayable {
         return Err(match dismissal {
@@ -239,7 +242,7 @@ async fn serve_without_leader(
     };
     let mut answer =
         match dispatch::serve_locally(target, &call.with_state(known), kept.content()).await {
-            // That this node has no such task does not mean that the app does not exist.
+            // This node only knows its own tasks, so the app may still exist elsewhere.
             Err(ApiError::AppUnknown(_) | ApiError::GroupUnknown(_) | ApiError::TaskUnknown(_))
                 if !api.knows_cluster() =>
             {

@@ -1,11 +1,11 @@
-//! Joins two connections that switched protocols: data from each one is sent to the other.
+//! Relays data in both directions between two upgraded connections.
 
 use crate::api::limits::{LINGER_TIMEOUT, RELAY_BYTES};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Copy bytes both ways until both sides have ended, or one has failed. Once the leader's side has
-/// ended, the client gets a short time to notice that and close.
+/// Copies bytes in both directions until both sides close or either side fails. After the leader
+/// closes, the client has [`LINGER_TIMEOUT`] to close its side.
 pub(super) async fn splice(
     client: impl AsyncRead + AsyncWrite,
     leader: impl AsyncRead + AsyncWrite,
@@ -80,7 +80,7 @@ mod tests {
         let (mut leader, b) = duplex(16);
         let spliced = tokio::spawn(splice(a, b));
         drop(client);
-        // The end is passed on; data that is sent after it has no reader.
+        // The EOF is propagated, and data sent afterwards has no reader.
         assert_eq!(leader.read(&mut [0; 8]).await.unwrap(), 0);
         leader.write_all(b"x").await.unwrap();
         assert!(spliced.await.unwrap().is_err());

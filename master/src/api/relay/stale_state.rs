@@ -3,7 +3,7 @@
 
 use bramble_core::model::State;
 
-/// Add the reports of this node's agent to the cluster's state.
+/// Merges the task statuses from this node's agent into the cluster state.
 pub(super) fn merge_local_tasks(mut state: State, own: State) -> State {
     for (id, told) in own.instances {
         let Some(told) = told.task else { continue };
@@ -11,7 +11,7 @@ pub(super) fn merge_local_tasks(mut state: State, own: State) -> State {
         let Some(known) = known.filter(|known| known.id == told.id) else { continue };
         (known.state, known.healthy, known.containers) =
             (told.state, told.healthy, told.containers);
-        // Only the replicated state has the time when the task began to run.
+        // Only the replicated state records whether the task has started.
         known.started_at = known.started_at.and(told.started_at);
     }
     state

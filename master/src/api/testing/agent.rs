@@ -14,25 +14,26 @@ use tokio::sync::mpsc;
 pub(crate) enum Upload {
     /// The first bytes have arrived.
     Begun,
-    /// It ended normally after this many bytes.
+    /// The upload completed after this many bytes.
     Whole(usize),
     Aborted,
 }
 
-/// Agents that the API can open streams to: none, or the one of [`Agents::one`].
+/// The agents that the API can open streams to: none by default, or a single agent with
+/// [`Agents::one`].
 #[derive(Default)]
 pub(crate) struct Agents {
     link: Option<Link>,
     _ends: Vec<Endpoint>,
     loads: Option<tokio::sync::Mutex<mpsc::UnboundedReceiver<Upload>>>,
-    /// Requests that the agent got.
+    /// Requests that the agent has received.
     pub(crate) requests: Arc<Mutex<Vec<StreamRequest>>>,
-    /// Notified when a followed log has lost its reader.
+    /// Notified when the reader of a followed log disconnects.
     pub(crate) unfollowed: Arc<tokio::sync::Notify>,
 }
 
 impl Agents {
-    /// One connected agent, [`AGENT`].
+    /// Creates a single connected agent with the id [`AGENT`].
     pub(crate) async fn one() -> Agents {
         let ca = ClusterCa::generate("c1").unwrap();
         let (master, agent) =
@@ -57,7 +58,7 @@ impl Agents {
         agents
     }
 
-    /// Wait for the next event of an upload.
+    /// Waits for the next upload event.
     pub(crate) async fn upload(&self) -> Upload {
         self.loads.as_ref().unwrap().lock().await.recv().await.unwrap()
     }
@@ -91,7 +92,7 @@ impl OpenStream for Agents {
     }
 }
 
-/// After this input the agent's command reads no more, but writes [`UNREAD_OUTPUTS`] frames.
+/// Input that makes the fake command stop reading and write [`UNREAD_OUTPUTS`] frames.
 pub(crate) const UNREAD: &[u8] = b"unread";
 pub(crate) const UNREAD_OUTPUTS: usize = 64;
 

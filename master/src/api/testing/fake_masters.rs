@@ -1,4 +1,4 @@
-//! The masters of a test: nodes in this process, connected by pipes in memory.
+//! Fake masters for tests: in-process nodes connected by in-memory pipes.
 
 use crate::masters::{
     LeaderRoute, Masters, OpenError, OpenFuture, Relayed, UnavailableReasonFuture,
@@ -12,14 +12,14 @@ use tokio::io::duplex;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 
-/// Bytes that a pipe holds: few, so that no test succeeds only because data is buffered.
+/// Pipe capacity in bytes. It is small so that no test passes only because of buffering.
 const PIPE_BYTES: usize = 4096;
 
 /// A node's fake connections to the other masters.
 pub(crate) struct FakeMasters {
     lead: watch::Sender<LeaderRoute>,
     nodes: Mutex<BTreeMap<NodeId, Sender<Relayed>>>,
-    /// The result of the gate; `None` = reads are allowed.
+    /// The error that the read gate returns, or `None` to allow reads.
     pub(crate) closed: Mutex<Option<ReadError>>,
     pub(crate) reads: AtomicUsize,
     pub(crate) opened: AtomicUsize,
@@ -41,7 +41,7 @@ impl FakeMasters {
         self.lead.send_replace(lead);
     }
 
-    /// Connect to `name` through `way`.
+    /// Makes the node `name` reachable through the channel `way`.
     pub(crate) fn join(&self, name: &str, way: &Sender<Relayed>) {
         self.nodes.lock().unwrap().insert(NodeId::new(name), way.clone());
     }

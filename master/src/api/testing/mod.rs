@@ -1,4 +1,4 @@
-//! Test support: a whole API over real sockets, with a log that is only in memory.
+//! Test support: a complete API server on real sockets, backed by an in-memory log.
 
 pub(crate) mod agent;
 pub(crate) mod client;
@@ -6,8 +6,8 @@ pub(crate) mod fake_masters;
 mod members;
 pub(crate) mod state;
 
-// All of this file is for tests; the attribute also tells that to the tidy test, which otherwise
-// lets only consensus apply commands.
+// This whole file is test-only. The attribute also marks it as such for the `tidy` test, which
+// otherwise allows only the consensus module to apply commands.
 #[cfg(test)]
 use bramble_core::state_machine;
 
@@ -38,14 +38,14 @@ use tokio::sync::mpsc::{self, Sender};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Applies every command at once.
+/// An in-memory log that applies every command immediately.
 pub(crate) struct MemoryLog {
     store: Arc<Store>,
     /// The next proposal returns this error instead of being applied.
     pub(crate) fail_next: Mutex<Option<ProposeError>>,
     pub(crate) commands: Mutex<Vec<Command>>,
     pub(crate) requesters: Mutex<Vec<Requester>>,
-    /// While closed (no permits), proposals wait; each one adds a permit to `arrived`.
+    /// Proposals block while the gate has no permits. Each proposal adds a permit to `arrived`.
     pub(crate) gate: Semaphore,
     pub(crate) arrived: Semaphore,
 }
@@ -80,7 +80,7 @@ impl Propose for MemoryLog {
     }
 }
 
-/// The reasons that the scheduler would report.
+/// Canned scheduler reasons for declining offers.
 #[derive(Default)]
 pub(crate) struct Refusals(pub(crate) Mutex<BTreeMap<AppId, QueueEntry>>);
 
@@ -94,7 +94,7 @@ impl AppDiagnostics for Refusals {
     }
 }
 
-/// Log levels that are only recorded.
+/// A fake that records log level changes without applying them.
 pub(crate) struct RecordedLevels(pub(crate) Mutex<Vec<(String, LogLevel, Option<Duration>)>>);
 
 impl LogLevels for RecordedLevels {
@@ -120,14 +120,14 @@ impl LogLevels for RecordedLevels {
     }
 }
 
-/// The settings of a test's node.
+/// Settings for a test node.
 #[derive(Default)]
 pub(crate) struct Setup {
     pub(crate) agents: agent::Agents,
     pub(crate) allow_origins: Vec<String>,
     pub(crate) keeps_artifacts: bool,
     pub(crate) follows: bool,
-    /// A name other than the default one.
+    /// Overrides the default node name.
     pub(crate) name: Option<&'static str>,
     /// The tasks as the node's agent reports them.
     pub(crate) own: Option<LocalStateSource>,
@@ -135,7 +135,7 @@ pub(crate) struct Setup {
     pub(crate) relays: bool,
 }
 
-/// A served API. Ends with the test's runtime.
+/// A running API server, which stops with the test's runtime.
 pub(crate) struct Node {
     pub(crate) name: &'static str,
     pub(crate) http: SocketAddr,
@@ -149,7 +149,7 @@ pub(crate) struct Node {
     pub(crate) step_downs: Arc<AtomicU64>,
     pub(crate) agents: Arc<agent::Agents>,
     pub(crate) wire: Arc<FakeMasters>,
-    /// The reason why the cluster refuses this node.
+    /// Set if the cluster has rejected this node.
     pub(crate) verdict: watch::Sender<Option<Dismissal>>,
     /// The channel for connections from other nodes.
     pub(crate) relay: Sender<Relayed>,
@@ -266,22 +266,22 @@ impl Node {
         }
     }
 
-    /// Change the state without the API, as the master's loops would.
+    /// Modifies the state directly, as the master's control loops would.
     pub(crate) fn edit(&self, change: impl FnOnce(&mut State)) {
         self.store.write(|state| (change(state), Vec::new()));
     }
 
-    /// A client over TCP.
+    /// Connects a client over TCP.
     pub(crate) async fn tcp(&self) -> Client {
         Client::tcp(self.http).await
     }
 
-    /// A client over the local socket.
+    /// Connects a client over the local socket.
     pub(crate) async fn unix(&self) -> Client {
         Client::unix(&self.socket).await
     }
 
-    /// One request over TCP; a body is sent as JSON.
+    /// Sends one request over TCP. A non-empty body is sent as JSON.
     pub(crate) async fn request(&self, method: &str, path: &str, body: &str) -> TestResponse {
         let headers: &[(&str, &str)] =
             if body.is_empty() { &[] } else { &[("Content-Type", "application/json")] };

@@ -1,10 +1,10 @@
-//! States as the master's loops would produce them, for tests.
+//! Builds test states like those that the master's control loops produce.
 
 use bramble_core::model::*;
 
 pub(crate) const AGENT: &str = "agent-1";
 
-/// Add an app without a deployment.
+/// Adds an app without a deployment.
 pub(crate) fn add_app(state: &mut State, id: &str, instances: u32) {
     let app = App {
         cmd: Some("sleep 100".into()),
@@ -18,7 +18,7 @@ pub(crate) fn add_app(state: &mut State, id: &str, instances: u32) {
     state.apps.insert(AppId::new(id), record);
 }
 
-/// Add a pod without a deployment; the commands of its containers do not matter.
+/// Adds a pod without a deployment. Its containers have placeholder commands.
 pub(crate) fn add_pod(state: &mut State, id: &str, instances: u32, containers: &[&str]) {
     let container = |name: &&str| PodContainer {
         name: (*name).into(),
@@ -48,7 +48,7 @@ pub(crate) fn add_pod(state: &mut State, id: &str, instances: u32, containers: &
     record.app_mut().pod = Some(Pod { containers, volumes: Vec::new() });
 }
 
-/// An instance of a pod whose containers all run on [`AGENT`].
+/// Adds a pod instance whose containers are all running on [`AGENT`].
 pub(crate) fn pod_running(state: &mut State, pod: &str, key: &str) -> InstanceId {
     running(state, pod, key);
     let id = InstanceId::compose(&AppId::new(pod), key);
@@ -64,7 +64,7 @@ pub(crate) fn pod_running(state: &mut State, pod: &str, key: &str) -> InstanceId
     id
 }
 
-/// An instance of an app that waits to be placed.
+/// Adds an app instance that is waiting to be scheduled.
 pub(crate) fn waiting(state: &mut State, app: &str, key: &str) -> InstanceId {
     let app_id = AppId::new(app);
     let id = InstanceId::compose(&app_id, key);
@@ -74,7 +74,7 @@ pub(crate) fn waiting(state: &mut State, app: &str, key: &str) -> InstanceId {
     id
 }
 
-/// An instance with a running task on [`AGENT`], host `node1`, host port 31000.
+/// Adds an instance with a task running on [`AGENT`] (host `node1`, host port 31000).
 pub(crate) fn running(state: &mut State, app: &str, key: &str) -> TaskId {
     let id = waiting(state, app, key);
     let task_id = id.task(1);
@@ -91,7 +91,7 @@ pub(crate) fn running(state: &mut State, app: &str, key: &str) -> TaskId {
     task_id
 }
 
-/// The agent that [`running`] uses.
+/// Adds the agent that [`running`] uses.
 pub(crate) fn add_agent(state: &mut State) {
     let agent = Agent {
         id: AgentId::new(AGENT),

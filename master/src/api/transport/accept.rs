@@ -1,5 +1,4 @@
-//! Content negotiation: which of the API's formats a client accepts, and whether the API accepts
-//! the client's.
+//! Content negotiation: selects the response format and checks the request's content type.
 
 use crate::api::error::ApiError;
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -9,9 +8,11 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const TEXT: &str = "text/plain";
 pub(crate) const HTML: &str = "text/html";
 
-/// Choose the format that the client prefers; on a tie, the earlier one. `None`: it accepts none.
+/// Returns the format that the client prefers, or `None` if it accepts none of `forms`. Ties go to
+/// the earlier format.
 ///
-/// If two ranges match a format, the more specific one decides its weight (RFC 9110, 12.5.1).
+/// If several ranges match a format, the most specific range determines its weight (RFC 9110,
+/// 12.5.1).
 pub(crate) fn negotiate<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'a str> {
     let ranges: Vec<MediaRange> = headers
         .get_all(ACCEPT)
@@ -35,12 +36,12 @@ pub(crate) fn negotiate<'a>(headers: &HeaderMap, forms: &[&'a str]) -> Option<&'
     best.map(|(_, _, form)| form)
 }
 
-/// Refuse a client that does not accept JSON.
+/// Rejects a client that does not accept JSON.
 pub(crate) fn require_json_accepted(headers: &HeaderMap) -> Result<(), ApiError> {
     negotiate(headers, &[JSON]).map(|_| ()).ok_or(ApiError::NotAcceptable)
 }
 
-/// Refuse a body whose content type is not JSON.
+/// Rejects a body whose content type is not JSON.
 pub(crate) fn require_json_body(headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(()) };
     let kind = media_type(value);
@@ -48,7 +49,7 @@ pub(crate) fn require_json_body(headers: &HeaderMap) -> Result<(), ApiError> {
     if ok { Ok(()) } else { Err(ApiError::MediaType) }
 }
 
-/// Whether the content type of a body is JSON, for endpoints that accept any type.
+/// Returns whether the body's content type is JSON. Used by endpoints that accept any type.
 pub(crate) fn has_json_content_type(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| is_json(&media_type(value)))
 }
@@ -57,7 +58,7 @@ fn is_json(kind: &str) -> bool {
     kind == JSON || kind.ends_with("+json")
 }
 
-/// A content type without its parameters.
+/// Strips the parameters from a content type.
 fn media_type(value: &HeaderValue) -> String {
     let value = value.to_str().unwrap_or_default();
     value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
@@ -75,7 +76,7 @@ impl MediaRange {
     fn parse(text: &str) -> Option<MediaRange> {
         let mut parts = text.split(';').map(str::trim);
         let name = parts.next().filter(|name| !name.is_empty())?.to_ascii_lowercase();
-        // `*` alone is what java.net.HttpURLConnection sends for "anything".
+        // java.net.HttpURLConnection sends a bare `*` to mean `*/*`.
         let (kind, sub) = match name.as_str() {
             "*" => ("*", "*"),
             name => name.split_once('/')?,
@@ -87,7 +88,7 @@ impl MediaRange {
         Some(MediaRange { kind: kind.to_string(), sub: sub.to_string(), weight })
     }
 
-    /// How closely the range matches `form`, if at all.
+    /// Returns how specifically this range matches `form`, or `None` if it does not match.
     fn specificity(&self, form: &str) -> Option<u8> {
         let (kind, sub) = form.split_once('/')?;
         match (self.kind.as_str(), self.sub.as_str()) {

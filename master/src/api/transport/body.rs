@@ -10,11 +10,11 @@ use http::header::{CONTENT_LENGTH, EXPECT};
 use http_body_util::BodyExt;
 use serde_json::Value;
 
-/// Read a whole body of at most [`BODY_BYTES_MAX`].
+/// Reads a complete body of at most [`BODY_BYTES_MAX`] bytes.
 ///
 /// # Errors
-/// 413 if the body is longer, 408 if it stops arriving, 400 if the connection ends before the body
-/// does.
+/// 413 if the body is too large, 408 if it stalls, 400 if the connection closes before the body is
+/// complete.
 pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>, ApiError> {
     let too_large = ApiError::BodyTooLarge { limit: BODY_BYTES_MAX };
     let announced: Option<u64> =
@@ -39,20 +39,21 @@ pub(crate) async fn read(headers: &HeaderMap, mut body: Body) -> Result<Vec<u8>,
     Ok(bytes)
 }
 
-/// Read a whole body as JSON.
+/// Reads a complete body as JSON.
 ///
 /// # Errors
-/// As [`read`]; 415 for another content type; 400 if the body is not JSON, or is neither an object
-/// nor an array.
+/// Same as [`read`], plus 415 for a non-JSON content type, and 400 if the body is not a JSON object
+/// or array.
 pub(crate) async fn json(headers: &HeaderMap, body: Body) -> Result<Value, ApiError> {
     accept::require_json_body(headers)?;
     any_json(headers, body).await
 }
 
-/// Read a whole body as JSON, whatever its content type: curl labels every posted body as a form.
+/// Reads a complete body as JSON regardless of its content type, because curl labels posted bodies
+/// as forms by default.
 ///
 /// # Errors
-/// As [`json`], without the 415.
+/// Same as [`json`], except for the 415.
 pub(crate) async fn any_json(headers: &HeaderMap, body: Body) -> Result<Value, ApiError> {
     let bytes = read(headers, body).await?;
     if bytes.iter().all(u8::is_ascii_whitespace) {

@@ -28,7 +28,7 @@ pub(crate) async fn gzip(request: &HeaderMap, answer: Reply) -> Reply {
     if !accepts_gzip(request) {
         return Reply::from_parts(parts, body);
     }
-    // A body with a known size is in memory, so reading it neither waits nor fails.
+    // A body of known size is already in memory, so reading it cannot block or fail.
     let plain = match body.collect().await {
         Ok(collected) => collected.to_bytes(),
         Err(error) => {
@@ -58,7 +58,7 @@ fn is_compressible(headers: &HeaderMap) -> bool {
         && !headers.contains_key(CONTENT_RANGE)
 }
 
-/// Whether `Accept-Encoding` contains gzip, or `*`, with a weight above 0.
+/// Returns whether `Accept-Encoding` lists gzip or `*` with a nonzero weight.
 fn accepts_gzip(request: &HeaderMap) -> bool {
     let values = request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     let mut any = false;

@@ -1,7 +1,7 @@
-//! Sockets: binding them, identifying the client of each connection, and running HTTP/1 on it.
+//! Binds the listeners, identifies the client of each connection and serves HTTP/1.
 //!
-//! Binding is separate from serving, so that a port already taken is reported before any other part
-//! of the node starts. `access` decides what a request may do, never this module.
+//! Binding is separate from serving, so that a port conflict is reported before any other part of
+//! the node starts. Access control is left entirely to `access`.
 
 use crate::api::access::{self, Peer};
 use crate::api::call::Hangup;
@@ -39,7 +39,8 @@ use tokio_util::task::TaskTracker;
 const SOCKET_MODE: u32 = 0o600;
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Pause after a failed accept (out of descriptors, mostly), so that the loop does not spin.
+/// Delay after a failed accept (usually file descriptor exhaustion), so that the loop does not
+/// spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Listen backlog. When it is full, the kernel makes clients retry.
 const BACKLOG: i32 = 1024;
@@ -80,7 +81,7 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// The address HTTP is bound to, with the real port if 0 was configured.
+    /// Returns the bound HTTP address, with the actual port if 0 was configured.
     pub fn http(&self) -> SocketAddr {
         self.http
     }
@@ -146,11 +147,11 @@ fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// Make the socket inside a fresh 0700 directory and rename it into place: another user can never
-/// connect, as would be possible between a plain bind and chmod, and an old socket is replaced.
+/// Creates the socket in a new 0700 directory and renames it into place, replacing any stale
+/// socket. A plain bind followed by chmod would leave a window in which another user could connect.
 fn bind_private(path: &Path) -> io::Result<UnixListener> {
     let parent = path.parent().unwrap_or(Path::new("."));
-    // The name is always the same, so that the next start removes the remains of a killed process.
+    // The fixed name lets the next start clean up after a killed process.
     let nest = parent.join(".api");
     match fs::remove_dir_all(&nest) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -166,8 +167,8 @@ fn bind_private(path: &Path) -> io::Result<UnixListener> {
     bound
 }
 
-/// Serve `router` on both sockets, and to other nodes, until `shutdown`; then give open requests a
-/// short time.
+/// Serves `router` on the TCP listeners, the local socket and connections from other nodes until
+/// `shutdown`. In-flight requests then get a short grace period.
 pub(crate) async fn run(
     listeners: Listeners,
     relayed: mpsc::Receiver<Relayed>,
@@ -246,8 +247,8 @@ impl Server {
             };
             match accepted {
                 Ok((stream, mut from)) => {
-                    // Convert a mapped IPv4 address, so that an IPv4 client is recognised on both
-                    // kinds of socket.
+                    // Canonicalize IPv4-mapped addresses, so that an IPv4 client looks the same on
+                    // IPv4 and dual-stack sockets.
                     from.set_ip(from.ip().to_canonical());
                     set_socket_options(&stream);
                     let far = !self.open_to_external
@@ -293,7 +294,7 @@ impl Server {
         }
     }
 
-    /// Wait until one more connection is allowed; `None` on shutdown.
+    /// Waits for a connection permit. Returns `None` on shutdown.
     async fn permit(&self, permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             () = self.shutdown.cancelled() => None,
@@ -368,7 +369,7 @@ where
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
-        // Marathon's replies write `Location` and `Content-Type` in this form.
+        // Marathon capitalizes header names, as in `Location` and `Content-Type`.
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
@@ -395,12 +396,12 @@ async fn identify_local_peer(locals: LocalAccess, from: SocketAddr) -> Peer {
     }
 }
 
-/// Set the options that every connection needs; ignore errors, because a closed connection fails at
-/// the next read.
+/// Sets the socket options for an accepted connection. Errors are ignored because a closed
+/// connection fails on the next read anyway.
 fn set_socket_options(stream: &TcpStream) {
-    // Small responses must not wait for earlier ones to be acknowledged.
+    // Disable Nagle's algorithm so that small responses are not delayed.
     let _ = stream.set_nodelay(true);
-    // Otherwise a followed log would never end if its client lost power.
+    // Without keepalives, a followed log stream would stay open forever if its client lost power.
     keep_alive(stream);
 }
 

@@ -1,15 +1,16 @@
-//! Parses the path of a request into the ids that it contains.
+//! Matches request paths against patterns and extracts the ids.
 //!
-//! Ids of apps, groups and pods may hold slashes, with or without a leading one; double and
-//! trailing slashes are ignored. A few suffixes (`tasks`, `versions`) select data of the app before
-//! them. axum's router cannot match "several segments, then a suffix", so paths are parsed here.
+//! App, group and pod ids may contain slashes, and the leading slash is optional. Double and
+//! trailing slashes are ignored. Suffixes such as `tasks` and `versions` select a subresource of
+//! the preceding app. axum's router cannot match several segments followed by a suffix, so this
+//! module does the matching.
 //!
-//! In a pattern, `{name}` is one segment, `{name+}` one or more, `{name*}` any number. For pods,
-//! the suffix follows two colons, which begin a segment of their own.
+//! In a pattern, `{name}` matches one segment, `{name+}` one or more, and `{name*}` zero or more.
+//! Pod suffixes follow `::`, which starts a new segment.
 
 use bramble_core::model::{AppId, GroupId};
 
-/// The beginning of the suffix segment for pods.
+/// Separates a pod id from its suffix.
 const POD_SUFFIX_SEPARATOR: &str = "::";
 
 /// The variable parts of a path, in order.
@@ -17,22 +18,23 @@ const POD_SUFFIX_SEPARATOR: &str = "::";
 pub(crate) struct PathParams(Vec<String>);
 
 impl PathParams {
-    /// A part as it is written; several segments with the slashes between them.
+    /// Returns a parameter as text. Multiple segments are joined with slashes.
     pub(crate) fn text(&self, number: usize) -> &str {
         self.0.get(number).map(String::as_str).unwrap_or_default()
     }
 
-    /// The first part as the id of an app or a pod.
+    /// Returns the first parameter as an app or pod id.
     pub(crate) fn app(&self) -> AppId {
         AppId::new(format!("/{}", self.text(0)))
     }
 
-    /// The first part as the id of a group.
+    /// Returns the first parameter as a group id.
     pub(crate) fn group(&self) -> GroupId {
         GroupId::new(format!("/{}", self.text(0)))
     }
 
-    /// The first part as a group, with a trailing slash: the beginning of its members' ids.
+    /// Returns the first parameter as a group id with a trailing slash, which is the prefix of its
+    /// members' ids.
     pub(crate) fn group_prefix(&self) -> String {
         match self.text(0) {
             "" => "/".into(),
@@ -41,7 +43,7 @@ impl PathParams {
     }
 }
 
-/// Split a path into segments.
+/// Splits a path into segments.
 pub(crate) fn segments(path: &str) -> Vec<String> {
     let cut = |path: &str| -> Vec<String> {
         path.split('/').filter(|segment| !segment.is_empty()).map(str::to_string).collect()
@@ -54,14 +56,15 @@ pub(crate) fn segments(path: &str) -> Vec<String> {
     }
 }
 
-/// Whether two colons have a meaning in a path; elsewhere they are part of a name.
+/// Returns whether this is a pod path, in which `::` is a separator. In other paths, `::` is part
+/// of a name.
 fn is_pod_path<S: AsRef<str>>(path: &[S]) -> bool {
     let begins =
         |segment: &S, with: &str| segment.as_ref().split(POD_SUFFIX_SEPARATOR).next() == Some(with);
     matches!(path, [first, second, ..] if begins(first, "v2") && begins(second, "pods"))
 }
 
-/// Match a path against a pattern; `None` if it does not match.
+/// Matches a path against a pattern and returns its parameters, or `None` if it does not match.
 pub(crate) fn match_pattern(pattern: &str, path: &[String]) -> Option<PathParams> {
     let pattern = pattern.replace(POD_SUFFIX_SEPARATOR, &format!("/{POD_SUFFIX_SEPARATOR}"));
     let pattern: Vec<&str> = pattern.split('/').filter(|segment| !segment.is_empty()).collect();
@@ -99,8 +102,8 @@ fn match_segments<'a>(
     false
 }
 
-/// Undo percent encoding; malformed parts stay unchanged. Some clients encode the slashes of an app
-/// id, so this happens before the path is split.
+/// Percent-decodes a path, leaving malformed sequences unchanged. Decoding must precede splitting,
+/// because some clients encode the slashes in an app id.
 fn decode(path: &str) -> String {
     let bytes = path.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

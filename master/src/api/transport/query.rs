@@ -1,14 +1,14 @@
-//! Parses query strings in the forms that Marathon's clients write.
+//! Parses query strings in the formats that Marathon's clients send.
 
 use axum::extract::Query as Extract;
 use http::Uri;
 
-/// The pairs of a query string, in order.
+/// The key-value pairs of a query string, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Read the query of `uri`; an invalid one counts as empty.
+    /// Parses the query string of `uri`. An invalid query is treated as empty.
     pub(crate) fn of(uri: &Uri) -> Query {
         Query(Extract::<Vec<(String, String)>>::try_from_uri(uri).map(|q| q.0).unwrap_or_default())
     }
@@ -18,12 +18,12 @@ impl Query {
         format!("/?{text}").parse().map(|uri| Query::of(&uri)).unwrap_or_default()
     }
 
-    /// First value of `key`.
+    /// Returns the first value of `key`.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// Every value of `key`.
+    /// Returns all values of `key`.
     pub(crate) fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
     }
@@ -34,7 +34,7 @@ impl Query {
         self.get(key).map_or(default, |value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// A number, if `key` has a valid one.
+    /// Returns the value of `key` as a number, or `None` if it is missing or invalid.
     pub(crate) fn number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.get(key).and_then(|value| value.parse().ok())
     }

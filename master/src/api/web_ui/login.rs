@@ -55,7 +55,8 @@ pub(crate) fn redirect_to_https(
         return None;
     }
     let has_users = || shared.api.store.read(|state| !state.users.is_empty());
-    // Nodes without the state have the certificate only while there are users.
+    // A node without the cluster state cannot check for users, but it only has a certificate if
+    // users exist.
     if shared.api.has_state && !has_users() {
         return None;
     }
@@ -81,7 +82,7 @@ async fn fields(call: &Call, body: Body) -> Result<Query, ApiError> {
     Ok(Query::from_form(&String::from_utf8_lossy(&bytes)))
 }
 
-/// `POST /ui/login`: the fields of the form.
+/// `POST /ui/login`: verifies the login form and starts a session.
 pub(crate) async fn log_in(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let form = fields(call, body).await?;
     let field = |name| form.get(name).unwrap_or_default();

@@ -1,6 +1,6 @@
-//! Changing apps: create, update, roll back, restart, delete.
+//! Creates, updates, rolls back, restarts and deletes apps.
 //!
-//! This module reads the request and builds the changes; `core` decides whether they are allowed.
+//! This module parses the request and builds the changes; `core` decides whether they are allowed.
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
@@ -22,11 +22,11 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A request whose JSON body was read.
+/// A request with its parsed JSON body.
 struct Request<'a> {
     call: &'a Call,
     force: bool,
-    /// Keep fields that an update does not contain.
+    /// Whether fields that the update omits keep their current values.
     partial: bool,
     body: Value,
 }
@@ -91,7 +91,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
         return Ok(native::dry_run(call, &app));
     }
     let started = change::one(call, AppChange::Create(app.clone()), request.force).await?;
-    // As stored: with its version and service ports.
+    // Respond with the stored app, which includes its version and service ports.
     let stored = api.store.read(|state| state.apps.get(&id).map(|record| record.app.clone()));
     let app = stored.unwrap_or_else(|| App { version: started.version, ..app }.into());
     let answer = if is_classic(&request.body) {
@@ -106,7 +106,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Reply, ApiError> {
     Ok(answer)
 }
 
-/// The app's URL, with the host name that the client used for this node.
+/// Returns the app's URL, with the host name that the client used to reach this node.
 fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
     HeaderValue::try_from(format!("http://{}/v2/apps{id}", request.call.host())).ok()
 }
@@ -116,8 +116,7 @@ fn location(request: &Request<'_>, id: &AppId) -> Option<HeaderValue> {
 pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
-    // The app must not change between this read and the change, or another client's change would be
-    // lost.
+    // Hold the lock from the read until the commit, or a concurrent update would be lost.
     let _turn = call.shared.edit_locks.lock_app(&id).await;
     let record = request.record(&id);
     let current = record.as_ref().map(|record| record.app.as_ref());
@@ -142,7 +141,7 @@ pub(crate) async fn put(call: &Call, id: AppId, body: Body) -> Result<Reply, Api
     request.finish_one(status, change).await
 }
 
-/// `PATCH /v2/apps/{id}`: never creates.
+/// `PATCH /v2/apps/{id}`: updates an existing app and never creates one.
 pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let update = parse::app_update(&request.body).map_err(wrong_type)?;
@@ -160,14 +159,14 @@ pub(crate) async fn patch(call: &Call, id: AppId, body: Body) -> Result<Reply, A
     request.finish_one(StatusCode::OK, change).await
 }
 
-/// `PUT /v2/apps`: many apps in one deployment.
+/// `PUT /v2/apps`: creates or updates several apps in a single deployment.
 pub(crate) async fn put_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let _turn = call.shared.edit_locks.lock_all().await;
     request.finish_many(true).await
 }
 
-/// `PATCH /v2/apps`: many apps, all of which must exist.
+/// `PATCH /v2/apps`: updates several apps, all of which must exist.
 pub(crate) async fn patch_many(call: &Call, body: Body) -> Result<Reply, ApiError> {
     let request = Request::read(call, body).await?;
     let _turn = call.shared.edit_locks.lock_all().await;
@@ -196,8 +195,7 @@ fn changes_for_updates(
             id => id?,
         };
         let record = request.record(&id);
-        // An id that is given twice is changed twice, the second time from the result of the first
-        // change.
+        // If an id appears twice, the second update applies to the result of the first.
         let drafted = latest.get(&id).and_then(|at: &usize| match &changes[*at] {
             AppChange::Create(app) | AppChange::Update(app) => Some(app),
             AppChange::Reuse { .. } => None,
@@ -243,7 +241,7 @@ pub(crate) async fn delete(call: &Call, id: AppId) -> Result<Reply, ApiError> {
     Ok(change::result(StatusCode::OK, &started))
 }
 
-/// Refuse the id of a pod: for these endpoints it is not an app.
+/// Rejects a pod id, because the app endpoints do not treat pods as apps.
 fn refuse_pod(call: &Call, id: &AppId) -> Result<(), ApiError> {
     match call.api().store.read(|state| state.pod(id).is_some()) {
         true => Err(ApiError::AppUnknown(id.clone())),
@@ -251,7 +249,7 @@ fn refuse_pod(call: &Call, id: &AppId) -> Result<(), ApiError> {
     }
 }
 
-/// The change that one update makes to the `current` app.
+/// Computes the change that an update makes to the `current` app.
 fn change_for_update(
     update: &AppUpdate,
     id: AppId,
@@ -273,8 +271,8 @@ fn change_for_update(
     Ok(if current.is_some() { AppChange::Update(app) } else { AppChange::Create(app) })
 }
 
-/// The whole definition that results from an update, normalised and checked. It is based on `base`
-/// and replaces `current`.
+/// Returns the complete, normalized and validated definition that results from an update. The
+/// definition is built on `base` and replaces `current`.
 fn definition(
     update: &AppUpdate,
     id: AppId,
@@ -290,7 +288,7 @@ fn definition(
     Ok(app)
 }
 
-/// Refuse changes that an app with volumes may not make.
+/// Rejects changes that are not allowed for an app with volumes.
 fn check_change(current: Option<&App>, app: &App, path: &str) -> Result<(), ApiError> {
     let broken = current.map(|current| validate::validate_change(current, app));
     refuse(&broken.unwrap_or_default(), path)
@@ -306,7 +304,7 @@ fn not_valid(details: Vec<FieldError>, path: &str) -> ApiError {
     }
 }
 
-/// The new app from a definition that contains its id.
+/// Builds a new app from a definition that includes its id.
 fn new_app(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
     match own_id(update, "") {
         Err(ApiError::NotValid { mut details }) => {
@@ -321,8 +319,8 @@ fn new_app(update: &AppUpdate, now: Time) -> Result<App, ApiError> {
     }
 }
 
-/// The error for a group or a pod that is sent to an endpoint for apps: a message on a missing
-/// command would not help.
+/// Detects a group or pod definition sent to an app endpoint. The usual error about a missing
+/// command would be misleading.
 fn wrong_kind_error(body: &Value) -> Option<FieldError> {
     let has = |key: &str| body.get(key).is_some_and(Value::is_array);
     if ["cmd", "args", "container"].iter().any(|key| body.get(key).is_some()) {
@@ -340,7 +338,7 @@ fn no_id(path: &str) -> FieldError {
     FieldError::new(format!("{path}/id"), "error.path.missing")
 }
 
-/// The id in a definition, relative to the root.
+/// Resolves the id in a definition relative to the root group.
 fn own_id(update: &AppUpdate, path: &str) -> Result<AppId, ApiError> {
     let Some(text) = update.id.given() else {
         return Err(wrong_type(vec![no_id(path)]));
@@ -349,7 +347,7 @@ fn own_id(update: &AppUpdate, path: &str) -> Result<AppId, ApiError> {
         .map_err(|error| ApiError::NotValid { details: vec![prefix_path(error, path)] })
 }
 
-/// Add the app's place in a list to the path of an error.
+/// Prefixes an error's path with the app's index in the list.
 fn prefix_path(field: FieldError, path: &str) -> FieldError {
     match (path, field.path.as_str()) {
         ("", _) => field,

@@ -9,7 +9,7 @@ use bramble_protocol::rest::probing::{ReadinessCheckResultJson, readiness_result
 use bramble_protocol::rest::task as rest;
 use serde::Serialize;
 
-/// What the client asked to embed. Counts and deployments are always included.
+/// The data requested with `embed`. Counts and deployments are always included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Embed {
     tasks: bool,
@@ -19,7 +19,7 @@ pub(crate) struct Embed {
 }
 
 impl Embed {
-    /// For a list: only what the client asked for.
+    /// Parses `embed` for an app list, which includes only the requested data.
     pub(crate) fn of_list(query: &Query) -> Embed {
         let mut embed = Embed::default();
         for value in query.all("embed") {
@@ -38,7 +38,7 @@ impl Embed {
         embed
     }
 
-    /// For a single app: its tasks and last failure too.
+    /// Parses `embed` for a single app, which always includes its tasks and last failure.
     pub(super) fn of_one(query: &Query) -> Embed {
         Embed { tasks: true, last_failure: true, ..Embed::of_list(query) }
     }

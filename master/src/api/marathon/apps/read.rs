@@ -1,4 +1,4 @@
-//! Reading apps: lists with filters, one app, its versions.
+//! Read-only app endpoints: filtered lists, single apps and their versions.
 
 use super::embed::{AppInfo, Embed, app_info};
 use crate::api::call::Call;
@@ -13,7 +13,7 @@ use bramble_protocol::timestamp;
 use http::StatusCode;
 use serde::Serialize;
 
-// Structs rather than `json!`: a map of serde_json would sort the keys of the apps.
+// These are structs because `json!` builds a map, which would sort the apps' keys.
 #[derive(Serialize)]
 struct Apps {
     apps: Vec<AppInfo>,
@@ -42,7 +42,7 @@ pub(crate) fn list(call: &Call) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &body))
 }
 
-/// `GET /v2/apps/{group}/*`: always with tasks and last failures.
+/// `GET /v2/apps/{group}/*`: always includes tasks and last failures.
 pub(crate) fn below(call: &Call, prefix: &str) -> Result<Reply, ApiError> {
     let (embed, now) = (Embed::of_one(&call.query), call.api().store.now());
     let body = call.api().store.read(|state| {
@@ -84,7 +84,7 @@ pub(crate) fn versions(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &list))
 }
 
-/// `GET /v2/apps/{id}/versions/{ts}`: the app without additions.
+/// `GET /v2/apps/{id}/versions/{ts}`: the definition only, without embedded data.
 pub(crate) fn version(call: &Call, id: &AppId, at: &str) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
@@ -96,7 +96,7 @@ pub(crate) fn version(call: &Call, id: &AppId, at: &str) -> Result<Reply, ApiErr
     Ok(reply::json(StatusCode::OK, &app))
 }
 
-/// The conditions of a list's filter; all must be true.
+/// Filter for an app list. An app must match every condition.
 struct Filter {
     /// Lower-case.
     cmd: Option<String>,

@@ -44,7 +44,7 @@ struct LifeTime {
     median_seconds: f64,
 }
 
-/// Count `tasks` of an app.
+/// Computes the statistics for an app's `tasks`.
 pub(super) fn task_stats(record: &AppRecord, tasks: &[(&Instance, &Task)], now: Time) -> TaskStats {
     let last_scaling = record.app.last_scaling;
     let of = |wanted: &dyn Fn(Time) -> bool| {
@@ -80,7 +80,7 @@ fn stats(tasks: &[&Task], now: Time) -> Stats {
     Stats { counts, life_time: life_time(&lives) }
 }
 
-/// Average and median of sorted times in milliseconds.
+/// Returns the average and median of sorted lifetimes, which are given in milliseconds.
 fn life_time(lives: &[u64]) -> Option<LifeTime> {
     let middle = lives.len() / 2;
     let upper = *lives.get(middle)?;

@@ -1,7 +1,7 @@
-//! Changing groups: create, replace, scale, roll back, delete, and dry runs.
+//! Creates, replaces, scales, rolls back and deletes groups, and serves dry runs.
 //!
-//! One request is one deployment. This module reads the request and builds the changes; `core`
-//! decides whether they are allowed.
+//! Each request starts one deployment. This module parses the request and builds the changes;
+//! `core` decides whether they are allowed.
 
 use super::read::{existing, require_version, unknown};
 use crate::api::authorization;
@@ -38,7 +38,8 @@ pub(crate) async fn create(call: &Call, base: GroupId, body: Body) -> Result<Rep
         return Err(ApiError::from(crate::propose::ProposeError::from(Rejection::GroupExists(id))));
     }
     let mut work = compute_changes(call, &update, &id)?;
-    // If the group was created meanwhile, the state machine refuses the change.
+    // Use `Create` so that the state machine rejects the change if the group was created
+    // concurrently.
     for change in &mut work.groups {
         if let GroupChange::Put { id: put, dependencies } = change
             && *put == id
@@ -55,13 +56,13 @@ pub(crate) async fn create(call: &Call, base: GroupId, body: Body) -> Result<Rep
     Ok(answer)
 }
 
-/// `PUT /v2/groups/{id}`: create or replace a group, or scale it or roll it back if the body has
-/// only that key.
+/// `PUT /v2/groups/{id}`: creates or replaces a group. A body with only `scaleBy` scales the group,
+/// and a body with only `version` rolls it back.
 pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply, ApiError> {
     let update = read(call, body).await?;
     let path = checked(&path)?;
-    // An id in the body names a group below the path: if it replaced the group of the path, all
-    // apps there would be stopped.
+    // An id in the body identifies a group below the path. Replacing the path's group instead would
+    // stop all of its apps.
     let id = own_id(&update, &path)?.unwrap_or(path);
     let _turn = call.shared.edit_locks.lock_all().await;
     let work = compute_changes(call, &update, &id)?;
@@ -86,7 +87,8 @@ pub(crate) async fn put(call: &Call, path: GroupId, body: Body) -> Result<Reply,
     Ok(change::result(StatusCode::OK, &started))
 }
 
-/// `DELETE /v2/groups/{id}`: removes everything in it, and with `wipe` also the data.
+/// `DELETE /v2/groups/{id}`: removes the group and its contents. With `wipe`, also deletes their
+/// data.
 pub(crate) async fn delete(call: &Call, id: GroupId) -> Result<Reply, ApiError> {
     let work = GroupChanges { groups: vec![GroupChange::Remove(id.clone())], apps: Vec::new() };
     let started = start(call, &id, work).await?;
@@ -95,7 +97,7 @@ pub(crate) async fn delete(call: &Call, id: GroupId) -> Result<Reply, ApiError> 
     Ok(change::result(StatusCode::OK, &started))
 }
 
-/// `PATCH /v2/groups/{id}`: only `enforceRole`, and only for groups directly below the root.
+/// `PATCH /v2/groups/{id}`: supports only `enforceRole`, and only for top-level groups.
 pub(crate) async fn enforce_role(call: &Call, id: GroupId, body: Body) -> Result<Reply, ApiError> {
     let enforce = parse::enforce_role(&value(call, body).await?)
         .map_err(|details| ApiError::WrongType { details })?;
@@ -119,13 +121,13 @@ async fn read(call: &Call, body: Body) -> Result<GroupUpdate, ApiError> {
     parse::group_update(&value).map_err(|details| ApiError::WrongType { details })
 }
 
-/// The path as a group id, after a check: it may contain invalid characters.
+/// Validates a group id from the URL path, which may contain invalid characters.
 fn checked(path: &GroupId) -> Result<GroupId, ApiError> {
     resolve_group_id(path.as_str(), &GroupId::root())
         .map_err(|error| ApiError::NotValid { details: vec![error] })
 }
 
-/// The id in the body, if there is one, relative to the group in the path.
+/// Resolves the id in the body, if any, relative to the group in the path.
 fn own_id(update: &GroupUpdate, base: &GroupId) -> Result<Option<GroupId>, ApiError> {
     let id = update.id.given().map(|text| resolve_group_id(text, base)).transpose();
     id.map_err(|error| ApiError::NotValid { details: vec![error] })

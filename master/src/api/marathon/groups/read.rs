@@ -25,8 +25,8 @@ struct GroupEmbed {
 }
 
 impl GroupEmbed {
-    /// All members, unless the client names some. A client that asks for details of apps also gets
-    /// the apps.
+    /// Includes all kinds of members unless the client selects some. Requesting app details implies
+    /// the apps themselves.
     fn of(query: &Query) -> GroupEmbed {
         let mut shown = GroupEmbed { apps: false, groups: false, pods: false };
         let mut named = false;
@@ -78,7 +78,7 @@ pub(crate) fn versions(call: &Call, id: &GroupId) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &list))
 }
 
-/// `GET /v2/groups/{id}/versions/{ts}`: the group as it was.
+/// `GET /v2/groups/{id}/versions/{ts}`: the group at that version.
 pub(crate) fn version(call: &Call, id: &GroupId, at: &str) -> Result<Reply, ApiError> {
     let time = timestamp::parse(at)
         .ok_or_else(|| ApiError::Argument(ErrorBody::bad_timestamp(at).message))?;
@@ -89,7 +89,7 @@ pub(crate) fn version(call: &Call, id: &GroupId, at: &str) -> Result<Reply, ApiE
     Ok(reply::json(StatusCode::OK, &body))
 }
 
-/// The root group at `version`, if the group existed then.
+/// Returns the root group at `version`, or an error if group `id` did not exist in that version.
 pub(super) fn require_version(
     root: &Option<Group>,
     id: &GroupId,
@@ -108,7 +108,8 @@ pub(super) fn existing(state: &State, id: &GroupId) -> Result<Group, ApiError> {
     Ok(state.root())
 }
 
-/// A group and its members that are shown. The length of an id limits the depth of the tree.
+/// Builds the JSON tree of a group with the selected members. The id length limit bounds the
+/// recursion depth.
 fn tree<A: Serialize>(
     root: &Group,
     id: &GroupId,

@@ -1,4 +1,4 @@
-//! Changing pods: create, replace, delete. Each is one deployment.
+//! Creates, replaces and deletes pods. Each change starts one deployment.
 
 use super::read::unknown;
 use crate::api::call::Call;
@@ -87,8 +87,8 @@ async fn start(call: &Call, change: AppChange) -> Result<Started, ApiError> {
     change::one(call, change, call.query.flag("force", false)).await
 }
 
-/// Responds with the stored pod, or with the requested one if another change has already removed
-/// it.
+/// Responds with the stored pod, or with the submitted definition if a concurrent change has
+/// already removed the pod.
 fn stored_pod_response(call: &Call, app: App, status: StatusCode, started: &Started) -> Reply {
     let known = call.api().store.read(|state| state.pod(&app.id).map(|record| record.app.clone()));
     let app = known.unwrap_or_else(|| App { version: started.version, ..app }.into());

@@ -1,4 +1,4 @@
-//! Reading pods: definitions, versions and status.
+//! Read-only pod endpoints: definitions, versions and status.
 
 use crate::api::call::Call;
 use crate::api::error::ApiError;
@@ -26,7 +26,7 @@ pub(crate) fn get(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
     Ok(reply::json(StatusCode::OK, &found.ok_or_else(|| unknown(id))?))
 }
 
-/// `GET /v2/pods/::status`: also of removed pods whose last instances are still stopping.
+/// `GET /v2/pods/::status`: includes removed pods whose last instances are still stopping.
 pub(crate) fn statuses(call: &Call) -> Result<Reply, ApiError> {
     let all: Vec<_> = call.api().store.read(|state| {
         let leaving = state.leaving.values().filter(|record| record.app.is_pod());
@@ -48,7 +48,7 @@ pub(crate) fn status(call: &Call, id: &AppId) -> Result<Reply, ApiError> {
 pub(crate) fn current_status(state: &State, record: &AppRecord) -> Option<PodStatusJson> {
     let removed = !state.apps.contains_key(&record.app.id);
     let failure = record.last_failure.as_ref();
-    // A failure of an earlier definition says nothing about the present one.
+    // Ignore failures that predate the current definition.
     let failure = failure.filter(|failure| failure.version >= record.app.last_config_change);
     pod_status(
         state,

@@ -1,4 +1,5 @@
-//! Killing tasks: without `scale` the deployer replaces them, with it the app's count is lowered.
+//! Kills tasks. With `scale`, the app's instance count is reduced; otherwise the deployer replaces
+//! them.
 
 use super::active;
 use crate::api::call::Call;
@@ -49,7 +50,7 @@ pub(crate) async fn kill_of_app(call: &Call, id: &AppId) -> Result<Reply, ApiErr
         };
         let mut victims = KillTargets::choose(state, own);
         if manner.wipe {
-            // Instances without a task, which only keep their volumes.
+            // Include instances that have no task and only hold volumes.
             let idle = state.instances_of(id).filter(|i| i.task.is_none());
             let kept = idle.filter_map(|i| Some((i, i.reservation.as_ref()?)));
             let reached = |id| state.agents.get(id).is_some_and(|agent| is_it(&agent.reach.host));
@@ -89,7 +90,7 @@ pub(crate) async fn delete(call: &Call, body: Body) -> Result<Reply, ApiError> {
     kill_many(call, victims, manner).await
 }
 
-/// Read `{"ids":[...]}`. Ids of unknown tasks are accepted; text that is not a valid id is refused.
+/// Parses `{"ids":[...]}`. Unknown task ids are accepted, but malformed ids are rejected.
 fn task_ids(body: &Value) -> Result<Vec<TaskId>, ApiError> {
     let wrong = |path: String, code: &str| ApiError::WrongType {
         details: vec![FieldError::new(path, code)],
@@ -121,14 +122,13 @@ async fn kill_many(
     }
     let _turn = call.shared.edit_locks.lock_all().await;
     let smaller = call.api().store.read(|state| victims.scale_down(state, manner.force))?;
-    // Stop the tasks first: if the apps were scaled down before, the deployer would choose other
-    // tasks.
+    // Kill the tasks before scaling down, or the deployer would pick other tasks to stop.
     victims.kill(call, manner).await?;
     let started = change::apps(call, smaller, manner.force).await?;
     Ok(change::result(StatusCode::OK, &started))
 }
 
-/// Tasks to be killed, as they are now.
+/// A snapshot of the tasks to kill.
 struct KillTargets {
     ids: Vec<InstanceId>,
     by_app: BTreeMap<AppId, u32>,

@@ -1,4 +1,4 @@
-//! Tasks: listing them as JSON or text, and killing them.
+//! Lists tasks as JSON or text, and kills them.
 
 mod kill;
 mod text;
@@ -13,17 +13,17 @@ use bramble_core::model::{AppId, Instance, ROLE_ANY, State, Task, TaskState};
 use bramble_protocol::rest::task::{self as rest, TaskJson, TaskList};
 use http::StatusCode;
 
-/// The tasks of all apps.
+/// Lists the tasks of all apps.
 pub(crate) fn all(call: &Call) -> Result<Reply, ApiError> {
     list(call, &Scope::All)
 }
 
-/// The tasks of one app.
+/// Lists the tasks of one app.
 pub(crate) fn of_app(call: &Call, id: AppId) -> Result<Reply, ApiError> {
     list(call, &Scope::App(id))
 }
 
-/// The tasks of all apps of a group.
+/// Lists the tasks of all apps in a group.
 pub(crate) fn below(call: &Call, prefix: String) -> Result<Reply, ApiError> {
     list(call, &Scope::Below(prefix))
 }
@@ -65,7 +65,7 @@ enum Scope {
 }
 
 impl Scope {
-    /// Check that the app or group exists.
+    /// Checks that the app or group exists.
     fn check(&self, state: &State) -> Result<(), ApiError> {
         match self {
             Scope::App(id) if state.app(id).is_none() => Err(ApiError::AppUnknown(id.clone())),
@@ -83,7 +83,7 @@ impl Scope {
     }
 }
 
-/// The `status` filter; invalid values are ignored.
+/// Parses the `status` filter. Invalid values are ignored.
 fn states(call: &Call) -> Option<impl Fn(TaskState) -> bool + use<>> {
     let named = |name: &str| {
         ["status", "status[]"]
@@ -98,7 +98,7 @@ fn states(call: &Call) -> Option<impl Fn(TaskState) -> bool + use<>> {
     })
 }
 
-/// Tasks that have not ended, in the order of their instances.
+/// Returns the non-terminal tasks in instance order.
 pub(crate) fn active(state: &State) -> impl Iterator<Item = (&Instance, &Task)> {
     state
         .instances
@@ -107,7 +107,7 @@ pub(crate) fn active(state: &State) -> impl Iterator<Item = (&Instance, &Task)> 
         .filter(|(_, t)| !t.state.is_terminal())
 }
 
-/// One task as JSON, with its app's present definition.
+/// Converts a task to JSON, using its app's current definition.
 pub(crate) fn json(
     state: &State,
     instance: &Instance,

@@ -3,8 +3,9 @@
 use bramble_core::model::{App, Network, PortMapping, State, Task, TaskState};
 use std::fmt::Write;
 
-/// One line per app and service port: name, port, addresses of the running tasks. The containers'
-/// own addresses are shown for the networks in `containerNetworks`, or for all with `*`.
+/// Renders one line per app and service port, with the name, the port and the addresses of running
+/// tasks. Container addresses are shown for the networks in `containerNetworks`; `*` selects all
+/// networks.
 pub(super) fn list<'a>(
     state: &State,
     apps: impl Iterator<Item = &'a App>,
@@ -46,7 +47,7 @@ fn line(out: &mut String, name: &str, port: &str, mut addresses: Vec<String>) {
     out.push('\n');
 }
 
-/// The address of one task for the service port at `index`, if it has one.
+/// Returns a task's address for the service port at `index`, if any.
 fn address(app: &App, task: &Task, index: usize, networks: &[&str]) -> Option<String> {
     let mappings = app.port_mappings();
     if app.is_host_network() {
