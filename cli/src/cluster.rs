@@ -1,4 +1,4 @@
-//! `bramble cluster new`: creates a cluster's keys before any of its nodes exists. Needs no node.
+//! `bramble cluster new`: generates a cluster's keys offline, before any of its nodes exists.
 
 use crate::output::{print, print_json};
 use anyhow::{Context, Result, bail};
@@ -10,7 +10,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Readable and writable by the owner alone.
+/// Readable and writable only by the owner.
 const PRIVATE_MODE: u32 = 0o600;
 
 #[derive(Subcommand, Debug)]
@@ -74,7 +74,7 @@ pub fn run(verb: ClusterCommand, as_json: bool) -> Result<u8> {
     Ok(0)
 }
 
-/// Write a new private file, and sync it to the disk.
+/// Creates a private file and syncs it to disk. Fails if the file exists.
 fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
     let written = || {
         let mut file =

@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Default of `--run-dir`: on tmpfs, because its content is invalid after a reboot.
+/// Default for `--run-dir`. It is on tmpfs because its contents are invalid after a reboot.
 pub const RUN_DIR: &str = "/run/bramble";
 /// Sets the run directory for both nodes and client commands.
 pub const RUN_DIR_VARIABLE: &str = "BRAMBLE_RUN_DIR";
@@ -128,7 +128,7 @@ pub struct NodeArgs {
     pub print_config: bool,
 }
 
-/// Default of `--data-dir`.
+/// Default for `--data-dir`.
 pub const DATA_DIR: &str = "/var/lib/bramble";
 const KEYS: [(&str, &str); 32] = [
     ("data-dir", DATA_DIR),
@@ -158,23 +158,24 @@ const KEYS: [(&str, &str); 32] = [
     ("acme-authority", ""),
     ("webhook", ""),
     ("cgroup-parent", ""),
-    // As in Mesos: five pings at 15 s. After a restart an agent is back in a second or two.
+    // Matches Mesos: five pings at 15 s intervals. A restarted agent reconnects within a second or
+    // two.
     ("agent-timeout", "75s"),
     ("rebalance", "true"),
-    // Long enough for a reboot, after which a master should still have its vote.
+    // Long enough that a master remains a voter across a reboot.
     ("voter-grace", "20s"),
     ("update-grace", "10m"),
-    // Another path is needed in tests, and where the real `/sys` is not visible to the node.
+    // Overridden in tests, and where the node cannot see the real `/sys`.
     ("sysfs", "/sys"),
 ];
 /// Settings that locate a node's files and cgroups.
 const LOCATION_KEYS: [&str; 3] = ["data-dir", "run-dir", "cgroup-parent"];
-/// Origin of values that nobody has set.
+/// Origin of a setting that was not set explicitly.
 const DEFAULT_ORIGIN: &str = "default";
 /// Settings whose values are never shown.
 const HIDDEN: [&str; 2] = ["token", "webhook"];
 
-/// Values as text, each with its origin.
+/// Unparsed setting values, each with its origin.
 pub struct Settings {
     values: BTreeMap<&'static str, (String, String)>,
 }
@@ -185,7 +186,7 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     pub run_dir: PathBuf,
     pub http: SocketAddr,
-    /// The API's address was not set by the user.
+    /// Whether the API listen address is the default, rather than set by the user.
     pub default_http: bool,
     pub chronos: Option<SocketAddr>,
     pub quic: SocketAddr,
@@ -220,8 +221,8 @@ pub struct NodeConfig {
     pub settings: serde_json::Value,
 }
 
-/// Hides runtime-only settings from the help of commands that do not run a node. They are still
-/// accepted, so the same flags work with every command.
+/// Hides runtime-only settings from the help of commands that do not run a node. The flags are
+/// still accepted, so the same flags work with every command.
 pub fn hide_runtime_flags(arg: Arg) -> Arg {
     let key = arg.get_id().as_str().replace('_', "-");
     let runs =
@@ -319,8 +320,8 @@ impl Settings {
         value.parse().map_err(|_| anyhow!("invalid {key} {value:?} ({origin}): expected {form}"))
     }
 
-    /// Parse a value as the agent does, but here, so that a mistake is found before anything is
-    /// created.
+    /// Parses a value with the given parser. Values for the agent are parsed here too, so that an
+    /// invalid setting is reported before anything is created.
     fn read<T, E: std::fmt::Display>(
         &self,
         key: &'static str,
@@ -330,9 +331,9 @@ impl Settings {
         parse(value).map_err(|error| anyhow!("invalid {key} {value:?} ({origin}): {error}"))
     }
 
-    /// Check and convert every value.
+    /// Validates and parses all settings.
     pub fn node(&self) -> Result<NodeConfig> {
-        // Executors have another working directory.
+        // Make the paths absolute, because executors have a different working directory.
         let directory = |key: &'static str| {
             let path = self.get(key);
             std::path::absolute(path).with_context(|| format!("invalid {key} {path:?}"))
@@ -388,7 +389,7 @@ impl Settings {
         })
     }
 
-    /// The URL may contain a secret, so errors do not include it.
+    /// Validates the webhook URL. Errors omit the URL, because it may contain a secret.
     fn webhook(&self) -> Result<Option<String>> {
         let url = self.get("webhook").trim();
         if url.is_empty() {
@@ -460,8 +461,9 @@ impl Settings {
         Ok(name)
     }
 
-    /// An invalid token is reported without printing it. An empty token usually comes from an unset
-    /// variable in a script: the user meant to join, so the node must not bootstrap a cluster.
+    /// Parses the join token. Errors never include the token. An empty token is rejected because it
+    /// usually comes from an unset variable in a script: the user meant to join, so the node must
+    /// not bootstrap a new cluster.
     fn token(&self) -> Result<Option<JoinToken>> {
         match self.values.get("token") {
             Some((value, origin)) if value.trim().is_empty() && origin != DEFAULT_ORIGIN => bail!(
@@ -481,7 +483,7 @@ impl Settings {
         if HIDDEN.contains(&key) && !value.is_empty() { "(hidden)" } else { value }
     }
 
-    /// Every setting as JSON: `{"key":{"value":..,"origin":..}}`.
+    /// Returns all settings as JSON: `{"key":{"value":..,"origin":..}}`.
     pub fn json(&self) -> serde_json::Value {
         let entry =
             |value: &str, origin: &str| serde_json::json!({"value": value, "origin": origin});
@@ -494,7 +496,7 @@ impl Settings {
             .into()
     }
 
-    /// One line per setting: key, value, origin.
+    /// Renders a table with the key, value and origin of each setting.
     pub fn render(&self) -> String {
         let mut table = crate::table::Table::new(&["KEY", "VALUE", "ORIGIN"]);
         for (key, (value, origin)) in &self.values {
@@ -505,7 +507,8 @@ impl Settings {
     }
 }
 
-/// Nodes on one machine with different data directories must not share cgroups.
+/// Derives the cgroup parent from the data directory, because nodes on the same host must not share
+/// cgroups.
 fn default_cgroup_parent(data_dir: &Path) -> String {
     if data_dir == Path::new(DATA_DIR) {
         return "/bramble".into();
@@ -514,7 +517,7 @@ fn default_cgroup_parent(data_dir: &Path) -> String {
     format!("/bramble-{}", short_name(text.as_os_str().as_encoded_bytes()))
 }
 
-/// Parse a host that clients will connect to, without a port.
+/// Parses the hostname or IP address, without a port, that clients will connect to.
 fn parse_host(text: &str) -> Result<Option<String>, &'static str> {
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     match text.trim() {
@@ -543,7 +546,7 @@ fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
 
 /// Returns an eight-character hash of a name.
 pub fn short_name(text: &[u8]) -> String {
-    // FNV-1a: the name only has to be stable and short, the hash need not be secure.
+    // FNV-1a is enough: the result must be stable and short, but not cryptographically secure.
     let hash = text.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     });

@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-/// Every visible command, with the everyday ones first.
+/// All visible commands by heading, with the most commonly used first.
 const GROUPS: [(&str, &str); 6] = [
     (
         "Apps",

@@ -1,6 +1,6 @@
 //! Entry point of the binary: node commands (`up`, `agent`), hidden executors and client commands.
 
-// `output` escapes control characters.
+// All printing must go through `output`, which escapes control characters.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod client;
@@ -25,7 +25,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// `cross/build.sh` passes the version with its commit.
+/// The version string. `cross/build.sh` supplies a version that includes the commit.
 const VERSION: &str = match option_env!("BRAMBLE_BUILD_VERSION") {
     Some(version) => version,
     None => concat!(env!("CARGO_PKG_VERSION"), " (development build)"),
@@ -154,15 +154,16 @@ struct UninstallArgs {
 }
 
 fn main() -> ExitCode {
-    // Release builds have no unwind tables, so with RUST_BACKTRACE every error would abort.
+    // Release builds have no unwind tables, so capturing a backtrace for an error would abort
+    // whenever RUST_BACKTRACE is set.
     // SAFETY: no other thread exists yet.
     #[allow(unsafe_code)]
     unsafe {
         std::env::set_var("RUST_LIB_BACKTRACE", "0");
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    // An executor must have no second thread, async runtime or large heap when it clones its
-    // container, so it is started before anything else happens.
+    // Dispatch to the executor first: it must not have a second thread, an async runtime or a large
+    // heap when it clones its container.
     if let [_, verb, directory] = arguments.as_slice() {
         let directory = Path::new(directory);
         if verb != "gateway" {
@@ -247,7 +248,7 @@ fn serve(args: &NodeArgs, common: &GlobalArgs, role: NodeRole) -> Result<u8> {
     node::serve(|levels| node::run(config, role, levels))
 }
 
-/// Resolve the node's settings; `None` if the user only wants them printed.
+/// Resolves the node's settings. With `--print-config`, prints them and returns `None`.
 fn node_config(args: &NodeArgs, common: &GlobalArgs) -> Result<Option<config::NodeConfig>> {
     let settings = config::Settings::resolve(args, common.run_dir.as_deref())?;
     if args.print_config {
@@ -256,7 +257,7 @@ fn node_config(args: &NodeArgs, common: &GlobalArgs) -> Result<Option<config::No
         } else {
             print(&settings.render())?;
         }
-        // Printed also when a value is wrong: the mistake is easiest to see in the list.
+        // Validate after printing, because an invalid value is easiest to spot in the list.
         return settings.node().map(|_| None);
     }
     Ok(Some(settings.node()?))

@@ -1,21 +1,22 @@
-//! Standard output for use in pipelines: a reader that closes the pipe is not an error.
+//! Pipeline-safe output: a reader that closes the pipe is not an error.
 //!
-//! `print!` would panic then; and with the default action for SIGPIPE, a lost connection could end
-//! the process without a message.
+//! `print!` would panic on a closed pipe. Restoring the default SIGPIPE action is not an option,
+//! because a lost connection could then kill the process without a message.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::io::{self, ErrorKind, Write, stderr, stdout};
 
-/// Print `text`, with control characters escaped.
+/// Prints `text` with control characters escaped.
 ///
 /// # Errors
-/// Standard output cannot be written, for another reason than a closed reader.
+/// Writing to standard output fails for a reason other than a closed pipe.
 pub fn print(text: &str) -> Result<()> {
     write(escape(text).as_bytes()).map(|_| ())
 }
 
-/// Print a line to standard error, with control characters escaped. Takes the arguments of `format!`.
+/// Prints a line to standard error with control characters escaped. Takes the same arguments as
+/// `format!`.
 macro_rules! note {
     ($($format:tt)*) => {
         $crate::output::print_note(&format!($($format)*))
@@ -28,8 +29,8 @@ pub fn print_note(text: &str) {
     let _ = write_to(Stream::Err, format!("{}\n", escape(text)).as_bytes());
 }
 
-/// Escape control characters except newlines and tabs, so that text from users and tasks cannot
-/// control the terminal. The notation is JSON's, so JSON output stays valid.
+/// Escapes control characters other than newlines and tabs, so that text from users and tasks
+/// cannot control the terminal. Uses JSON escape sequences, so JSON output stays valid.
 pub fn escape(text: &str) -> String {
     escape_except(text, &['\n', '\t'])
 }
@@ -60,30 +61,31 @@ pub fn print_json(value: &Value) -> Result<()> {
     print(&format!("{}\n", serde_json::to_string_pretty(value)?))
 }
 
-/// Print `text` if possible: a node must continue when the disk of its log is full.
+/// Prints `text` and ignores errors, because a node must keep running when its log disk is full.
 pub fn print_best_effort(text: &str) {
     let _untold = print(text);
 }
 
-/// Where text is printed.
+/// An output stream of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
     Out,
     Err,
 }
 
-/// Write bytes to standard output; `false` once the reader has closed it.
+/// Writes bytes to standard output. Returns `false` if the reader has closed the pipe.
 ///
 /// # Errors
-/// As [`print`].
+/// Same as [`print`].
 pub fn write(bytes: &[u8]) -> Result<bool> {
     write_to(Stream::Out, bytes)
 }
 
-/// Write bytes to one of the two streams.
+/// Writes bytes to standard output or standard error. Returns `false` if the reader has closed the
+/// pipe.
 ///
 /// # Errors
-/// The stream cannot be written, for another reason than a closed reader.
+/// The write fails for a reason other than a closed pipe.
 pub fn write_to(stream: Stream, bytes: &[u8]) -> Result<bool> {
     let written = match stream {
         Stream::Out => put(stdout().lock(), bytes),

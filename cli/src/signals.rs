@@ -18,7 +18,7 @@ impl ShutdownSignals {
         Ok(Self { interrupt, terminate })
     }
 
-    /// Resolves when one of the signals has arrived.
+    /// Resolves when either signal is received.
     pub async fn received(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

@@ -1,4 +1,4 @@
-//! Short output: aligned columns without a frame, as `docker ps` prints them.
+//! Borderless tables with aligned columns, in the style of `docker ps`.
 
 use crate::output::{escape_line, write};
 use anyhow::Result;
@@ -6,7 +6,7 @@ use std::io::{IsTerminal, stdout};
 
 const STATUS_COLUMNS: [&str; 4] = ["STATE", "STATUS", "HEALTH", "OUTCOME"];
 
-/// Rows below a header; each column is as wide as its widest cell.
+/// A table with a header row. Each column is as wide as its widest cell.
 pub struct Table {
     rows: Vec<Vec<String>>,
 }
@@ -67,7 +67,7 @@ impl Table {
     }
 }
 
-/// The ANSI colour of a status: green, yellow or red.
+/// Returns the ANSI colour code for a status: green, yellow or red.
 fn status_color(status: &str) -> Option<u8> {
     match status.to_ascii_lowercase().as_str() {
         "running" | "healthy" | "ready" | "stable" | "finished" | "succeeded" => Some(32),
@@ -79,7 +79,7 @@ fn status_color(status: &str) -> Option<u8> {
     }
 }
 
-/// Pads each run of digits, so that text order is numeric order.
+/// Returns a sort key in which each run of digits is zero-padded, so that numbers sort numerically.
 fn natural_key(text: &str) -> Vec<u8> {
     let runs =
         text.as_bytes().chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
@@ -89,7 +89,7 @@ fn natural_key(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Seconds in a short form: `12s`, `3m`, `5h`, `2d`.
+/// Formats seconds as a short duration, such as `12s`, `3m`, `5h` or `2d`.
 pub fn age(seconds: u64) -> String {
     match seconds {
         0..=119 => format!("{seconds}s"),
@@ -99,7 +99,7 @@ pub fn age(seconds: u64) -> String {
     }
 }
 
-/// Bytes with a decimal unit, as image sizes are given: `1.2MB`.
+/// Formats bytes with a decimal unit, such as `1.2MB`, as is usual for image sizes.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["kB", "MB", "GB", "TB"];
     if bytes < 1_000 {

@@ -1,11 +1,11 @@
 //! Parses sizes, durations and numbers in Docker's formats.
 
 const MIB: u64 = 1 << 20;
-/// Marathon's largest number of seconds.
+/// The largest duration that Marathon accepts, in seconds.
 const SECONDS_MAX: f64 = i32::MAX as f64;
 const CPUS_MAX: f64 = 1_000_000.0;
 
-/// The bytes of `64m`, `1.5g`, `512 MiB`, `100`.
+/// Parses a size such as `64m`, `1.5g`, `512 MiB` or `100` into bytes.
 pub(crate) fn bytes(text: &str) -> Option<u64> {
     let lower = text.trim().to_ascii_lowercase();
     let lower = lower.strip_suffix('b').unwrap_or(&lower);
@@ -14,16 +14,17 @@ pub(crate) fn bytes(text: &str) -> Option<u64> {
     let unit = units.iter().find_map(|(unit, shift)| Some((lower.strip_suffix(*unit)?, *shift)));
     let (digits, shift) = unit.unwrap_or((lower, 0));
     let size = number(digits)? * (1_u64 << shift) as f64;
-    // The largest size of a volume or a memory that Marathon's JSON can have.
+    // This is the largest volume or memory size that Marathon's JSON can represent.
     (size <= (1_u64 << 60) as f64).then_some(size.ceil() as u64)
 }
 
-/// The same in MiB, rounded up.
+/// Parses a size into MiB, rounded up.
 pub(crate) fn mib(text: &str) -> Option<u64> {
     bytes(text).map(|bytes| bytes.div_ceil(MIB)).filter(|mib| *mib > 0)
 }
 
-/// The seconds of `1m30s`, `500ms`, `10`. Rounded up, because Marathon knows whole ones only.
+/// Parses a duration such as `1m30s`, `500ms` or `10` into seconds. Rounds up, because Marathon
+/// only supports whole seconds.
 pub(crate) fn seconds(text: &str) -> Option<u64> {
     let mut rest = text.trim();
     let mut sum = 0.0;
@@ -52,7 +53,7 @@ pub(crate) fn seconds(text: &str) -> Option<u64> {
     (sum <= SECONDS_MAX).then_some(sum.ceil() as u64)
 }
 
-/// A number of cores, to a thousandth.
+/// Parses a number of cores, rounded to three decimal places.
 pub(crate) fn cpus(text: &str) -> Option<f64> {
     let cpus = (number(text.trim())? * 1000.0).round() / 1000.0;
     (cpus > 0.0 && cpus <= CPUS_MAX).then_some(cpus)
@@ -67,7 +68,8 @@ pub(crate) fn flag(text: &str) -> Option<bool> {
     }
 }
 
-/// Digits, perhaps with a point. `parse` alone would also take `inf` and `1e9`.
+/// Parses digits with an optional decimal point. `parse` by itself would also accept `inf` and
+/// `1e9`.
 fn number(text: &str) -> Option<f64> {
     let text = text.trim_end();
     let plain = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');

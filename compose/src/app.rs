@@ -15,18 +15,18 @@ const VOLUME_SIZE: u64 = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Volume {
-    /// It belongs to the app, and outlives its tasks.
+    /// A volume that belongs to the app and outlives its tasks.
     Persistent,
     /// A host directory or file.
     Host { path: String, read_only: bool },
-    /// A file with the secret of this key.
+    /// A file that contains the secret with this key.
     Secret(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EnvValue {
     Text(String),
-    /// The secret of this key.
+    /// The value of the secret with this key.
     Secret(String),
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct PortMapping {
     pub protocol: &'static str,
     pub host: Option<u16>,
     pub service: Option<u16>,
-    /// Only nodes and containers may connect at the service port.
+    /// Whether only nodes and containers may connect to the service port.
     pub cluster: bool,
 }
 
@@ -52,27 +52,28 @@ pub(crate) struct Size<T> {
 pub(crate) struct AppDraft {
     /// The container or service name.
     pub name: String,
-    /// The path of its group: `/shop`, or nothing.
+    /// The path of the app's group, such as `/shop`. Empty for the root group.
     pub group: String,
-    /// Other names by which containers find it.
+    /// Additional hostnames by which other containers reach the app.
     pub aliases: Vec<String>,
     /// Linked containers and their aliases.
     pub links: Vec<(String, String)>,
     pub image: String,
     pub pull: bool,
-    /// Words of the entrypoint after its program, which is a parameter.
+    /// The entrypoint's arguments. Its executable is stored in `parameters`.
     pub entrypoint: Vec<String>,
     pub args: Vec<String>,
     pub env: BTreeMap<String, EnvValue>,
-    /// Keys, and the names under which the cluster stores the values.
+    /// Maps the app's secret keys to the names of the secrets in the cluster.
     pub secrets: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     pub parameters: Vec<(String, String)>,
     pub privileged: bool,
     pub tty: bool,
-    /// By their paths in the container.
+    /// Volumes, keyed by their path in the container.
     pub volumes: BTreeMap<String, Volume>,
-    /// The Docker volume names and local directories that its volumes come from.
+    /// The Docker volume names and local directories that the volumes replace, used to detect
+    /// sharing between apps.
     pub shared: Vec<String>,
     pub host_network: bool,
     pub published: Vec<Port>,
@@ -81,7 +82,7 @@ pub(crate) struct AppDraft {
     pub port_mappings: Vec<PortMapping>,
     pub cpus: Size<f64>,
     pub mem: Size<u64>,
-    /// Microseconds of a core in each period.
+    /// CPU time per period, in microseconds.
     pub quota: Option<f64>,
     pub period: Option<f64>,
     pub health: Health,
@@ -96,8 +97,9 @@ impl AppDraft {
         id(&self.group, &self.name)
     }
 
-    /// The key of a secret for a value or a file with this name, and the name in the cluster. The
-    /// directories of a file belong to it, because others may have the same last name.
+    /// Registers a secret for the value or file `name`, and returns its key and its name in the
+    /// cluster. The key includes a file's directories, because other files may have the same base
+    /// name.
     pub(crate) fn secret(&mut self, name: &str) -> (String, String) {
         let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
         let parts =
@@ -180,7 +182,7 @@ impl AppDraft {
         let mode = if self.host_network { "host" } else { "container/bridge" };
         app.insert("networks".into(), json!([{ "mode": mode }]));
         if self.host_network {
-            // Each number once, for both protocols.
+            // List each port number once, with all of its protocols.
             let mut ports: BTreeMap<u16, BTreeSet<&str>> = BTreeMap::new();
             for door in &self.port_mappings {
                 ports.entry(door.container_port).or_default().insert(door.protocol);

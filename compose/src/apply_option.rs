@@ -8,15 +8,15 @@ use crate::options::{Handling, handling};
 use crate::ports::{self, Port, PortError};
 use crate::volumes::Mount;
 
-/// Microseconds in which `--cpu-quota` counts unless `--cpu-period` says another time.
+/// Default `--cpu-period` in microseconds, which `--cpu-quota` is relative to.
 const PERIOD: f64 = 100_000.0;
-/// Most ports of a container. More are a mistake.
+/// Maximum number of ports per container. More than this indicates a mistake.
 const PORTS_MAX: usize = 500;
-/// The port of bramble's own API on every machine.
+/// The default port of bramble's API on every node.
 const API_PORT: u16 = 8080;
 
 impl AppDraft {
-    /// `place` names the option as it was written.
+    /// Applies the option `name`. `place` is the option as the user wrote it, for use in messages.
     pub(crate) fn apply_option(
         &mut self,
         name: &str,
@@ -85,7 +85,7 @@ impl AppDraft {
         let size = || mib(value).ok_or_else(|| wrong("a size like 512m"));
         let cores = || cpus(value).ok_or_else(|| wrong("a number of cores like 0.5"));
         let time = || seconds(value).ok_or_else(|| wrong("a time like 30s"));
-        // 0 stands for no limit.
+        // A value of 0 means no limit.
         let none = value.trim() == "0";
         match name {
             "memory" | "memory-reservation" | "cpus" | "cpu-quota" | "cpu-period" if none => {}
@@ -170,7 +170,7 @@ impl AppDraft {
         }
     }
 
-    /// Join one of Docker's networks: its name, or `name=NAME,alias=OTHER`.
+    /// Handles `--network`, whose value is a network name or `name=NAME,alias=OTHER`.
     fn join(&mut self, value: &str) {
         let mut name = value;
         for (key, given) in value.split(',').filter_map(|part| part.split_once('=')) {

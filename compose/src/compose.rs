@@ -11,17 +11,18 @@ use crate::yaml::{self, Node, Value};
 use crate::{Translation, finish};
 use std::collections::BTreeSet;
 
-/// Most services in a file. Each app gets the names of all others.
+/// Maximum number of services in a file. The limit is needed because each app gets host entries for
+/// all the others.
 const SERVICES_MAX: usize = 100;
-/// Most bytes of all services after `extends`.
+/// Maximum total size of all services after `extends` is resolved, in bytes.
 const BYTES_MAX: usize = 8 << 20;
-/// Keys beside `services`.
+/// Known top-level keys.
 const KNOWN: [&str; 8] =
     ["version", "name", "services", "networks", "volumes", "secrets", "configs", "models"];
 
 /// File-level context that services refer to.
 pub(crate) struct ComposeFile<'a> {
-    /// The path of the group: `/shop`.
+    /// The path of the project's group, such as `/shop`.
     pub group: String,
     root: &'a Node,
     pub variable: &'a dyn Fn(&str) -> Option<String>,
@@ -30,7 +31,7 @@ pub(crate) struct ComposeFile<'a> {
 }
 
 impl ComposeFile<'_> {
-    /// An entry of `volumes`, `secrets` or `configs`.
+    /// Looks up an entry in a top-level section such as `volumes`, `secrets` or `configs`.
     pub(crate) fn shared(&self, kind: &str, name: &str) -> Option<&Node> {
         self.root.get(kind)?.get(name)
     }
@@ -137,7 +138,7 @@ fn other_keys(root: &Node, notes: &mut Notes) {
     }
 }
 
-/// The services that Compose would start.
+/// Returns the services that Compose would start, given the active profiles.
 fn active(
     services: &[(String, Node)],
     variable: &dyn Fn(&str) -> Option<String>,

@@ -1,4 +1,4 @@
-//! The `.env` file beside a Compose file.
+//! Parses the `.env` file next to a Compose file.
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,15 @@
-//! Resolves `extends`, by which a service inherits the keys of another.
+//! Resolves `extends`, which lets a service inherit the keys of another service.
 
 use crate::error::TranslateError;
 use crate::notes::{Notes, Topic};
 use crate::yaml::{Node, Value};
 
-/// Longest chain of services that extend each other.
+/// Maximum length of an `extends` chain.
 const CHAIN_MAX: usize = 10;
-/// Keys whose own value replaces the other one whole.
+/// Keys whose value replaces the inherited value instead of being merged with it.
 const REPLACED: [&str; 3] = ["command", "entrypoint", "test"];
 
-/// The service with the keys of those that it extends.
+/// Returns the service merged with the services that it extends.
 pub(crate) fn extended(
     services: &[(String, Node)],
     name: &str,
@@ -59,7 +59,7 @@ fn merge(base: Node, own: Node) -> Node {
             items.extend(more);
             Value::List(items)
         }
-        // Variables and labels may be a table in one service and a list in the other.
+        // Variables and labels may be a mapping in one service and a list in the other.
         (Value::Table(entries), Value::List(more)) => {
             Value::List(entries.into_iter().map(pair).chain(more).collect())
         }

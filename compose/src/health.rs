@@ -1,17 +1,17 @@
-//! Health checks of Docker, which run a command in the container.
+//! Translates Docker health checks, which run a command in the container.
 
 use serde_json::{Value, json};
 
-/// Docker's defaults. Seconds.
+/// Docker's defaults, in seconds.
 const INTERVAL: u64 = 30;
 const TIMEOUT: u64 = 30;
-/// Marathon's defaults. Seconds.
+/// Marathon's defaults, in seconds.
 const GRACE: u64 = 300;
 const DELAY: u64 = 15;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health {
-    /// A line for the shell.
+    /// The shell command to run.
     pub command: Option<String>,
     pub interval: Option<u64>,
     pub timeout: Option<u64>,
@@ -30,15 +30,15 @@ impl Health {
             "intervalSeconds": interval,
             "timeoutSeconds": timeout,
         });
-        // Other apps may wait for the first success.
+        // Run the first check early, because dependent apps may be waiting for it to pass.
         if interval < DELAY {
             check["delaySeconds"] = interval.into();
         }
         if let Some(retries) = self.retries.filter(|retries| *retries > 0) {
             check["maxConsecutiveFailures"] = retries.into();
         }
-        // Docker keeps a slow-starting container but bramble would kill it, so never shorten the
-        // default grace period.
+        // Never shorten the default grace period: Docker leaves a slow-starting container running,
+        // but bramble would kill it.
         if let Some(grace) = self.start_period.filter(|period| *period > GRACE) {
             check["gracePeriodSeconds"] = grace.into();
         }
@@ -46,7 +46,7 @@ impl Health {
     }
 }
 
-/// One line for the shell from the words of a command.
+/// Joins arguments into a shell command line, quoting them as needed.
 pub(crate) fn line(words: &[String]) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:=@%+,".contains(c);
     let quoted = |word: &String| match !word.is_empty() && word.chars().all(plain) {

@@ -1,11 +1,11 @@
-//! Names of containers and images as ids of apps.
+//! Converts container and image names into app IDs.
 
-/// Longest part of an id: it is also a part of the app's DNS name.
+/// Maximum length of an ID segment, which is also used in the app's DNS name.
 const PART_BYTES_MAX: usize = 63;
-/// Last parts that the API uses in its own paths.
+/// Names that cannot be the last segment of an ID, because the API uses them in its paths.
 const RESERVED: [&str; 3] = ["restart", "tasks", "versions"];
 
-/// A part of an id: letters in lower case, digits, and `-` between them.
+/// Converts a name into an ID segment: lowercase letters and digits, separated by hyphens.
 pub(crate) fn part(name: &str) -> String {
     let mut part = String::new();
     for letter in name.chars().take(PART_BYTES_MAX) {
@@ -23,7 +23,8 @@ pub(crate) fn part(name: &str) -> String {
     }
 }
 
-/// The name of an image without its registry, tag and digest: `ghcr.io/a/web:1` is `web`.
+/// Returns an image's name without its registry, tag and digest, such as `web` for
+/// `ghcr.io/a/web:1`.
 pub(crate) fn of_image(image: &str) -> &str {
     let image = image.split('@').next().unwrap_or(image);
     let last = image.rsplit('/').next().unwrap_or(image);

@@ -1,8 +1,8 @@
 //! Translates `docker run` commands and Compose files into Marathon app definitions.
 //!
-//! Every container becomes a [`AppDraft`](app::Draft). `run` and `compose` fill it with `docker run`
-//! options, to which Compose keys are mapped. Then `reach` lets the apps find each other by their
-//! Docker names. No other files are read.
+//! Every container becomes an `AppDraft`. The `run` and `compose` modules populate it by applying
+//! `docker run` options; Compose keys are mapped to the same options. `service_names` then lets the
+//! apps reach each other by their Docker names. This crate never reads files.
 
 mod amounts;
 mod app;
@@ -45,8 +45,8 @@ const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Translated apps, with notes for the user.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Translation {
-    /// Apps in Marathon's JSON. For a compose file: ids below `/<project>`, with `dependencies`
-    /// from `depends_on`.
+    /// App definitions in Marathon JSON. For a Compose file, the IDs are under `/<project>`, and
+    /// `depends_on` becomes `dependencies`.
     pub apps: Vec<Value>,
     /// One sentence for each ignored or changed option: the option and service, the reason, and the
     /// alternative.
@@ -54,7 +54,8 @@ pub struct Translation {
 }
 
 impl Translation {
-    /// What to send to the API: one app as it is, and several as the group around them.
+    /// Builds the definition to send to the API: a single app as is, several apps in the same group
+    /// as that group, and any others as an array.
     pub fn definition(mut apps: Vec<Value>) -> Value {
         if apps.len() == 1 {
             return apps.remove(0);
@@ -79,35 +80,36 @@ pub fn run_line(line: &str) -> Result<Translation, TranslateError> {
     run::lines(plain(line)?)
 }
 
-/// Translate the words that follow `docker run`, as a shell gives them to a program.
+/// Translates the arguments of `docker run`, already split by a shell.
 ///
 /// # Errors
-/// Docker itself would refuse them.
+/// Docker would also reject the arguments.
 pub fn run_words(words: &[String]) -> Result<Translation, TranslateError> {
     run::words(words)
 }
 
-/// The words after `docker run`, looked at without translating them.
+/// The arguments of `docker run`, parsed but not translated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunWords {
     /// Name and value of each option; `true` for a flag.
     pub options: Vec<(String, String)>,
-    /// The words, without a `--` between the image and its command, which Docker would hand to it.
+    /// The arguments, without any `--` between the image and its command. Docker would pass that
+    /// `--` on to the container.
     pub words: Vec<String>,
 }
 
-/// Split the words that follow `docker run`.
+/// Parses the arguments of `docker run` without translating them.
 ///
 /// # Errors
-/// Docker itself would refuse them.
+/// Docker would also reject the arguments.
 pub fn split_run(words: &[String]) -> Result<RunWords, TranslateError> {
     run::split(words)
 }
 
-/// The `name` that a Compose file gives its project.
+/// Returns the project name from the `name` key of a Compose file.
 ///
 /// # Errors
-/// The file cannot be read.
+/// The file cannot be parsed.
 pub fn project_name(
     text: &str,
     variable: &dyn Fn(&str) -> Option<String>,
@@ -121,16 +123,16 @@ pub fn project_name(
         .map(str::to_string))
 }
 
-/// The name of a project's group, without the slash.
+/// Converts a project name into the name of its group, without a leading slash.
 pub fn project_id(name: &str) -> String {
     ids::part(name)
 }
 
-/// Translate a compose file. `variable` gives the value of an environment variable. Without a
-/// `project`, the file's own `name` is taken.
+/// Translates a Compose file. `variable` looks up environment variables. If `project` is empty, the
+/// file's `name` is used.
 ///
 /// # Errors
-/// The file cannot be read, or means nothing; the message names the place.
+/// The file cannot be parsed or is invalid. The message gives the location.
 pub fn compose(
     text: &str,
     project: &str,
@@ -139,8 +141,8 @@ pub fn compose(
     compose::translate(plain(text)?, project, variable)
 }
 
-/// Whether a text begins with `docker run`, perhaps after `sudo`, a prompt, comments, or other
-/// commands of Docker. `podman` and `nerdctl` count, too.
+/// Returns whether a text starts with `docker run`, optionally preceded by `sudo`, a shell prompt,
+/// comments or other Docker commands. Also accepts `podman` and `nerdctl`.
 pub fn looks_like_run(text: &str) -> bool {
     plain(text).is_ok_and(run::begins)
 }
@@ -153,7 +155,7 @@ fn plain(text: &str) -> Result<&str, TranslateError> {
     Ok(text.trim_start_matches('\u{feff}'))
 }
 
-/// The last step for all apps together.
+/// Runs the steps that need all apps at once, and builds the result.
 fn finish(mut drafts: Vec<AppDraft>, mut notes: Notes) -> Translation {
     service_names::connect(&mut drafts, &mut notes);
     volumes::note_volume_problems(&drafts, &mut notes);

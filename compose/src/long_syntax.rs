@@ -8,7 +8,7 @@ use crate::notes::Topic;
 use crate::volumes::Mount;
 use crate::yaml::{Node, Value};
 
-/// Where Docker puts secrets.
+/// The directory in which Docker mounts secrets.
 const SECRETS: &str = "/run/secrets";
 
 impl AppDraft {
@@ -47,7 +47,7 @@ impl AppDraft {
             None => Mount::short(text(volume, place)?),
             Some(_) => long_mount(volume),
         };
-        // A named volume may stand for a directory of the machine.
+        // A named volume may be a bind mount of a host directory.
         let options = file.shared("volumes", &mount.source).and_then(|v| v.get("driver_opts"));
         let option = |key: &str| options.and_then(|options| options.get(key)?.text());
         if let Some(device) = option("device") {
@@ -98,9 +98,9 @@ impl AppDraft {
         Ok(())
     }
 
-    /// Many images read `PASSWORD_FILE=/run/secrets/x` and `PASSWORD` alike. The variable is better
-    /// here: only the user that a task starts with can read the file, and such images change their
-    /// user.
+    /// Replaces variables such as `PASSWORD_FILE=/run/secrets/x` with `PASSWORD`, set to the
+    /// secret's value. Many images accept both forms. The variable is more reliable here, because
+    /// only the task's initial user can read the file, and these images switch to another user.
     pub(crate) fn secrets_as_variables(&mut self) {
         for (name, setting) in std::mem::take(&mut self.env) {
             let path = match &setting {
@@ -143,7 +143,8 @@ pub(crate) fn text<'a>(node: &'a Node, place: &str) -> Result<&'a str, Translate
     })
 }
 
-/// `NAME=VALUE` for each entry of a list or a table; a name alone if it has no value.
+/// Returns `NAME=VALUE` (with the given separator) for each entry of a list or mapping, or just
+/// `NAME` if the entry has no value.
 pub(crate) fn pairs(
     node: &Node,
     place: &str,
@@ -178,13 +179,13 @@ fn pair(
 ) -> Result<(), TranslateError> {
     match &value.value {
         Value::Null => pairs.push(name.into()),
-        // Several addresses of a host.
+        // An `extra_hosts` entry with several addresses.
         Value::List(items) => {
             for item in items {
                 pairs.push(format!("{name}{separator}{}", text(item, place)?));
             }
         }
-        // Both limits of `ulimits`.
+        // A `ulimits` entry with soft and hard limits.
         Value::Table(_) => {
             let get = |key: &str| value.get(key).and_then(Node::text);
             let limits = get("soft").zip(get("hard"));

@@ -4,8 +4,8 @@
 use crate::app::{AppDraft, EnvValue};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ports that images listen on and others connect to. Published definitions rarely name them,
-/// because in Docker all ports of a container are open to its neighbours.
+/// Default ports of well-known server images. Compose files rarely list them, because in Docker
+/// every port of a container is open to the other containers on its network.
 const KNOWN: [(&str, u16); 37] = [
     ("clickhouse", 8123),
     ("clickhouse-server", 8123),
@@ -46,10 +46,10 @@ const KNOWN: [(&str, u16); 37] = [
     ("zookeeper", 2181),
 ];
 
-/// Ports by the names before them.
+/// Maps each hostname to the ports that it is mentioned with.
 pub(crate) type Ports = BTreeMap<String, BTreeSet<u16>>;
 
-/// The port of a well-known server. Such images rarely connect to others.
+/// Returns the port of a well-known server image. Such servers rarely connect to other containers.
 pub(crate) fn known_port(image: &str) -> Option<u16> {
     KNOWN.iter().find(|(name, _)| *name == image).map(|(_, port)| *port)
 }
@@ -75,13 +75,13 @@ impl AppDraft {
         settings.chain(words).map(String::as_str)
     }
 
-    /// Words that may be names of other containers.
+    /// Returns the words in the settings that could be names of other containers.
     pub(crate) fn words(&self) -> BTreeSet<&str> {
         self.texts().flat_map(|text| text.split(|letter| !is_name_char(letter))).collect()
     }
 }
 
-/// The ports that follow names in the texts of all containers.
+/// Collects every `name:port` pair in the settings of all containers.
 pub(crate) fn ports(drafts: &[AppDraft]) -> Ports {
     let mut ports = Ports::new();
     drafts.iter().flat_map(AppDraft::texts).for_each(|text| add(text, &mut ports));

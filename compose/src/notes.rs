@@ -7,33 +7,33 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) enum Topic {
     /// Databases without a volume.
     DataNotPersisted,
-    /// Ports that belong to bramble.
+    /// Ports that conflict with bramble's API port.
     ApiPortConflict,
     /// Variables without a value.
     Unset,
-    /// Files that the text refers to.
+    /// Other files that the input refers to.
     ExternalFiles,
     /// Commands that upload files as secrets.
     RequiredSecrets,
-    /// Directories that a volume of the app replaces.
+    /// Local directories that are replaced by a persistent volume.
     ReplacedByVolume,
     /// Host directories, files and devices.
     HostPaths,
     /// Privileges that the node must allow.
     Privileged,
-    /// The machine's time zone.
+    /// Mounts of the host's time zone files.
     TimeZone,
-    /// Docker's networks.
+    /// Custom Docker networks.
     Networks,
-    /// Names by which apps find each other, with their ports.
+    /// The names and ports by which apps reach each other.
     ServiceNames,
-    /// Apps that others wait for, with unknown ports.
+    /// Apps that other apps depend on, but whose ports are unknown.
     Portless,
     /// Volumes that several containers use.
     Shared,
-    /// Host names of web apps.
+    /// Hostnames that are routed to web apps.
     Routed,
-    /// Ports that shall be hidden from the network.
+    /// Ports that are not exposed outside the cluster.
     InternalPorts,
     /// Containers that are meant to exit.
     OneOff,
@@ -42,7 +42,7 @@ pub(crate) enum Topic {
 }
 
 impl Topic {
-    /// What follows the list.
+    /// Returns the explanation that follows the list of items.
     fn sentence(self) -> &'static str {
         match self {
             Topic::DataNotPersisted => {
@@ -123,7 +123,7 @@ impl Notes {
         self.single.push(note.into());
     }
 
-    /// Add something to the sentence about a topic.
+    /// Adds an item to the note for a topic.
     pub(crate) fn list(&mut self, topic: Topic, item: impl Into<String>) {
         self.lists.entry(topic).or_default().push(item.into());
     }
@@ -135,7 +135,7 @@ impl Notes {
         }
     }
 
-    /// Each sentence once.
+    /// Returns all notes, without duplicates.
     pub(crate) fn sentences(self) -> Vec<String> {
         let lists = self.lists.into_iter();
         let lists = lists.map(|(topic, items)| format!("{}: {}", joined(items), topic.sentence()));
@@ -145,7 +145,7 @@ impl Notes {
     }
 }
 
-/// The items with commas, each once.
+/// Joins the items with commas, omitting duplicates.
 fn joined(mut items: Vec<String>) -> String {
     let mut seen = BTreeSet::new();
     items.retain(|item| seen.insert(item.clone()));

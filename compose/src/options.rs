@@ -3,11 +3,11 @@
 /// How an option is translated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Handling {
-    /// It is written into a field of the app.
+    /// The option maps to a field of the app.
     Field,
-    /// It goes to `container.docker.parameters` as it is.
+    /// The option is passed through to `container.docker.parameters`.
     Parameter,
-    /// It matches bramble's behavior or has no effect on the app.
+    /// The option matches bramble's behavior or has no effect on the app.
     NoOp,
     /// Unsupported; holds the note for the user.
     Unsupported(&'static str),
@@ -204,7 +204,7 @@ const SHORT: [(char, &str); 15] = [
     ('w', "workdir"),
 ];
 
-/// `None`: there is no such option.
+/// Returns how an option is translated, or `None` if the option is unknown.
 pub(crate) fn handling(name: &str) -> Option<Handling> {
     let instead = UNSUPPORTED.iter().find(|(known, _)| *known == name);
     match name {
@@ -219,7 +219,7 @@ pub(crate) fn is_flag(name: &str) -> bool {
     FLAGS.contains(&name)
 }
 
-/// The long name of `-p` and such.
+/// Returns the long name of a short option such as `-p`.
 pub(crate) fn long(short: char) -> Option<&'static str> {
     SHORT.iter().find(|(letter, _)| *letter == short).map(|(_, name)| *name)
 }

@@ -6,7 +6,7 @@ use crate::error::TranslateError;
 use crate::notes::Topic;
 use std::net::IpAddr;
 
-/// Most parameters of an app. More are a mistake.
+/// Maximum number of parameters per app. More than this indicates a mistake.
 const PARAMETERS_MAX: usize = 500;
 /// Capabilities that are granted by default or allowed on every node.
 const DEFAULT_CAPABILITIES: [&str; 13] = [
@@ -48,12 +48,12 @@ impl AppDraft {
         }
         self.permission(name, value);
         let value = match name {
-            // Newer versions of Docker also take `NAME=ADDRESS`.
+            // Newer Docker versions also accept `NAME=ADDRESS`.
             "add-host" => value.replacen('=', ":", 1),
             "init" | "read-only" => "true".into(),
             _ => value.into(),
         };
-        // Of an option that can be given once, the last one counts.
+        // If a single-valued option is repeated, the last value wins.
         if !is_list(name) {
             self.parameters.retain(|(known, _)| known != name);
         }
@@ -90,7 +90,7 @@ fn is_list(name: &str) -> bool {
     lists.contains(&name) || ["security-opt", "sysctl", "tmpfs", "ulimit"].contains(&name)
 }
 
-/// Values that stand for Docker's default.
+/// Returns whether a value is equivalent to Docker's default.
 fn is_default_value(name: &str, value: &str) -> bool {
     match name {
         "init" | "read-only" => flag(value) == Some(false),

@@ -1,4 +1,4 @@
-//! Published ports: `8080:80`, `127.0.0.1:53:53/udp`, `9000-9010:9000-9010`.
+//! Parses port specifications such as `8080:80`, `127.0.0.1:53:53/udp` and `9000-9010:9000-9010`.
 
 use std::net::IpAddr;
 
@@ -8,9 +8,9 @@ const RANGE_MAX: u16 = 100;
 /// Why a port specification cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PortError {
-    /// Docker would refuse it, too.
+    /// Docker would also reject the specification.
     Invalid(String),
-    /// Only Docker supports it.
+    /// Docker supports the specification, but bramble does not.
     Unsupported(String),
 }
 
@@ -18,7 +18,7 @@ pub(crate) enum PortError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Port {
     pub container_port: u16,
-    /// 0: any.
+    /// The host port, or 0 for any free port.
     pub host: u16,
     pub protocol: &'static str,
     /// The address to listen on.
@@ -32,7 +32,7 @@ impl Port {
     }
 }
 
-/// The ports that a text publishes.
+/// Parses the value of `--publish`.
 pub(crate) fn published(text: &str) -> Result<Vec<Port>, PortError> {
     let (text, protocol) = with_protocol(text.trim())?;
     let (outside, inside) = text.rsplit_once(':').unwrap_or(("", text));
@@ -61,7 +61,7 @@ pub(crate) fn published(text: &str) -> Result<Vec<Port>, PortError> {
     Ok((0..=count).map(at).collect())
 }
 
-/// The ports that a text names without publishing them: `80`, `53/udp`, `8000-8002`.
+/// Parses the value of `--expose`, such as `80`, `53/udp` or `8000-8002`.
 pub(crate) fn exposed(text: &str) -> Result<Vec<Port>, PortError> {
     let (text, protocol) = with_protocol(text.trim())?;
     let (first, last) = range(text)?;

@@ -1,5 +1,5 @@
-//! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, by which every node
-//! routes HTTP requests.
+//! Translates Traefik labels and nginx-proxy variables into marathon-lb labels, which every node
+//! uses to route HTTP requests.
 
 use crate::app::{AppDraft, EnvValue, PortMapping};
 use crate::notes::Topic;
@@ -9,7 +9,7 @@ use crate::traefik::{self, Restrictions};
 const PRIVATE_NETWORKS: &str = "127.0.0.0/8 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16";
 
 impl AppDraft {
-    /// Write the host names into labels that bramble knows.
+    /// Adds marathon-lb labels for the app's hostnames and their access restrictions.
     pub(crate) fn add_routes(&mut self) {
         let traefik = traefik::Labels::of(&self.labels);
         let (hosts, path) = match traefik.rule() {
@@ -53,7 +53,8 @@ impl AppDraft {
         }
     }
 
-    /// nginx-proxy limits a host to private networks if `NETWORK_ACCESS` is `internal`.
+    /// Returns the nginx-proxy restrictions: `NETWORK_ACCESS=internal` limits a host to private
+    /// networks.
     fn nginx_restrictions(&self) -> Restrictions {
         let access = self.env.get("NETWORK_ACCESS");
         let internal = matches!(access, Some(EnvValue::Text(access)) if access == "internal");
@@ -91,7 +92,7 @@ impl AppDraft {
     }
 }
 
-/// The texts in ``Host(`a`, `b`)``.
+/// Returns the arguments of a matcher in a Traefik rule, such as `a` and `b` in ``Host(`a`, `b`)``.
 fn arguments(rule: &str, function: &str) -> Vec<String> {
     let calls = rule.split(function).skip(1);
     let inside = calls.filter_map(|call| call.split(')').next());

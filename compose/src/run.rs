@@ -1,4 +1,4 @@
-//! `docker run` lines: finds them in a pasted text, and reads their options.
+//! Finds `docker run` commands in pasted text and parses their options.
 
 use crate::app::{AppDraft, id};
 use crate::error::TranslateError;
@@ -9,23 +9,23 @@ use crate::words::{self, Command, Word};
 use crate::{RunWords, Translation, finish};
 
 const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
-/// What follows a prompt.
+/// Commands used to detect where a shell prompt ends.
 const COMMANDS: [&str; 4] = ["docker ", "podman ", "nerdctl ", "sudo "];
-/// Commands that may stand before it.
+/// Wrapper commands that may precede `docker`.
 const COMMAND_PREFIXES: [&str; 5] = ["sudo", "time", "exec", "nohup", "env"];
 /// Options that take a value between `docker` and `run`.
 const ENGINE_OPTIONS: [&str; 8] =
     ["-H", "--host", "-c", "--context", "--config", "-l", "--log-level", "--namespace"];
-/// Ends of prompts.
+/// Characters that end a shell prompt.
 const PROMPTS: [char; 4] = ['$', '#', '%', '>'];
-/// How many commands of a line are looked at.
+/// Maximum number of commands examined per line.
 const ENGINES_MAX: usize = 10;
-/// Most containers in one text.
+/// Maximum number of containers in one input.
 const LINES_MAX: usize = 100;
 /// Maximum characters of a name before a numeric suffix is added.
 const FIRST_MAX: usize = 50;
 
-/// Translate all `docker run` lines of a text.
+/// Translates all `docker run` commands in a text.
 pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
     let runs = find_runs(&without_prompts(text))?;
     if runs.is_empty() {
@@ -38,7 +38,7 @@ pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
     let mut drafts: Vec<AppDraft> = Vec::new();
     for run in &runs {
         let mut draft = draft(run)?;
-        // Containers without a name may have the same image.
+        // Unnamed containers are named after their image, so names may collide.
         let is_used = |name: &str| drafts.iter().any(|other| other.id() == id("", name));
         if is_used(&draft.name) {
             let first: String = draft.name.chars().take(FIRST_MAX).collect();
@@ -50,14 +50,14 @@ pub(crate) fn lines(text: &str) -> Result<Translation, TranslateError> {
     Ok(finish(drafts, Notes::default()))
 }
 
-/// Translate the words after `run`.
+/// Translates the arguments that follow `run`.
 pub(crate) fn words(words: &[String]) -> Result<Translation, TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let words: Vec<Word> = words.iter().map(word).collect();
     Ok(finish(vec![draft(&words)?], Notes::default()))
 }
 
-/// The options among the words after `run`, and the words without a `--` after the image.
+/// Parses the options in the arguments of `run`, and removes a `--` that follows the image.
 pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
     let word = |text: &String| Word { text: text.clone(), placeholder: None };
     let read: Vec<Word> = words.iter().map(word).collect();
@@ -74,7 +74,7 @@ pub(crate) fn split(words: &[String]) -> Result<RunWords, TranslateError> {
     Ok(RunWords { options: given, words })
 }
 
-/// Whether the first command of a text is one of Docker's, and one of them is `run`.
+/// Returns whether a text starts with Docker commands, one of which is `run`.
 pub(crate) fn begins(text: &str) -> bool {
     let text = without_prompts(text);
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
@@ -85,7 +85,7 @@ pub(crate) fn begins(text: &str) -> bool {
             return false;
         }
         let runs = |rest: &[&str]| rest == ["\\"] || after_run(rest, |word| word).is_some();
-        // `docker pull web && docker run web`
+        // Check every command on the line, as in `docker pull web && docker run web`.
         let engines = words.iter().enumerate().filter(|(_, word)| is_engine(word));
         if engines.take(ENGINES_MAX).any(|(at, _)| runs(&words[at + 1..])) {
             return true;
@@ -94,13 +94,13 @@ pub(crate) fn begins(text: &str) -> bool {
     false
 }
 
-/// The words after `run`, for each such command.
+/// Returns the arguments of each `docker run` command in a text.
 fn find_runs(text: &str) -> Result<Vec<Vec<Word>>, TranslateError> {
     let mut runs = Vec::new();
     let mut commands = words::commands(text)?.into_iter().peekable();
     while let Some(mut command) = commands.next() {
         let Some(mut words) = run_arguments(&command).map(<[Word]>::to_vec) else { continue };
-        // Some pages lose the `\` at the ends of lines.
+        // Some web pages drop the `\` line continuations, so append lines until an image is found.
         while command.line_end && !has_image(&words) {
             let Some(next) = commands.next_if(|next| run_arguments(next).is_none()) else { break };
             words.extend(next.words.iter().cloned());
@@ -123,7 +123,7 @@ fn is_engine(word: &str) -> bool {
     ENGINES.contains(&name.trim_end_matches(".exe"))
 }
 
-/// The words after `sudo -E`, `NAME=VALUE` and such.
+/// Skips leading words such as `sudo -E` and `NAME=VALUE`.
 fn after_prefixes<W>(words: &[W], text: impl Fn(&W) -> &str) -> &[W] {
     let needless = |word: &W| {
         let word = text(word);
@@ -133,7 +133,7 @@ fn after_prefixes<W>(words: &[W], text: impl Fn(&W) -> &str) -> &[W] {
     &words[from..]
 }
 
-/// What follows `run`, `container run` or `create`.
+/// Returns the words after `run`, `container run` or `create`.
 fn after_run<W>(words: &[W], text: impl Fn(&W) -> &str) -> Option<&[W]> {
     let mut rest = words;
     loop {
@@ -148,7 +148,7 @@ fn after_run<W>(words: &[W], text: impl Fn(&W) -> &str) -> Option<&[W]> {
     }
 }
 
-/// The text without `$ `, `me@host:~$ ` and such before commands.
+/// Strips shell prompts such as `$ ` and `me@host:~$ ` from the commands in a text.
 fn without_prompts(text: &str) -> String {
     let is_comment = |line: &&str| line.trim_start().starts_with('#');
     let lines: Vec<&str> = text.lines().collect();
@@ -171,7 +171,7 @@ fn without_prompts(text: &str) -> String {
     lines.iter().enumerate().map(bare).collect::<Vec<_>>().join("\n")
 }
 
-/// A word processor makes one long dash of `--`.
+/// Restores a leading `-` or `--` that a word processor replaced with an en or em dash.
 fn dashes(word: &str) -> String {
     match word.strip_prefix(['—', '–']) {
         Some(rest) if rest.chars().nth(1).is_some_and(char::is_alphabetic) => format!("--{rest}"),
@@ -180,7 +180,7 @@ fn dashes(word: &str) -> String {
     }
 }
 
-/// Whether the words are a whole `docker run`.
+/// Returns whether the arguments include an image, and so form a complete `docker run` command.
 fn has_image(words: &[Word]) -> bool {
     let read = options(words, &mut |_| Ok(()));
     !matches!(read, Err(TranslateError::NoImage | TranslateError::NoValue(_)))
@@ -225,8 +225,8 @@ fn options<'a>(
     if rest.is_empty() { Err(TranslateError::NoImage) } else { Ok(rest) }
 }
 
-/// The options in one word, such as `--name=web`, `-dit` or `-p80:80`. Without a value, it is the
-/// next word.
+/// Parses the options in one word, such as `--name=web`, `-dit` or `-p80:80`. A `None` value means
+/// that the value is the next word.
 fn parts(text: &str) -> Result<Vec<(String, Option<String>)>, TranslateError> {
     let usual = |name: &str| is_flag(name).then(|| "true".to_string());
     if let Some(long) = text.strip_prefix("--") {
@@ -264,7 +264,7 @@ fn draft(words: &[Word]) -> Result<AppDraft, TranslateError> {
         let problem = format!("replace {open} with its value");
         return Err(TranslateError::at(&image.text, problem));
     }
-    // The notes about other options use the name.
+    // Determine the name first, because notes about other options refer to it.
     let named = given.iter().rfind(|option| {
         option.name == "name" && option.placeholder.is_none() && !option.value.is_empty()
     });

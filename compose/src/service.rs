@@ -1,4 +1,4 @@
-//! A service of a compose file. Most of its keys are options of `docker run` under another name.
+//! Translates a Compose service. Most of its keys are `docker run` options under a different name.
 
 use crate::amounts::{cpus, flag};
 use crate::app::{AppDraft, id};
@@ -11,7 +11,7 @@ use crate::options::{Handling, handling};
 use crate::words;
 use crate::yaml::{Node, Value};
 
-/// Keys whose option has another name than the key.
+/// Compose keys whose `docker run` option has a different name.
 const RENAMED: [(&str, &str); 17] = [
     ("cgroup", "cgroupns"),
     ("cpuset", "cpuset-cpus"),
@@ -31,7 +31,7 @@ const RENAMED: [(&str, &str); 17] = [
     ("working_dir", "workdir"),
     ("blkio_config", "blkio-weight"),
 ];
-/// Keys without a meaning for an app that runs.
+/// Keys that have no effect on a running app.
 const IGNORED_KEYS: [&str; 8] = [
     "annotations",
     "attach",
@@ -77,7 +77,7 @@ pub(crate) fn draft(
     if draft.args.is_empty() && draft.parameters.contains(&empty) {
         return Err(TranslateError::at(&place, "an empty entrypoint needs a command"));
     }
-    // Compose starts linked services first, too.
+    // Compose also treats linked services as dependencies.
     for (other, _) in &draft.links {
         let id = id(&file.group, other);
         if file.services.contains(other) && !draft.dependencies.contains(&id) {
@@ -139,7 +139,8 @@ impl AppDraft {
         }
     }
 
-    /// A key that is an option, once or as a list.
+    /// Applies a key that maps directly to a `docker run` option. The value may be a scalar or a
+    /// list.
     fn option(&mut self, key: &str, value: &Node, place: &str) -> Result<(), TranslateError> {
         let renamed = RENAMED.iter().find(|(known, _)| *known == key);
         let option = renamed.map_or_else(|| key.replace('_', "-"), |(_, option)| (*option).into());
@@ -160,7 +161,7 @@ impl AppDraft {
         }
     }
 
-    /// Each item of a list.
+    /// Calls `take` for each item of a list.
     fn listed(
         &mut self,
         value: &Node,
@@ -188,7 +189,7 @@ impl AppDraft {
         Ok(())
     }
 
-    /// The words of a command, which no shell reads.
+    /// Returns the arguments of a command. The command is not run through a shell.
     fn command(&mut self, value: &Node, place: &str) -> Result<Vec<String>, TranslateError> {
         let Value::Text(line) = &value.value else { return strings(value, place) };
         let (words, cut) =
@@ -234,7 +235,7 @@ impl AppDraft {
             .try_for_each(|pair| self.apply_option(option, pair, place))
     }
 
-    /// The names that it has in its networks.
+    /// Adds the service's aliases from all of its networks.
     fn add_network_aliases(&mut self, value: &Node) {
         let named = value.table().unwrap_or_default();
         for aliases in named.iter().filter_map(|(_, network)| network.get("aliases")) {
@@ -254,7 +255,7 @@ impl AppDraft {
             if file.shared("services", name).is_none() {
                 return Err(TranslateError::at(place, format!("unknown service {name}")));
             }
-            // Compose does not start it either.
+            // Skip a dependency with an inactive profile, which Compose does not start either.
             if !file.services.contains(name) {
                 continue;
             }
@@ -367,7 +368,7 @@ impl AppDraft {
     }
 }
 
-/// All items of a list, which have to be texts.
+/// Returns the items of a list, all of which must be strings.
 fn strings(node: &Node, place: &str) -> Result<Vec<String>, TranslateError> {
     let Value::List(items) = &node.value else {
         return Err(TranslateError::at(

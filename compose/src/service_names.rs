@@ -9,10 +9,12 @@ use crate::mentions::{self, Ports, known_port};
 use crate::notes::{Notes, Topic};
 use std::collections::BTreeSet;
 
-/// Most names of one container. More are a mistake, and would fill the memory.
+/// Maximum number of names per container. More than this indicates a mistake and could exhaust
+/// memory.
 const NAMES_MAX: usize = 8;
 
-/// Service ports that apps of this text have.
+/// A set of service ports with their protocols, such as those already assigned to apps in this
+/// input.
 type Taken = BTreeSet<(u16, &'static str)>;
 
 /// Adds port mappings to each app, and host entries for the other apps.
@@ -73,7 +75,7 @@ fn add_host_entries(drafts: &mut [AppDraft], notes: &mut Notes) {
 }
 
 impl AppDraft {
-    /// The names by which other containers call it.
+    /// Returns the hostnames by which other containers reach this app.
     fn names(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(&self.aliases)
     }
@@ -88,7 +90,8 @@ impl AppDraft {
             if cluster {
                 self.notes.list(Topic::InternalPorts, format!("{} of {}", port.host, self.name));
             }
-            // A host port fits only one instance per node, and would be open to the whole network.
+            // Omit the host port for replicated or loopback-only ports: it allows only one instance
+            // per node and is open to the whole network.
             let host = Some(port.host).filter(|_| !many && !cluster);
             let (inside, protocol) = (port.container_port, port.protocol);
             let door = PortMapping { container_port: inside, protocol, host, service, cluster };
@@ -98,7 +101,7 @@ impl AppDraft {
         }
     }
 
-    /// The ports that other containers want.
+    /// Returns the ports that other containers need to reach.
     fn needed(&self, mentioned: &Ports, several: bool, is_waited: bool) -> Taken {
         let mut needed: Taken =
             self.exposed.iter().map(|port| (port.container_port, port.protocol)).collect();
@@ -177,7 +180,8 @@ impl AppDraft {
         }
     }
 
-    /// `--link OTHER:NAME`. The other container may be from another text.
+    /// Adds host entries for `--link OTHER:NAME`. The linked container may have been deployed
+    /// separately.
     fn add_links(&mut self, names: &BTreeSet<String>) {
         for (other, name) in std::mem::take(&mut self.links) {
             self.add_host_entry(&name);

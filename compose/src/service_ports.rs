@@ -1,4 +1,4 @@
-//! Compares the service ports of translated apps with those that other apps have already.
+//! Detects conflicts between the service ports of translated apps and those of existing apps.
 
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub fn clashes(apps: &[Value], taken: &BTreeMap<u16, String>) -> Vec<String> {
     notes
 }
 
-/// The service ports in the JSON of an app.
+/// Returns the service ports in an app definition.
 pub fn service_ports(app: &Value) -> Vec<u16> {
     let mappings = app.pointer("/container/portMappings").and_then(Value::as_array);
     let number = |value: &Value| value.as_u64().and_then(|port| u16::try_from(port).ok());

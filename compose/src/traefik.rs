@@ -1,9 +1,10 @@
-//! Access control in Traefik's labels. A route is published only with all of its restrictions.
+//! Translates access control in Traefik labels. A route is published only if all of its
+//! restrictions can be enforced.
 
 use bramble_core::services::Cidr;
 use std::collections::BTreeMap;
 
-/// Middlewares that change requests or responses, and keep no client out.
+/// Middlewares that modify requests or responses but do not restrict access.
 const HARMLESS: [&str; 14] = [
     "addprefix",
     "buffering",
@@ -41,15 +42,15 @@ impl Labels {
         Self(labels.filter(|(key, _)| key.starts_with("traefik.")).collect())
     }
 
-    /// The rule of the first router.
+    /// Returns the rule of the first router.
     pub fn rule(&self) -> Option<&str> {
         self.of_routers(".rule").next().map(|(_, rule)| rule)
     }
 
-    /// The restrictions of all routers together, since one route replaces them.
+    /// Returns the combined restrictions of all routers, because a single route replaces them.
     ///
     /// # Errors
-    /// Why the route must not be published, naming the label.
+    /// The route must not be published. The message gives the reason and the label.
     pub fn restrictions(&self) -> Result<Restrictions, String> {
         let enabled = self.0.get("traefik.enable");
         if enabled.is_some_and(|value| !["true", "t", "1"].contains(&value.to_lowercase().as_str()))

@@ -1,12 +1,12 @@
-//! Variables in compose files: `$NAME`, `${NAME:-default}` and their other forms.
+//! Interpolates variables in Compose files: `$NAME`, `${NAME:-default}` and related forms.
 
 use crate::error::TranslateError;
 use crate::yaml::{Node, Value};
 use std::collections::BTreeSet;
 
-/// Most levels of `${A:-${B:-c}}`.
+/// Maximum nesting depth of expressions such as `${A:-${B:-c}}`.
 const DEPTH_MAX: usize = 10;
-/// Most bytes that all values may add.
+/// Maximum total size of all substituted values, in bytes.
 const BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct Variables<'a> {
@@ -21,7 +21,8 @@ impl<'a> Variables<'a> {
         Variables { value, unset: BTreeSet::new(), added: 0 }
     }
 
-    /// Fill in the values below a node, but not below keys `x-...`, which mean nothing.
+    /// Interpolates variables in a YAML node and its descendants. Skips `x-...` extension keys,
+    /// which have no effect.
     pub(crate) fn fill(&mut self, node: &mut Node) -> Result<(), TranslateError> {
         let line = node.line;
         match &mut node.value {
@@ -93,8 +94,8 @@ impl<'a> Variables<'a> {
         })
     }
 
-    /// The value of `NAME`, `NAME:-default`, `NAME:?message`, `NAME:+other`; without the colon, an
-    /// empty value counts as one.
+    /// Evaluates `NAME`, `NAME:-default`, `NAME:?message` or `NAME:+other`. Without the colon, an
+    /// empty value counts as set.
     fn braced(&mut self, inner: &str, depth: usize) -> Result<String, String> {
         let (name, rest) = inner.split_at(name_length(inner));
         if name.is_empty() {
@@ -132,7 +133,7 @@ fn name_length(text: &str) -> usize {
     text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len())
 }
 
-/// Where the brace that opens a text is closed.
+/// Returns the index of the `}` that matches the `{` at the start of `text`.
 fn closing(text: &str) -> Option<usize> {
     let mut depth = 0_usize;
     for (at, byte) in text.bytes().enumerate() {

@@ -39,14 +39,14 @@ const CONFIG_EXTENSIONS: [&str; 26] = [
 ];
 const WRITABLE_EXTENSIONS: [&str; 4] = ["db", "log", "sqlite", "sqlite3"];
 
-/// What `--volume`, `--mount` and a compose file say about a volume.
+/// A mount as specified by `--volume`, `--mount` or a Compose file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mount {
-    /// A path, or the name of a volume. Empty: a volume without a name.
+    /// A path or a volume name. Empty for an anonymous volume.
     pub source: String,
     pub target: String,
     pub read_only: bool,
-    /// Files in memory, with options such as `size=64m`.
+    /// Set for a tmpfs mount, with options such as `size=64m`.
     pub tmpfs: Option<String>,
 }
 
@@ -61,7 +61,7 @@ enum SourceKind {
 }
 
 impl Mount {
-    /// `SOURCE:TARGET:OPTIONS`, `SOURCE:TARGET` or `TARGET`.
+    /// Parses the short syntax: `SOURCE:TARGET:OPTIONS`, `SOURCE:TARGET` or `TARGET`.
     pub(crate) fn short(text: &str) -> Mount {
         let (source, rest) = split_source(text);
         let Some(rest) = rest else {
@@ -72,7 +72,7 @@ impl Mount {
         Mount { source: source.into(), target: target.into(), read_only, ..Mount::default() }
     }
 
-    /// `type=bind,source=/a,target=/b,readonly`.
+    /// Parses the `--mount` syntax, such as `type=bind,source=/a,target=/b,readonly`.
     pub(crate) fn long(text: &str) -> Mount {
         let mut mount = Mount::default();
         for part in text.split(',') {
@@ -107,7 +107,7 @@ impl Mount {
     }
 }
 
-/// The source before the colon that ends it, not that of `C:\data`.
+/// Splits a mount at the colon after its source, skipping the colon of a drive letter (`C:\data`).
 fn split_source(text: &str) -> (&str, Option<&str>) {
     let drive = text.starts_with(|c: char| c.is_ascii_alphabetic())
         && (text[1..].starts_with(":\\") || text[1..].starts_with(":/"))
@@ -210,7 +210,7 @@ pub(crate) fn note_volume_problems(drafts: &[AppDraft], notes: &mut Notes) {
     }
 }
 
-/// The path without needless parts; `None` if it is relative or the root.
+/// Normalizes an absolute path. Returns `None` if the path is relative or is the root.
 fn absolute(path: &str) -> Option<String> {
     let path = path.trim().strip_prefix('/')?;
     let mut parts: Vec<&str> = Vec::new();
@@ -227,7 +227,7 @@ fn absolute(path: &str) -> Option<String> {
 /// Returns a known file extension, or `None` for a directory.
 fn known_extension(path: &str) -> Option<String> {
     let name = path.rsplit(['/', '\\']).next().unwrap_or(path);
-    // Caddyfile, Dockerfile and such.
+    // Matches names such as Caddyfile and Dockerfile.
     if name.ends_with("file") && name.starts_with(char::is_uppercase) {
         return Some("file".into());
     }

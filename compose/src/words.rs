@@ -5,12 +5,13 @@
 
 use crate::error::TranslateError;
 
-/// Quotation marks that word processors make of `'` and `"`.
+/// Typographic quotes that word processors substitute for `'` and `"`.
 const CURLY_SINGLE: [char; 4] = ['‘', '’', '‚', '‛'];
 const CURLY_DOUBLE: [char; 4] = ['“', '”', '„', '‟'];
-/// Blanks that are copied from web pages and that no shell knows.
+/// Zero-width characters that get copied from web pages. Shells do not treat them as whitespace,
+/// but this parser does.
 const INVISIBLE: [char; 3] = ['\u{200b}', '\u{feff}', '\u{2060}'];
-/// Longest `<your token>` in a published command. Bytes.
+/// Maximum length in bytes of a documentation placeholder such as `<your token>`.
 const PLACEHOLDER_MAX: usize = 60;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,18 +21,18 @@ pub(crate) struct Word {
     pub placeholder: Option<String>,
 }
 
-/// The words up to the end of a line, or up to `;`, `|` or `&`.
+/// The words of one command, which ends at a newline, `;`, `|` or `&`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Command {
     pub words: Vec<Word>,
-    /// It ended with its line.
+    /// Whether the command was terminated by the end of a line.
     pub line_end: bool,
 }
 
-/// The commands of a text.
+/// Splits a text into commands.
 ///
 /// # Errors
-/// A quotation mark or parenthesis has no second one.
+/// A quote or parenthesis is not closed.
 pub(crate) fn commands(text: &str) -> Result<Vec<Command>, TranslateError> {
     read(text, true)
 }
@@ -45,8 +46,8 @@ fn read(text: &str, has_comments: bool) -> Result<Vec<Command>, TranslateError> 
     Ok(reader.commands)
 }
 
-/// The words of a command in a compose file, where ends of lines are blanks. Also whether something
-/// was cut off that only a shell could do.
+/// Splits a Compose command string into words, treating newlines as whitespace. Also returns
+/// whether text was dropped after an operator (`;`, `|` or `&`) that requires a shell.
 pub(crate) fn split(text: &str) -> Result<(Vec<String>, bool), TranslateError> {
     let commands = read(text, false)?;
     let whole = commands.iter().position(|command| !command.line_end);
@@ -64,7 +65,7 @@ struct Reader<'a> {
     word: Option<Word>,
     words: Vec<Word>,
     commands: Vec<Command>,
-    /// The next word is a file for the output, which is not part of the command.
+    /// Whether the next word is a redirection target, which is not part of the command.
     to_file: bool,
 }
 
@@ -116,7 +117,8 @@ impl Reader<'_> {
         self.word.get_or_insert_default().text.push(next);
     }
 
-    /// A curly mark without a second one is an apostrophe.
+    /// Returns whether `next` opens a quoted string. A curly quote without a closing quote is an
+    /// apostrophe.
     fn opens(&self, next: char, marks: &[char]) -> bool {
         marks.contains(&next) && self.rest[next.len_utf8()..].contains(marks)
     }
@@ -137,8 +139,8 @@ impl Reader<'_> {
         }
     }
 
-    /// After a backslash: a letter that has no meaning for the shell keeps it, because it is a path
-    /// of Windows then.
+    /// Handles the character after a backslash. If the character is not special to the shell, the
+    /// backslash is preserved, because it is part of a Windows path.
     fn escaped(&mut self, special: impl Fn(char) -> bool) {
         let text = &mut self.word.get_or_insert_default().text;
         match self.rest.chars().next() {
@@ -182,7 +184,7 @@ impl Reader<'_> {
         Err(TranslateError::Unclosed(mark.into()))
     }
 
-    /// `$NAME`, `${NAME}`, `$(command)` and the same with backquotes.
+    /// Reads an expansion: `$NAME`, `${NAME}`, `$(command)` or a command in backticks.
     fn expansion(&mut self, next: char) -> Result<(), TranslateError> {
         let length = match next {
             '`' => self.rest[1..].find(['`', '\n']).map_or(0, |end| end + 2),
@@ -203,13 +205,14 @@ impl Reader<'_> {
         self.rest = &self.rest[part.len()..];
     }
 
-    /// `<your token>` in a published command, or a file for input or output.
+    /// Handles `<` or `>`, which starts either a placeholder such as `<your token>` or a
+    /// redirection.
     fn angle(&mut self, next: char) {
         if let Some(part) = placeholder(self.rest) {
             self.add_placeholder(part);
             return;
         }
-        // The 2 of `2>` is no word.
+        // The file descriptor in `2>` is not an argument.
         self.word.take_if(|word| word.text.bytes().all(|byte| byte.is_ascii_digit()));
         self.end_word();
         self.skip(next);
@@ -218,14 +221,14 @@ impl Reader<'_> {
     }
 }
 
-/// The next line, if the text goes on there: `\` ends a line of a shell, `^` and `` ` `` those of
-/// Windows. Blanks after it are a mistake that copying makes.
+/// Returns the remaining text if `text` starts with a line continuation: `\` in a Unix shell, or
+/// `^` or `` ` `` on Windows. Trailing whitespace, a common copy-and-paste artifact, is ignored.
 fn continued(text: &str) -> Option<&str> {
     let rest = text.strip_prefix(['\\', '^', '`'])?.trim_start_matches([' ', '\t', '\r', '\u{a0}']);
     if rest.is_empty() { Some(rest) } else { rest.strip_prefix('\n') }
 }
 
-/// The length of what begins with `$`; 0 if it is only a dollar.
+/// Returns the length of the expansion that starts with `$`, or 1 for a lone dollar sign.
 fn expansion_length(text: &str) -> Result<usize, TranslateError> {
     let name = |text: &str| {
         let other = |c: char| !c.is_ascii_alphanumeric() && c != '_';
@@ -240,7 +243,7 @@ fn expansion_length(text: &str) -> Result<usize, TranslateError> {
     }
 }
 
-/// The length up to the mark that closes the first one.
+/// Returns the length of `text` up to and including the delimiter that matches the first `opening`.
 fn closed(text: &str, opening: char, closing: char) -> Option<usize> {
     let mut depth = 0_usize;
     for (at, letter) in text.char_indices() {

@@ -5,11 +5,11 @@ use crate::yaml_limits;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, ScanError, YamlData};
 use std::collections::BTreeSet;
 
-/// Longest line in which the digits of numbers are looked up. Each time, the letters before them
-/// are counted.
+/// Maximum length of a line in which a number's original spelling is looked up. The limit bounds
+/// the cost, because each lookup scans the line from its start.
 const LINE_MAX: usize = 2000;
 
-/// A node, and the line where it begins.
+/// A YAML node and the line on which it starts.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
     pub line: usize,
@@ -19,10 +19,11 @@ pub(crate) struct Node {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     Null,
-    /// Also numbers: `022` and `1.10` would lose digits. `true` and `false` are in lower case.
+    /// A scalar. Numbers are also stored as text, because `022` and `1.10` would otherwise lose
+    /// digits. `true` and `false` are normalized to lowercase.
     Text(String),
     List(Vec<Node>),
-    /// In the order of the file.
+    /// A mapping, with its entries in file order.
     Table(Vec<(String, Node)>),
 }
 
@@ -46,7 +47,7 @@ impl Node {
         entry.map(|(_, node)| node).filter(|node| node.value != Value::Null)
     }
 
-    /// The texts of a list, or the one text.
+    /// Returns the strings in a list, or a scalar as a single item.
     pub(crate) fn texts(&self) -> Vec<&str> {
         match &self.value {
             Value::Text(text) => vec![text],
@@ -66,7 +67,7 @@ impl Node {
         size + std::mem::size_of::<Node>()
     }
 
-    /// What it is, for messages.
+    /// Describes the node's type for error messages.
     pub(crate) fn kind(&self) -> &'static str {
         match self.value {
             Value::Null => "nothing",
@@ -77,7 +78,7 @@ impl Node {
     }
 }
 
-/// Read the first document of a text.
+/// Parses the first YAML document in a text.
 pub(crate) fn read(text: &str) -> Result<Node, TranslateError> {
     yaml_limits::check(text)?;
     let documents = MarkedYaml::load_from_str(text).map_err(|error| syntax_error(text, &error))?;
@@ -155,8 +156,8 @@ fn source_number(
     same(word).then(|| word.to_string())
 }
 
-/// Put the tables of the key `<<` in its place. Keys beside it win, then the first table that has
-/// one.
+/// Resolves YAML merge keys (`<<`). Explicit keys take precedence, followed by the merged mappings
+/// in order.
 fn merged(entries: Vec<(String, Node)>) -> Result<Vec<(String, Node)>, TranslateError> {
     let (merges, mut entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(name, _)| name == "<<");

@@ -10,14 +10,14 @@ use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
-/// Most bytes when all aliases are unfolded.
+/// Maximum size after all aliases are expanded, in bytes.
 const BYTES_MAX: u64 = 4 << 20;
-/// What a node takes besides its text.
+/// Estimated overhead of a node in addition to its text, in bytes.
 const NODE_BYTES: u64 = 32;
-/// Most levels. Compose files have about eight.
+/// Maximum nesting depth. Compose files have about eight levels.
 const DEPTH_MAX: usize = 64;
 
-/// Refuse a text that would become too large or too deep.
+/// Rejects a document that would be too large or too deeply nested once expanded.
 pub(crate) fn check(text: &str) -> Result<(), TranslateError> {
     let deep = || TranslateError::at("the file", "nested too deeply");
     if written_depth(text) > DEPTH_MAX {
@@ -47,7 +47,7 @@ fn written_depth(text: &str) -> usize {
             columns.push(column);
             deepest = deepest.max(columns.len());
             column += word.len() + 1;
-            // Only after these can another level begin in the same line.
+            // Only these tokens can be followed by another nesting level on the same line.
             if !["-", "?", ":"].contains(&word) && !word.starts_with(['&', '!']) {
                 break;
             }
@@ -65,7 +65,7 @@ enum Kind {
     Table,
 }
 
-/// A node that forgets its content as soon as it is complete.
+/// A YAML node that discards its content once it is complete, retaining only its size and depth.
 #[derive(Clone, Debug, Default)]
 struct SizedNode {
     kind: Kind,
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn bombs_are_refused_quickly() {
         check("a: &a {b: [1, 2]}\nc: *a\nd: {<<: *a}").unwrap();
-        // Each level has nine of the one before, in lists or in keys.
+        // Each level references the previous level nine times, in lists or in keys.
         let lists = (1..12).fold("l0: &l0 [x]\n".to_string(), |text, n| {
             let before = format!("*l{}, ", n - 1).repeat(9);
             format!("{text}l{n}: &l{n} [{before}]\n")

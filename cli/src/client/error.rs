@@ -78,7 +78,7 @@ impl ClientError {
         if let Some(id) = locks.and_then(|lock| lock.get("id")).and_then(Value::as_str)
             && status == StatusCode::CONFLICT
         {
-            // The API's own message is meant for programs that call it.
+            // The API's own message is written for API clients, not for CLI users.
             message = format!(
                 "a deployment is in progress ({id}). Use --force to override it, or \
                  `bramble deployments` to see its progress"
@@ -98,7 +98,7 @@ impl ClientError {
         ClientError::Refused { status, message }
     }
 
-    /// The process's exit code.
+    /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             ClientError::Unreachable { .. } => EXIT_UNREACHABLE,

@@ -21,7 +21,7 @@ pub struct Login {
     /// `host:port`.
     pub address: String,
     pub user: String,
-    /// Name of the token at the cluster.
+    /// The name under which the cluster stores the token.
     pub token_name: String,
     pub token: String,
     /// CA certificate in PEM format.
@@ -71,14 +71,14 @@ impl Logins {
         Ok(())
     }
 
-    /// Add a login, in place of an earlier one at the same address.
+    /// Adds a login, replacing any earlier login for the same address.
     pub fn put(&mut self, login: Login) {
         self.logins.retain(|known| known.address != login.address);
         self.logins.insert(0, login);
     }
 }
 
-/// SHA-256 of a certificate (DER), as browsers write it.
+/// Returns the SHA-256 fingerprint of a certificate (DER), formatted as browsers display it.
 pub fn fingerprint(certificate: &[u8]) -> String {
     let hash = Sha256::digest(certificate);
     hash.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":")

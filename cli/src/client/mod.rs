@@ -39,7 +39,7 @@ pub type Body = BoxBody<Bytes, std::io::Error>;
 /// The address of the API.
 #[derive(Clone, Debug)]
 pub enum Target {
-    /// The node's own socket: local administration, always open to root.
+    /// The local node's Unix socket, which root can always use for administration.
     Socket(PathBuf),
     /// `host:port` of any node.
     Tcp(String),
@@ -50,8 +50,8 @@ pub enum Target {
 }
 
 impl Target {
-    /// `url` if one was given (by flag or `BRAMBLE_URL`), else the node's own socket if it exists,
-    /// else the latest login, else the default address.
+    /// Selects the first available target: `url` (from the flag or `BRAMBLE_URL`), the local node's
+    /// socket, the most recent login, or the default address.
     pub fn choose(url: Option<&str>, run_dir: &Path) -> Result<Self> {
         if let Some(url) = url {
             return Ok(Self::from_url(url, &Logins::read()?)?);
@@ -64,7 +64,7 @@ impl Target {
         Ok(login.unwrap_or_else(|| Target::Tcp("127.0.0.1:8080".into())))
     }
 
-    /// The node's own socket, if it exists.
+    /// Returns the local node's socket, if it exists.
     pub fn socket(run_dir: &Path) -> Option<Self> {
         Some(run_dir.join("bramble.sock")).filter(|socket| socket.exists()).map(Target::Socket)
     }
@@ -169,7 +169,7 @@ impl Client {
         Self { target, authorization: token.map(|token| format!("Bearer {token}")) }
     }
 
-    /// A client for a login that has no token yet.
+    /// Creates a client that authenticates with a password, for a login that has no token yet.
     pub fn with_password(login: Login, password: &str) -> Self {
         let both = BASE64_STANDARD.encode(format!("{}:{password}", login.user));
         let target = Target::Https(login.into());
@@ -228,7 +228,7 @@ impl Client {
     {
         let (sender, connection) = http1::handshake(io).await.map_err(ClientError::Http)?;
         tokio::spawn(async move {
-            // The caller gets the connection's errors with the response.
+            // Connection errors reach the caller through the response.
             let _ = connection.with_upgrades().await;
         });
         Ok(sender)
@@ -256,7 +256,8 @@ impl Client {
         }
         let request = request.body(body).map_err(ClientError::Request)?;
         let answer = sender.send_request(request);
-        // While the sender exists, a request whose connection ends may wait for ever (hyper 1.12).
+        // In hyper 1.12, a request can hang forever if its connection closes while the sender is
+        // still alive.
         drop(sender);
         answer.await.map_err(ClientError::Http)
     }
@@ -332,7 +333,7 @@ impl Client {
     }
 }
 
-/// A body from bytes in memory.
+/// Creates a request body from in-memory bytes.
 pub fn full_body(bytes: &[u8]) -> Body {
     Full::new(Bytes::copy_from_slice(bytes)).map_err(|never| match never {}).boxed()
 }

@@ -1,11 +1,11 @@
-//! Turns Marathon's validation codes and regular expressions, which the API must keep, into
-//! sentences.
+//! Translates validation errors into readable sentences. For compatibility, the API itself must
+//! return Marathon's error codes and regular expressions.
 
 use bramble_protocol::rest::error::FieldError;
 
 const PATTERN_PREFIX: &str = "must fully match regular expression '";
 
-/// The start of each pattern, and its meaning.
+/// The prefix of each known regular expression, and its description.
 const PATTERNS: [(&str, &str); 3] = [
     (
         "^(([a-z0-9]",

@@ -24,7 +24,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, env = "BRAMBLE_URL", value_name = "URL")]
     pub url: Option<String>,
     /// Directory of the local node's socket [env: BRAMBLE_RUN_DIR] [default: /run/bramble]
-    // Not read from the environment here: a node must know where the value came from.
+    // clap does not read the environment variable, because a node must know the value's origin.
     #[arg(long, global = true, value_name = "DIR")]
     pub run_dir: Option<PathBuf>,
     /// Print JSON instead of a table
@@ -310,8 +310,8 @@ async fn dispatch(client: &Client, common: &GlobalArgs, verb: ClientCommand) -> 
     }
 }
 
-/// Parse a name on the command line. An empty one (an unset variable) would address something else
-/// in the API.
+/// Parses a name argument. An empty name, typically from an unset shell variable, is rejected
+/// because it would address a different API resource.
 fn name(text: &str) -> Result<String, String> {
     match text.trim() {
         "" => Err("name or ID must not be empty".into()),
@@ -319,12 +319,12 @@ fn name(text: &str) -> Result<String, String> {
     }
 }
 
-/// The API's path of an app: `/v2/apps/a/b`.
+/// Returns the API path of an app, such as `/v2/apps/a/b`.
 fn app_path(id: &str) -> String {
     format!("/v2/apps/{}", encode(id.trim_matches('/')))
 }
 
-/// Percent-encode characters that are not allowed in a path or query; `/` stays.
+/// Percent-encodes the characters that are not allowed in a path or query. Slashes are preserved.
 fn encode(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {

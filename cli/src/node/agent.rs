@@ -11,9 +11,10 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The bridge of a node with default directories; other nodes derive the name from their own.
+/// Bridge name of a node with the default directories. Other nodes derive the name from their
+/// cgroup parent.
 const BRIDGE: &str = "bramble0";
-/// The cgroup parent of such a node.
+/// Cgroup parent of a node with the default directories.
 const CGROUP_PARENT: &str = "/bramble";
 
 /// A running agent.
@@ -41,12 +42,12 @@ impl RunningAgent {
         Ok(Self { handle, shutdown: leave, serving })
     }
 
-    /// A handle for requests to the running agent.
+    /// Returns a handle for sending requests to the running agent.
     pub fn handle(&self) -> AgentHandle {
         self.handle.clone()
     }
 
-    /// Stop the agent. Apps continue, unless `bramble down` has asked to stop them too.
+    /// Stops the agent. Apps keep running, unless the shutdown was requested by `bramble down`.
     pub async fn stop(self, config: &NodeConfig) {
         let down = directories::take_down_marker(&config.run_dir);
         if down && let Err(error) = self.handle.stop_all().await {
@@ -98,8 +99,9 @@ fn agent_config(config: &NodeConfig) -> Result<AgentConfig> {
     })
 }
 
-/// Nodes in one network namespace need different bridges, as they have different cgroup parents. On
-/// a shared bridge, each node would remove the interfaces of the other's tasks.
+/// Derives the bridge name from the cgroup parent. Nodes in the same network namespace need
+/// separate bridges: on a shared bridge, each node would remove the interfaces of the other's
+/// tasks.
 fn bridge_name(cgroup_parent: &str) -> String {
     if cgroup_parent == CGROUP_PARENT {
         return BRIDGE.into();
@@ -115,7 +117,8 @@ fn bridge_name(cgroup_parent: &str) -> String {
     }
 }
 
-/// Returns whether an interface belongs to containers, so its addresses do not reach a node.
+/// Returns whether an interface belongs to container networking, in which case its addresses cannot
+/// be used to reach a node.
 pub fn is_container_link(name: &str) -> bool {
     name.starts_with("bramble") || name.starts_with("veth") || name.starts_with("docker")
 }

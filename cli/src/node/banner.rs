@@ -6,7 +6,7 @@ use bramble_master::server::Master;
 use std::io::{IsTerminal, stdout};
 use std::net::SocketAddr;
 
-/// A first app, short enough to type in one line.
+/// An example app that is short enough to fit on one command line.
 const HELLO: &str = include_str!("../../../examples/hello.json").trim_ascii();
 
 /// Returns the startup banner.
@@ -51,12 +51,12 @@ fn agent(config: &NodeConfig, http: SocketAddr) -> String {
     )
 }
 
-/// A bound address in the form in which users type it.
+/// Formats a listen address for display, using `localhost` for the wildcard address.
 fn display_address(http: SocketAddr) -> String {
     if http.ip().is_unspecified() { format!("localhost:{}", http.port()) } else { http.to_string() }
 }
 
-/// The last line, with the number of tasks that continue to run.
+/// Returns the shutdown message, with the number of tasks that keep running.
 pub fn left_running(tasks: usize) -> String {
     match tasks {
         0 => "bramble has stopped; no apps were running here\n".into(),

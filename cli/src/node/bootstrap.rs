@@ -1,9 +1,9 @@
-//! Bootstraps the cluster from a bootstrap file, or joins it if it already exists.
+//! Bootstraps the cluster from a bootstrap file, or joins the cluster if it already exists.
 //!
 //! A node cannot know whether it has the only copy of the file or whether the file was used before:
-//! an SD card may be reflashed, a file copied, a disk lost. So the node listens before it
-//! bootstraps (`silence`). If it finds the cluster later, it abandons its own bootstrap, provided
-//! that no node has joined and no user has stored anything
+//! an SD card may have been reflashed, the file copied, or a disk lost. The node therefore listens
+//! for other nodes before it bootstraps (`quiet_period`). If it discovers the cluster later, it
+//! abandons its own bootstrap, provided that no node has joined and no user has stored anything
 //! (`bramble_master::membership::provisional`).
 
 mod file;
@@ -36,7 +36,7 @@ const REQUERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Bootstraps or joins the cluster of a bootstrap file.
 pub struct Bootstrapper {
-    /// `None`: the data directory has everything from the file that is still needed.
+    /// `None` if the data directory already holds everything that is needed from the file.
     file: Option<BootstrapFile>,
     token: JoinToken,
     cluster_id: Option<String>,
@@ -126,7 +126,7 @@ impl Bootstrapper {
         }
     }
 
-    /// The id of the cluster, if it is known.
+    /// Returns the cluster ID, if known.
     pub fn cluster_id(&self) -> Option<String> {
         self.cluster_id.clone()
     }
@@ -186,8 +186,8 @@ impl Bootstrapper {
     }
 }
 
-/// Resolves when a node of the same cluster is found that has not joined this node, as long as the
-/// bootstrap can still be abandoned.
+/// Resolves when discovery finds a node of the same cluster that has not joined this node. Never
+/// resolves once the bootstrap can no longer be abandoned.
 pub async fn superseded(master: &Master, finder: &PeerFinder, own: &NodeId) -> NodeId {
     let directory = finder.directory();
     let mut changes = directory.changes();
@@ -219,7 +219,7 @@ pub fn reexec(seen_file: &Path) -> anyhow::Error {
     anyhow::Error::new(failed).context("failed to restart the node")
 }
 
-/// Keep the candidacy until all other candidates have had time to find the cluster.
+/// Withdraws the candidacy after a delay that lets all other candidates discover the cluster.
 pub fn retire(standing: Option<AnnouncementGuard>) {
     let Some(standing) = standing else { return };
     tokio::spawn(async move {

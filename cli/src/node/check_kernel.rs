@@ -10,7 +10,7 @@ use serde_json::json;
 use std::fs;
 use std::net::Ipv4Addr;
 
-/// Covered with a tmpfs in the private mount namespace.
+/// Scratch directory, over which a tmpfs is mounted in the private mount namespace.
 const SCRATCH: &str = "/run";
 /// The file systems that containers mount, with their options.
 const FILE_SYSTEMS: [(&str, &str); 7] = [

@@ -16,33 +16,36 @@ pub struct DataDirLock {
 
 impl Drop for DataDirLock {
     fn drop(&mut self) {
-        // The pid in the file is only for messages; the lock itself ends with the process.
+        // The PID in the file is only used in messages. The lock itself is released when the
+        // process exits.
         let _ = write_pid(&self.file, 0);
     }
 }
 
-/// Overwrites in place: a truncated file would lose its block, which a full disk does not give back.
+/// Overwrites the PID in place. Truncating the file would free its block, which could not be
+/// reallocated on a full disk.
 fn write_pid(file: &File, pid: u32) -> std::io::Result<()> {
     file.write_all_at(format!("{pid:<10}").as_bytes(), 0)
 }
 
-/// Create both directories (0700) and claim the data directory.
+/// Creates the run and data directories (mode 0700) and locks the data directory.
 ///
 /// # Errors
-/// Another bramble process has claimed it, or a directory cannot be created.
+/// Another bramble process holds the lock, or a directory cannot be created.
 pub fn claim(config: &NodeConfig) -> Result<DataDirLock> {
     make(&config.run_dir)?;
-    // A shared directory (`--run-dir /tmp`) keeps its mode: bramble's own files in it are private.
+    // A shared directory (`--run-dir /tmp`) keeps its mode, because bramble's own files in it are
+    // private anyway.
     if is_empty(&config.run_dir)? {
         restrict_permissions(&config.run_dir)?;
     }
     claim_data(&config.data_dir)
 }
 
-/// Create the data directory (0700) and claim it.
+/// Creates the data directory (mode 0700) and locks it.
 ///
 /// # Errors
-/// As [`claim`].
+/// Same as [`claim`].
 pub fn claim_data(data_dir: &Path) -> Result<DataDirLock> {
     make(data_dir)?;
     restrict_permissions(data_dir)?;
@@ -60,7 +63,7 @@ fn make(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))
 }
 
-/// Give only root access to a directory.
+/// Restricts access to a directory to its owner (root).
 fn restrict_permissions(dir: &Path) -> Result<()> {
     std::fs::set_permissions(dir, Permissions::from_mode(0o700))
         .with_context(|| format!("failed to set permissions on {}", dir.display()))

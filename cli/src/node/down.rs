@@ -1,4 +1,5 @@
-//! `bramble down`: stops this node's apps, whether or not bramble runs.
+//! `bramble down`: stops this node and its apps. The apps are stopped even if bramble is not
+//! running.
 
 use super::agent::stop_tasks;
 use super::directories::{DataDirLock, try_claim, write_down_marker};
@@ -45,7 +46,7 @@ pub async fn stop_for_shutdown(config: NodeConfig) -> Result<u8> {
 /// The node does not exit, or a task cannot be stopped.
 pub(super) async fn stop(config: &NodeConfig) -> Result<(DataDirLock, usize)> {
     let claim = stop_node(config, true).await?;
-    // Tasks that remain because the node was killed, or could not stop them, are stopped here.
+    // Stop any tasks that remain because the node was killed or failed to stop them.
     let stopped = stop_tasks(config).await?;
     Ok((claim, stopped))
 }

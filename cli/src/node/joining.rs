@@ -15,12 +15,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::path::Path;
 use std::time::Duration;
 
-/// Pause before all addresses are tried again.
+/// Delay between rounds of join attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay between starting attempts, so that an unresponsive address does not block the others.
 const ATTEMPT_STAGGER: Duration = Duration::from_millis(200);
 
-/// File beside the identity with the name that the cluster chose.
+/// File in the identity directory that stores the node name assigned by the cluster.
 const NAME_FILE: &str = "name";
 
 /// Loads this node's keys, or obtains them by joining or bootstrapping a cluster as `role`.
@@ -68,12 +68,13 @@ pub async fn keys(
     Ok(Keys::joined(identity)?)
 }
 
-/// Log that a token has no effect here; as a warning if it may be for another cluster.
+/// Logs that the token is ignored because the node is already a member. Logs a warning if the token
+/// may belong to another cluster.
 ///
-/// A token names a CA, not a cluster, and a cluster replaces its CA when it removes a master. So
-/// the CAs also differ for an older token of this cluster, or for one that is newer than this
-/// node's certificate. An error here would stop nodes whose settings still have the token with
-/// which they joined.
+/// A token identifies a CA, not a cluster, and a cluster rotates its CA when it removes a master.
+/// The CAs therefore also differ for a token of this cluster that is older or newer than this
+/// node's certificate. Returning an error would break nodes whose settings still contain the token
+/// they joined with.
 fn log_unused_token(known: &Identity, token: &JoinToken, config: &NodeConfig) -> Result<()> {
     if token.matches_ca(&known.ca) {
         tracing::info!("node is already a cluster member, ignoring token");
@@ -92,10 +93,10 @@ fn log_unused_token(known: &Identity, token: &JoinToken, config: &NodeConfig) ->
     Ok(())
 }
 
-/// Check that a node was created in the role in which it is to run now.
+/// Checks that the node was created with the role that it is being started in.
 ///
 /// # Errors
-/// It was created in another role.
+/// The node was created with a different role.
 pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Result<()> {
     let own = peer_of(&known.certificate)?.role;
     if own != role {
@@ -109,8 +110,8 @@ pub fn check_role(config: &NodeConfig, known: &Identity, role: NodeRole) -> Resu
     Ok(())
 }
 
-/// Store the name that the cluster gave this node. Before the certificate, because that marks the
-/// node as admitted.
+/// Saves the name that the cluster assigned to this node. Call this before saving the certificate,
+/// which marks the node as admitted.
 pub fn save_name(config: &NodeConfig, name: &str) -> Result<()> {
     if name != config.name {
         let path = bootstrap::identity_dir(&config.data_dir).join(NAME_FILE);
@@ -119,7 +120,8 @@ pub fn save_name(config: &NodeConfig, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// The name that the cluster gave this node, if its user chose none.
+/// Returns the name that the cluster assigned to this node, if any. It applies only when the user
+/// has not set a name.
 pub fn given_name(data_dir: &Path) -> Option<String> {
     let path = bootstrap::identity_dir(data_dir).join(NAME_FILE);
     std::fs::read_to_string(path).ok().filter(|name| !name.is_empty())
@@ -134,7 +136,7 @@ fn command_for(role: NodeRole) -> &'static str {
     }
 }
 
-/// Try all known masters until the cluster has admitted or refused this node.
+/// Sends join requests to all known masters until the cluster admits or rejects this node.
 pub async fn request_admission(
     config: &NodeConfig,
     role: NodeRole,
@@ -169,8 +171,8 @@ pub async fn request_admission(
                     let identity = Identity::new(key.clone(), joined.certificate, joined.ca)?;
                     return Ok((identity, joined.name));
                 }
-                // Only a refusal is final; other errors may come from a node of another cluster, or
-                // one that is still starting.
+                // Only a rejection is final. Other errors may come from a node that belongs to
+                // another cluster or is still starting.
                 Err(JoinError::Refused { reason }) => {
                     bail!("the cluster rejected this node: {reason}")
                 }

@@ -1,4 +1,4 @@
-//! Keeps spare copies of the files that identify a node, and restores them if they are damaged.
+//! Maintains backup copies of a node's identity files, and restores the files if they are corrupt.
 
 use bramble_host::SpareCopy;
 use bramble_master::membership::bootstrap::{CA_FILE, TOKEN_FILE, identity_dir};
@@ -6,10 +6,10 @@ use bramble_net::{ClusterCa, Identity, JoinToken};
 use std::path::Path;
 
 const IDENTITY_FILES: [&str; 3] = ["identity/node.key", "identity/node.crt", "identity/ca.crt"];
-/// It has no checksum or signature that would show damage.
+/// Handled separately, because this file has no checksum or signature that would reveal corruption.
 const NAME_FILE: &str = "identity/name";
 
-/// Restores the files that do not load.
+/// Restores any file that fails to load from its backup copy.
 pub fn repair(data_dir: &Path) {
     let spare = |file: &str| SpareCopy::of(data_dir.join(file));
     if Identity::load(&identity_dir(data_dir)).is_err() {
@@ -27,7 +27,7 @@ pub fn repair(data_dir: &Path) {
     spare(NAME_FILE).repair();
 }
 
-/// Updates the copies, after the files have been loaded.
+/// Updates the backup copies. Call this after the files have loaded successfully.
 pub fn save(data_dir: &Path) {
     for file in IDENTITY_FILES.into_iter().chain([CA_FILE, TOKEN_FILE, NAME_FILE]) {
         SpareCopy::of(data_dir.join(file)).save();

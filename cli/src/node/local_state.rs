@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Asks the agent at each call, once it has started.
+/// Returns a state source that queries the agent on every call. The state is empty until the agent
+/// has started.
 pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -> LocalStateSource {
     Arc::new(move || {
         let (agent, id, host) = (agent.get().cloned(), id.clone(), host.clone());
@@ -29,7 +30,7 @@ pub fn own_state(agent: Arc<OnceLock<AgentHandle>>, id: AgentId, host: String) -
     })
 }
 
-/// Measures this machine, and its tasks where it has an agent.
+/// Returns a source of resource usage for this host and, if the node has an agent, its tasks.
 pub fn measured(agent: Arc<OnceLock<AgentHandle>>, data: PathBuf, sysfs: PathBuf) -> MeasureSource {
     Arc::new(move || {
         let (agent, data, sysfs) = (agent.get().cloned(), data.clone(), sysfs.clone());
@@ -45,7 +46,8 @@ pub fn measured(agent: Arc<OnceLock<AgentHandle>>, data: PathBuf, sysfs: PathBuf
     })
 }
 
-/// HTTPS for the API of a node that is no master, with the certificate that its agent has from the leader.
+/// Returns the TLS configuration source for the API of an agent-only node. It uses the certificate
+/// that the agent received from the leader.
 pub fn https(agent: Arc<OnceLock<AgentHandle>>) -> TlsSource {
     let made: Mutex<Option<(Secret, Arc<ServerConfig>)>> = Mutex::default();
     Arc::new(move || {
@@ -106,7 +108,7 @@ fn task(
     let assignment = &own.assignment;
     let running_for = own.running_for.map(|time| u64::try_from(time.as_millis()).unwrap_or(0));
     let started_at = running_for.map(|time| Time(now.0.saturating_sub(time)));
-    // Only the cluster knows when the task was placed; it was not later than its start.
+    // Only the cluster knows when the task was scheduled, so use the start time as an upper bound.
     let staged_at = started_at.unwrap_or(assignment.app_version);
     let containers = own.containers.iter().map(|told| TaskContainer {
         status: told.clone(),

@@ -1,4 +1,4 @@
-//! The log levels of this process, set at start and changed through the API.
+//! The log levels of this process, which are set at startup and can be changed through the API.
 
 use crate::output::escape_line;
 use anyhow::{Context, Result};
@@ -14,15 +14,16 @@ use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
-/// What is logged unless `BRAMBLE_LOG` is set. When a master is down, openraft warns at every
-/// heartbeat, twenty times a second; `consensus` logs the important part once.
+/// Default log filter, used unless `BRAMBLE_LOG` is set. openraft is silenced because it warns on
+/// every heartbeat (twenty times a second) while a master is down; `consensus` logs the important
+/// part once.
 const LOG_DEFAULT: &str = "info,openraft=off,mdns_sd=error,quinn=warn";
 
-/// The log levels, and the handle by which changes take effect.
+/// The current log levels, and the handle that applies changes to the subscriber.
 pub struct Levels {
     filter: reload::Handle<Targets, Registry>,
     inner: Mutex<Inner>,
-    /// For the timers, which must not keep this alive.
+    /// A weak reference for the timers, which must not keep `Levels` alive.
     own: Weak<Levels>,
 }
 
@@ -32,9 +33,9 @@ struct Inner {
     temporary: BTreeMap<String, Temporary>,
 }
 
-/// A change that will be undone.
+/// A level change that is reverted when its timer expires.
 struct Temporary {
-    /// The level before; `None`: the logger had none of its own.
+    /// The level to restore, or `None` if the logger had no explicit level.
     before: Option<LogLevel>,
     timer: AbortHandle,
 }
@@ -55,7 +56,7 @@ impl<'w> FormatFields<'w> for EscapedFields {
 }
 
 impl Levels {
-    /// Start to log to standard error.
+    /// Initializes logging to standard error.
     pub fn init() -> Result<Arc<Levels>> {
         let wanted = std::env::var("BRAMBLE_LOG").unwrap_or_else(|_| LOG_DEFAULT.into());
         let targets: Targets =
@@ -80,7 +81,7 @@ impl Levels {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Undo a temporary change.
+    /// Reverts a temporary change.
     fn restore(&self, logger: &str) {
         let mut inner = self.lock();
         let Some(temporary) = inner.temporary.remove(logger) else { return };
@@ -92,11 +93,12 @@ impl Levels {
     fn apply(&self, inner: &Inner) {
         let own = inner.loggers.iter().map(|(name, level)| (name.clone(), filter(*level)));
         let targets = Targets::new().with_default(filter(inner.root)).with_targets(own);
-        // Fails only when the log is closed; then the change is not needed.
+        // Reloading fails only if the subscriber has been dropped, and then the change is
+        // irrelevant.
         let _ = self.filter.reload(targets);
     }
 
-    /// Wait, then undo the change of `logger`.
+    /// Starts a timer that reverts the temporary change to `logger`.
     fn restore_after(&self, logger: String, lasting: Duration) -> AbortHandle {
         let own = self.own.clone();
         let waiting = async move {
@@ -141,15 +143,15 @@ impl LogLevels for Levels {
         level: LogLevel,
         lasting: Option<Duration>,
     ) -> Result<(), LogLevelsError> {
-        // log4j's root logger, in upper or lower case; Java packages are written with dots, Rust
-        // modules with `::`.
+        // Accept the name of log4j's root logger in any case. Java packages are written with dots,
+        // Rust modules with `::`.
         let logger = if logger.eq_ignore_ascii_case(ROOT_LOGGER) { ROOT_LOGGER } else { logger };
         let mut inner = self.lock();
         let known = inner.get(logger);
         if known.is_none() && inner.loggers.len() >= LOGGERS_MAX {
             return Err(LogLevelsError::Full);
         }
-        // After a change on top of a temporary one, the level before both is restored.
+        // When temporary changes are stacked, the level from before the first change is restored.
         let earlier = inner.temporary.remove(logger);
         if let Some(earlier) = &earlier {
             earlier.timer.abort();
@@ -223,7 +225,7 @@ mod tests {
         assert_eq!(shown(&levels), "ROOT=debug a=error b::c=off", "a change starts anew");
         tokio::time::sleep(second * 11).await;
         assert_eq!(shown(&levels), "ROOT=debug a=warn b::c=off", "back to before both");
-        // A permanent change ends a temporary one.
+        // A permanent change cancels a temporary change.
         levels.set("a", LogLevel::Trace, Some(second)).unwrap();
         levels.set("a", LogLevel::Info, None).unwrap();
         tokio::time::sleep(second * 5).await;

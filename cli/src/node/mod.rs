@@ -1,4 +1,4 @@
-//! Runs a node: starts its parts in order, prints what runs, and stops on a signal.
+//! Runs a node: starts its components in order, prints the banner, and shuts down on a signal.
 
 mod agent;
 mod banner;
@@ -46,10 +46,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// Threads of a node's runtime: enough to keep two cores busy, few enough to stay small.
+/// Number of runtime worker threads: enough to use two cores, while keeping the footprint small.
 const WORKER_THREADS: usize = 2;
 
-/// Run a node's main task on a runtime of its own, with logging to standard error.
+/// Runs a node's main task on a new runtime, with logging to standard error.
 pub fn serve<F>(start: impl FnOnce(Arc<Levels>) -> F) -> Result<u8>
 where
     F: Future<Output = Result<u8>>,
@@ -68,24 +68,25 @@ where
     ended
 }
 
-/// Let all threads use one heap. By default glibc gives each thread its own, which takes a third
-/// more memory: what one thread allocates and another frees can be reused only by the first.
+/// Makes all threads share one malloc arena. By default, glibc gives each thread its own arena,
+/// which uses a third more memory: a block that another thread frees can be reused only by the
+/// thread that allocated it.
 fn share_heap() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: the call sets a number, and no other thread exists yet.
+    // SAFETY: the call only sets an allocator parameter, and no other thread exists yet.
     #[allow(unsafe_code)]
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 1);
     }
 }
 
-/// Run a node in `role` until it has to stop.
+/// Runs a node in `role` until it shuts down.
 pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) -> Result<u8> {
     let mut signals = ShutdownSignals::listen()?;
     let _claim = directories::claim(&config)?;
     reset_identity::check(&config.data_dir)?;
     key_files::repair(&config.data_dir);
-    // Ports first: if one is in use, that must be known before anything is written.
+    // Bind the ports first, so that a conflict is detected before anything is written.
     let agents = Arc::new(OnceLock::new());
     let mut api = api_config(&config, agents.clone())?;
     let listeners = api::bind(&api).await?;
@@ -93,7 +94,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     let port = Port::bind(config.quic)?;
     let key = node_key(&config.data_dir)?;
     if role != NodeRole::Master {
-        // Checked before the cluster gets to know a node that will not run.
+        // Check this before joining, so that the cluster never admits a node that cannot run.
         bramble_agent::check_run_dir(&config.run_dir, &key.node_id())?;
     }
     let endpoint = Arc::new(endpoint(port, &key)?);
@@ -171,7 +172,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
         NodeRole::Full | NodeRole::Agent => {
             let agent =
                 RunningAgent::start(&config, &identity, endpoint.clone(), links.clone()).await?;
-            // Set only once, here.
+            // This cannot fail, because the cell is only set here.
             let _ = agents.set(agent.handle());
             Some(agent)
         }
@@ -243,7 +244,7 @@ pub async fn run(mut config: NodeConfig, role: NodeRole, levels: Arc<Levels>) ->
     ended.map(|()| 0)
 }
 
-/// This node's key; it is created at the first start.
+/// Loads this node's key, generating it on the first start.
 fn node_key(data_dir: &Path) -> Result<NodeKey> {
     let directory = identity_dir(data_dir);
     std::fs::create_dir_all(&directory)
@@ -251,14 +252,14 @@ fn node_key(data_dir: &Path) -> Result<NodeKey> {
     Ok(NodeKey::load_or_create(&Identity::key_path(&directory))?)
 }
 
-/// Open the QUIC endpoint on the port, with this node's key.
+/// Opens the QUIC endpoint on `port` with this node's key.
 fn endpoint(port: Port, key: &NodeKey) -> Result<Endpoint> {
     let options =
         EndpointOptions { link_seed: Some(key.link_seed()), ..EndpointOptions::default() };
     Ok(Endpoint::from_port(port, None, options)?)
 }
 
-/// Resolves when the cluster has reported that another machine runs with this node's key.
+/// Resolves when the cluster reports that another host is using this node's key.
 async fn cloned(endpoint: &Endpoint) {
     let mut verdict = endpoint.dismissal();
     if verdict.wait_for(|said| *said == Some(Dismissal::Cloned)).await.is_err() {
@@ -273,9 +274,9 @@ fn is_removed(directory: &Directory, link: &Link) -> bool {
 /// The components that serve requests from other nodes.
 struct Components {
     master: Option<Arc<Master>>,
-    /// Set later than the others, because the agent first takes over its tasks.
+    /// Set after the other components, because the agent first adopts its running tasks.
     agent: Arc<OnceLock<AgentHandle>>,
-    /// Only on a node without an agent.
+    /// Set only on a node without an agent.
     system: Option<Arc<streams::InitClient>>,
 }
 
@@ -311,7 +312,7 @@ async fn accept_links(endpoint: Arc<Endpoint>, directory: Arc<Directory>, parts:
     }
 }
 
-/// The settings that the node's API needs.
+/// Builds the API configuration from the node's settings.
 fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result<ApiConfig> {
     Ok(ApiConfig {
         http: config.http,
@@ -320,8 +321,8 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
         open_api: config.open_api,
         open_to_external: !config.default_http,
         locals: LocalAccess {
-            // Only sudo sets this variable, and a user who started a node by sudo may become root
-            // anyway.
+            // Only sudo sets this variable, and a user who started the node with sudo can become
+            // root anyway.
             owner: std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok()),
             tasks: config.cgroup_parent.clone(),
         },
@@ -334,7 +335,7 @@ fn api_config(config: &NodeConfig, agents: Arc<OnceLock<AgentHandle>>) -> Result
     })
 }
 
-/// Open the store of artifacts, if it is enabled on this node.
+/// Opens the artifact store, if it is enabled on this node.
 fn artifacts(config: &NodeConfig) -> Result<Option<Arc<Artifacts>>> {
     if !config.artifact_store {
         return Ok(None);
@@ -345,7 +346,7 @@ fn artifacts(config: &NodeConfig) -> Result<Option<Arc<Artifacts>>> {
     Ok(Some(Arc::new(store)))
 }
 
-/// The address at which processes on this machine reach a socket bound to `bound`.
+/// Returns the address at which local processes can reach a socket bound to `bound`.
 fn reachable(bound: SocketAddr) -> SocketAddr {
     let ip = match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -88,7 +88,8 @@ pub async fn restore(config: NodeConfig, asked: Restore, as_json: bool) -> Resul
     Ok(0)
 }
 
-/// The identity of a master whose log is lost; `None` for an empty data directory.
+/// Returns the identity of a master that has lost its log, or `None` if the data directory is
+/// empty. Any other contents are an error.
 fn damaged_master(data_dir: &Path) -> Result<Option<Identity>> {
     let found = contents(data_dir)?;
     if found.is_empty() {
@@ -126,7 +127,7 @@ fn how_to_start(ran: bool, data_dir: &Path) -> String {
     format!("{start}: bramble up --data-dir {}\n", data_dir.display())
 }
 
-/// `bramble recover`: makes this master the only one, after the others were lost.
+/// `bramble recover`: makes this node the only master after the other masters were lost.
 pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8> {
     let data_dir = &config.data_dir;
     let identity = Identity::load(&identity_dir(data_dir))?.with_context(|| {
@@ -174,8 +175,8 @@ pub async fn recover(config: NodeConfig, yes: bool, as_json: bool) -> Result<u8>
 }
 
 /// Locks a master's data directory and returns whether the master was running. A running master
-/// without a leader is stopped here, while its apps continue; otherwise systemd could restart it
-/// before the data is changed.
+/// without a leader is stopped, while its apps keep running. It is stopped here rather than by the
+/// user, because systemd could otherwise restart it before the data is changed.
 async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirLock, bool)> {
     let claimed = directories::claim_data(&config.data_dir);
     let (Err(_), Some(target)) = (&claimed, Target::socket(&config.run_dir)) else {
@@ -189,7 +190,7 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirL
     let begun = Instant::now();
     loop {
         let status = match client.get("/v1/bramble/status").await {
-            // A master without a log knows nothing of the cluster.
+            // A master that has lost its log cannot serve the cluster status.
             Err(error) if error.status() == Some(StatusCode::SERVICE_UNAVAILABLE) => json!({}),
             status => status?,
         };
@@ -203,8 +204,9 @@ async fn claim_leaderless(config: &NodeConfig, own: &NodeId) -> Result<(DataDirL
     }
 }
 
-/// Which agents can return. They trust the CA of their last certificate; if that was replaced after
-/// the backup was made, the backup has an older one and cannot know of this.
+/// Returns a notice about the agents that can reconnect. Agents trust the CA of their latest
+/// certificate. If the CA was rotated after the backup was taken, the backup contains the older CA
+/// and has no record of the rotation.
 fn agents_notice(agents: &[String]) -> String {
     format!(
         "agents that can reconnect automatically: {}\nif a master was removed (rm-node) \
@@ -245,8 +247,8 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The files in a data directory, except the lock, which is created whenever the directory is
-/// claimed.
+/// Lists the files in a data directory. The lock file is excluded, because locking the directory
+/// always creates it.
 fn contents(data_dir: &Path) -> Result<Vec<String>> {
     let entries = match std::fs::read_dir(data_dir) {
         Ok(entries) => entries,
@@ -259,7 +261,7 @@ fn contents(data_dir: &Path) -> Result<Vec<String>> {
     for entry in entries {
         let name = entry.context("failed to list the data directory")?.file_name();
         let name = name.to_string_lossy().into_owned();
-        // The root of every ext4 disk has `lost+found`.
+        // Every ext4 file system has `lost+found` in its root.
         if name != LOCK_FILE && name != "lost+found" {
             names.push(name);
         }

@@ -1,7 +1,7 @@
-//! Collects addresses of other nodes in the node's directory: the one given by the user, those seen
-//! before, and those found by mDNS.
+//! Discovers other nodes and records their addresses in the peer `Directory`. Addresses come from
+//! `--join`, from earlier runs and from mDNS.
 //!
-//! None of these addresses is trusted: a node there must present a certificate of the cluster.
+//! None of these addresses is trusted: a peer must present a certificate issued by the cluster.
 
 use super::agent::is_container_link;
 use anyhow::{Context, Result};
@@ -18,11 +18,11 @@ use tokio::task::JoinHandle;
 
 /// Maximum number of addresses stored in the file.
 const ADDRESSES_MAX: usize = 16;
-/// Pauses between lookups of the `join` name: after a failure, and after a success.
+/// Delays between DNS lookups of the `--join` name, after a failure and after a success.
 const RESOLVE_RETRY: Duration = Duration::from_secs(3);
 const RESOLVE_REFRESH: Duration = Duration::from_secs(60);
 
-/// Keeps the directory up to date until this is dropped.
+/// Keeps the peer directory up to date until dropped.
 pub struct PeerFinder {
     directory: Arc<Directory>,
     /// Set once this node belongs to a cluster: nodes of other clusters are then ignored.
@@ -32,18 +32,18 @@ pub struct PeerFinder {
     probes: watch::Sender<ProbeResults>,
 }
 
-/// The results of contacting possible nodes of the cluster.
+/// The results of probing addresses that may belong to cluster nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProbeResults {
-    /// How often all known addresses were tried.
+    /// Number of completed rounds, each of which tried all known addresses.
     pub rounds: u64,
     /// Whether a node has proven that it belongs to the cluster.
     pub found_cluster: bool,
 }
 
 impl PeerFinder {
-    /// Start with `seed` (`HOST:PORT`) and the addresses in `seen_file`, and look for more: only
-    /// for nodes of `cluster`, if that is known already.
+    /// Starts discovery from `seed` (`HOST:PORT`) and the addresses in `seen_file`. If `cluster` is
+    /// known, nodes of other clusters are ignored.
     ///
     /// # Errors
     /// The seed is not of the form `HOST:PORT`.
@@ -93,12 +93,12 @@ impl PeerFinder {
         Ok(Self { directory, cluster, discovery, tasks, probes: asked })
     }
 
-    /// Whether more nodes can still be found.
+    /// Returns whether mDNS is available to discover more nodes.
     pub fn listens(&self) -> bool {
         self.discovery.is_some()
     }
 
-    /// The node's multicast DNS, if it works.
+    /// Returns the node's mDNS service, if it is available.
     pub fn discovery(&self) -> Option<&Discovery> {
         self.discovery.as_ref()
     }
@@ -112,17 +112,17 @@ impl PeerFinder {
         }
     }
 
-    /// The results so far.
+    /// Returns the probe results so far.
     pub fn probe_results(&self) -> ProbeResults {
         *self.probes.borrow()
     }
 
-    /// Record that a node has proven to be of the cluster, although it could not admit this node.
+    /// Records that a peer proved its cluster membership but could not admit this node.
     pub fn record_cluster_found(&self) {
         self.probes.send_modify(|asked| asked.found_cluster = true);
     }
 
-    /// Record that all known addresses have been tried.
+    /// Records that all known addresses have been tried once more.
     pub fn record_round(&self) {
         self.probes.send_modify(|asked| asked.rounds += 1);
     }
@@ -131,8 +131,8 @@ impl PeerFinder {
         &self.directory
     }
 
-    /// Announce this node, and from now on ignore nodes of other clusters. Without multicast, the
-    /// node still runs.
+    /// Announces this node over mDNS and starts ignoring nodes of other clusters. A failure is not
+    /// fatal: the node also runs without multicast.
     pub async fn announce(&self, own: Announcement) -> Option<AnnouncementGuard> {
         // A node never changes its cluster.
         let _ = self.cluster.set(own.cluster.clone());
@@ -166,8 +166,8 @@ impl Drop for PeerFinder {
     }
 }
 
-/// Keeps the addresses of the `join` name in the directory. The name may not resolve until the
-/// network is up or the other node is running, and its address may change.
+/// Periodically resolves the `--join` name and records its addresses in the directory. The name may
+/// not resolve until the network is up or the other node is running, and its address may change.
 async fn follow_seed(seed: String, directory: Arc<Directory>, attempted: oneshot::Sender<()>) {
     let (mut attempted, mut known) = (Some(attempted), None);
     loop {
@@ -190,14 +190,15 @@ async fn follow(mut browse: Browse, directory: Arc<Directory>, cluster: Arc<Once
         if cluster.get().is_some_and(|own| *own != found.cluster) {
             continue;
         }
-        // `found` has the best address first; the address recorded last is tried first.
+        // Iterate in reverse: `found` lists the best address first, but the address recorded last
+        // is tried first.
         for address in found.addresses.iter().rev() {
             directory.record(&found.node_id, found.role, *address);
         }
     }
 }
 
-/// Write the masters' addresses to a file whenever they change.
+/// Writes the masters' addresses to a file whenever they change.
 async fn persist_addresses(
     directory: Arc<Directory>,
     mut changes: watch::Receiver<u64>,
@@ -210,7 +211,7 @@ async fn persist_addresses(
         if lines == written {
             continue;
         }
-        // If this file is lost, one round of mDNS replaces it, so it needs no fsync.
+        // No fsync is needed, because one round of mDNS rebuilds the file if it is lost.
         match std::fs::write(&file, &lines) {
             Ok(()) => written = lines,
             Err(error) => tracing::debug!(%error, "failed to save master addresses"),

@@ -9,10 +9,10 @@ use bramble_master::membership::bootstrap;
 use clap::Args;
 use std::path::{Path, PathBuf};
 
-/// File beside the identity: another machine runs with the same key.
+/// Marker file in the identity directory, written when another host uses the same key.
 const CLONED_FILE: &str = "cloned";
-/// The directories that belong to one node of one cluster. Images, fetched files and volumes are
-/// kept.
+/// The directories that are specific to one node in one cluster. Images, fetched files and volumes
+/// are stored elsewhere and are preserved.
 const IDENTITY_DIRS: [&str; 3] = ["identity", "master", "agent"];
 
 #[derive(Args, Debug)]
@@ -34,10 +34,11 @@ pub fn mark_cloned(data_dir: &Path) -> Error {
     cloned_error(&path)
 }
 
-/// Refuse to run with a key that another machine uses: a copied log must never vote.
+/// Prevents a node that is marked as a clone from starting, because a master with a copied log must
+/// never vote.
 ///
 /// # Errors
-/// The file exists.
+/// The clone marker exists.
 pub fn check(data_dir: &Path) -> Result<()> {
     let path = marker_path(data_dir);
     if path.exists() { Err(cloned_error(&path)) } else { Ok(()) }
@@ -56,10 +57,10 @@ fn cloned_error(mark: &Path) -> Error {
     )
 }
 
-/// Remove the node's identity, its log and its ledger, after its tasks were stopped.
+/// Stops the node's tasks, then deletes its identity, Raft log and ledger.
 ///
 /// # Errors
-/// The node runs, or something cannot be removed.
+/// The node is running, or a directory cannot be removed.
 pub async fn run(config: NodeConfig, yes: bool) -> Result<u8> {
     if !config.data_dir.exists() {
         print(&format!("nothing to reset: {} does not exist\n", config.data_dir.display()))?;

@@ -1,8 +1,8 @@
-//! `bramble uninstall`: stops everything, removes what bramble created on this machine, and lists
-//! it.
+//! `bramble uninstall`: stops the node and its apps, removes everything that bramble created on
+//! this host, and prints a report.
 //!
-//! Never removes other files: it refuses a directory without a node's files, and one below which
-//! something else is mounted.
+//! To protect unrelated files, it refuses to remove a directory that contains no node files or has
+//! another file system mounted below it.
 
 use super::down;
 use crate::config::{DATA_DIR, NodeConfig};
@@ -17,28 +17,28 @@ use std::process::Command;
 
 const UNIT: &str = "bramble.service";
 const SHUTDOWN_UNIT: &str = "bramble-shutdown.service";
-/// A unit in this directory is the administrator's own; elsewhere it belongs to a package.
+/// Directory of the units installed by an administrator. Units elsewhere belong to a package.
 const OWN_UNITS: &str = "/etc/systemd/system";
-/// Exists only if systemd runs.
+/// Exists only if systemd is running.
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
 /// A node's data directory contains at least one of these.
 const DATA_MARKS: [&str; 4] = ["lock", "identity", "agent", "master"];
 /// A node's run directory contains at least one of these.
 const RUN_MARKS: [&str; 3] = ["node", "tasks", "bramble.sock"];
-/// Directories that are never removed, whatever the settings say.
+/// Directories that are never removed, regardless of the settings.
 const PROTECTED_DIRS: [&str; 12] = [
     "/", "/bin", "/boot", "/dev", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/var",
     "/var/lib",
 ];
 
-/// The arguments.
+/// The options of `bramble uninstall`.
 #[derive(Clone, Copy, Debug)]
 pub struct UninstallOptions {
     pub yes: bool,
     pub keep_data: bool,
 }
 
-/// What was removed and what was kept, for the user.
+/// The items that were removed or left in place, for the final report.
 #[derive(Default)]
 struct Report {
     removed: Vec<String>,
@@ -71,7 +71,7 @@ pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> 
         report.removed.push("the containers' bridge and its nftables table".into());
         drop(claim);
     }
-    // Forwarding stays enabled if other programs may depend on it.
+    // IP forwarding stays enabled if other software may depend on it.
     if restore_forwarding(&config.run_dir).await.unwrap_or(false) {
         report.removed.push("the ip_forward kernel setting (reset to 0)".into());
     }
@@ -91,7 +91,7 @@ pub async fn run(config: NodeConfig, asked: UninstallOptions, as_json: bool) -> 
     Ok(0)
 }
 
-/// Check that a directory may be removed; a missing one is fine.
+/// Checks that a directory is safe to remove. A missing directory is not an error.
 fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     let shown = directory.display();
     let real = match directory.canonicalize() {
@@ -108,7 +108,7 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     }
     let mounts =
         std::fs::read_to_string("/proc/self/mounts").context("failed to read the mount table")?;
-    // Mounts of running tasks are in their own namespaces and not in this list.
+    // Mounts of running tasks are in their own namespaces, so they do not appear in this table.
     match mounted_below(&mounts, &real) {
         Some(mount) => bail!(
             "{mount} is mounted below {shown}, and its files would be lost; unmount it first. \
@@ -118,10 +118,10 @@ fn check(directory: &Path, marks: &[&str]) -> Result<()> {
     }
 }
 
-/// The first mount below a directory; a mount on the directory itself does not count.
+/// Returns the first mount point below a directory. A mount on the directory itself is ignored.
 fn mounted_below(mounts: &str, directory: &Path) -> Option<String> {
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
-    // The kernel writes spaces and tabs as octal numbers.
+    // The kernel escapes spaces and tabs as octal sequences.
     let mut points = points.map(|point| point.replace("\\040", " ").replace("\\011", "\t"));
     points.find(|point| {
         let path = Path::new(point);
@@ -164,7 +164,7 @@ async fn confirm(config: &NodeConfig, asked: UninstallOptions) -> Result<bool> {
     }
 }
 
-/// The cgroup above all tasks, in every hierarchy that has it.
+/// The parent cgroup of all tasks, in every hierarchy where it exists.
 struct CgroupParent {
     directories: Vec<PathBuf>,
 }
@@ -198,8 +198,8 @@ impl CgroupParent {
 fn remove(directory: &Path, report: &mut Report) -> Result<()> {
     let shown = directory.display();
     let removed = match std::fs::remove_dir_all(directory) {
-        // The directory is a mount point, of a disk or of systemd's: it stays, but its content is
-        // removed.
+        // The directory is a mount point (a disk, or a mount created by systemd). Its contents have
+        // been removed, but the directory itself remains.
         Err(error) if error.kind() == ErrorKind::ResourceBusy => Ok(()),
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         removed => removed,
@@ -217,7 +217,7 @@ fn systemctl(arguments: &[&str]) -> Result<bool> {
         .success())
 }
 
-/// Prevent systemd from starting the node again, now and at boot.
+/// Stops the systemd unit and disables it, so that the node is not started again now or at boot.
 fn disable_unit(report: &mut Report) -> Result<()> {
     if systemctl(&["cat", UNIT])? {
         if !systemctl(&["disable", "--now", UNIT])? {
@@ -228,12 +228,12 @@ fn disable_unit(report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Files that an administrator added to the unit have the node's settings, so they are kept with
-/// its data.
+/// Removes the systemd units. Drop-in files contain the node's settings, so `keep_data` preserves
+/// them along with the data.
 fn remove_unit(keep_data: bool, report: &mut Report) -> Result<()> {
     let unit = Path::new(OWN_UNITS).join(UNIT);
     let added = Some(unit.with_extension("service.d")).filter(|_| !keep_data);
-    // It fails only if the unit is not installed.
+    // The exit status is ignored, because this fails only if the unit is not installed.
     systemctl(&["stop", SHUTDOWN_UNIT])?;
     for path in [unit, Path::new(OWN_UNITS).join(SHUTDOWN_UNIT)].into_iter().chain(added) {
         let removed = match path.is_dir() {

@@ -38,7 +38,8 @@ impl JoinProgress {
             );
         }
         let why = if strangers { OTHER_CLUSTER_HINT } else { NO_NODE_HINT };
-        // After a power cut, nodes may answer only after the first warning.
+        // After a power outage, other nodes may start responding only after the first warning, so
+        // log the new reason immediately.
         let news = strangers && self.warned == Some(NO_NODE_HINT);
         if news || self.next <= Instant::now() {
             self.next = Instant::now() + HINT_INTERVAL;

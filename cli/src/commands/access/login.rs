@@ -16,7 +16,7 @@ use nix::unistd::gethostname;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
 
-/// Days for which a login is valid.
+/// Lifetime of a login, in days.
 const DAYS: u32 = 90;
 
 #[derive(Args, Debug)]
@@ -71,7 +71,7 @@ pub async fn run(common: &GlobalArgs, args: LoginArgs) -> Result<u8> {
     };
     let host = gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '.' { c } else { '-' };
-    // Two machines may have the same name.
+    // Add a random part, because two hosts may have the same name.
     let own = RandomState::new().build_hasher().finish() as u32;
     let token_name = format!("login-{own:08x}-{host}");
     let token_name: String = token_name.chars().map(allowed).take(64).collect();

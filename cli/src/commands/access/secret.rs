@@ -81,7 +81,7 @@ async fn put(client: &Client, common: &GlobalArgs, args: PutArgs) -> Result<u8> 
     Ok(0)
 }
 
-/// Read the value from the file, a pipe or the terminal.
+/// Reads the secret's value from a file, a pipe or the terminal.
 async fn value(name: &str, file: Option<&Path>) -> Result<Secret> {
     let bytes = match file {
         Some(file) if file.as_os_str() != "-" => {

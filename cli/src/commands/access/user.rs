@@ -133,14 +133,15 @@ async fn whoami(client: &Client) -> Result<WhoAmI> {
         .context("failed to parse the response")
 }
 
-/// Users manage their own tokens without the admin role.
+/// Returns the API path of a token. A user's own tokens are under `whoami`, which does not require
+/// the admin role.
 async fn token_path(client: &Client, user: &str, token: &str) -> Result<String> {
     let own = whoami(client).await?.user.as_deref() == Some(user);
     let owner = if own { "/v1/bramble/whoami".into() } else { path(user) };
     Ok(format!("{owner}/tokens/{}", encode(token)))
 }
 
-/// The users that the client may see.
+/// Returns the users that the caller is allowed to see.
 async fn users(client: &Client) -> Result<Value> {
     let WhoAmI { user, rights } = whoami(client).await?;
     if user.is_none() || rights.get(&GroupId::root()) == Some(&Role::Admin) {
@@ -210,7 +211,7 @@ fn parse_roles(words: &[String]) -> Result<Value> {
     Ok(rights.into_iter().map(|(group, grade)| (group, ROLES[grade])).collect())
 }
 
-/// A name as the API takes it.
+/// Validates a user or token name against the API's rules.
 fn user_name(text: &str) -> Result<String, &'static str> {
     match is_user_name(text) {
         true => Ok(text.to_string()),
@@ -243,7 +244,7 @@ async fn passwd(client: &Client, common: &GlobalArgs, name: Option<String>) -> R
     done(common, &format!("changed the password of {name}\n"))
 }
 
-/// Ask for a new password twice, or read one line from a pipe.
+/// Prompts twice for a new password, or reads one line from a pipe.
 async fn password(name: &str) -> Result<String> {
     if !stdin().is_terminal() {
         return piped_line();
@@ -302,7 +303,7 @@ async fn token(client: &Client, common: &GlobalArgs, args: TokenArgs) -> Result<
     Ok(0)
 }
 
-/// Whether a token that expires at `end` got much less than the requested lifetime.
+/// Returns whether a token that expires at `end` has a much shorter lifetime than requested.
 fn expires_sooner(end: &str, lifetime_ms: u64) -> bool {
     let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() * 1000);
     timestamp::parse(end).is_some_and(|end| end.0 + DAY_MS / 2 < now + lifetime_ms)

@@ -10,7 +10,7 @@ use http::Method;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Create or replace jobs; they start when they are due.
+/// Creates or replaces jobs. Each job starts when it is due.
 pub async fn deploy(client: &Client, common: &GlobalArgs, jobs: &[Value]) -> Result<u8> {
     let put = async |job: &Value, query: &str| {
         let name = text(job, "name");

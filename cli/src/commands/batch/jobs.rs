@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use http::{Method, StatusCode};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Characters of a command in the list.
+/// Maximum number of characters of a command shown in the job list.
 const COMMAND_CHARS: usize = 40;
 
 #[derive(Args, Debug)]
@@ -88,7 +88,7 @@ pub enum JobCommand {
     },
 }
 
-/// `jobs`.
+/// Runs `bramble jobs`.
 pub async fn list(client: &Client, common: &GlobalArgs, args: JobsArgs) -> Result<u8> {
     let answer = client.get("/v1/bramble/jobs").await?;
     let jobs: Vec<JobSummary> =
@@ -171,7 +171,7 @@ fn until(time: &str) -> String {
     format!("in {}", age(u64::try_from(-seconds(time)).unwrap_or(0)))
 }
 
-/// `job`.
+/// Runs a `bramble job` subcommand.
 pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Result<u8> {
     match verb {
         JobCommand::Run { job, detach, arguments } => {
@@ -199,7 +199,8 @@ pub async fn run(client: &Client, common: &GlobalArgs, verb: JobCommand) -> Resu
             logs::run(client, logs::LogsArgs::of_task(task, follow, tail)).await
         }
         JobCommand::Show { job } => {
-            // Chronos' route reports an unknown job as a bad request.
+            // Check that the job exists first, because the Chronos endpoint reports an unknown job
+            // as a bad request.
             runs::details(client, &job).await?;
             print_json(&client.get(&format!("/v1/scheduler/job/{}", encode(&job))).await?)?;
             Ok(0)
@@ -319,7 +320,7 @@ pub(crate) async fn explain(client: &Client, common: &GlobalArgs, job: &str) -> 
     Ok(true)
 }
 
-/// When a job starts next, what its runs are doing, and how the last one ended.
+/// Describes a job's next start, its active runs and the result of its last run.
 fn why(details: &JobDetails) -> String {
     let job = &details.job;
     let next = job.next.iter().map(|at| format!(", next {}", until(at)));

@@ -13,18 +13,19 @@ use std::time::Duration;
 
 /// Interval between status checks of a run.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Exit code for a run without its own, like Docker's for a container that failed to start.
+/// Exit code for a run that produced no exit code. Docker uses the same value for a container that
+/// failed to start.
 pub const EXIT_NO_RUN: u8 = 125;
-/// The code after SIGKILL, and after Ctrl-C.
+/// Exit codes after SIGKILL and after Ctrl-C.
 const EXIT_KILLED: u8 = 128 + 9;
 const EXIT_INTERRUPTED: u8 = 128 + 2;
 
-/// The API's path of a job.
+/// Returns the API path of a job.
 pub fn path(job: &str) -> String {
     format!("/v1/bramble/jobs/{}", encode(job))
 }
 
-/// A job with its runs.
+/// Fetches a job and its runs.
 pub async fn details(client: &Client, job: &str) -> Result<JobDetails> {
     let answer = client.get(&path(job)).await?;
     serde_json::from_value(answer).context("failed to parse the response")
@@ -49,7 +50,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     let mut told = (0, String::new());
     let path = path(&started.job);
     loop {
-        // The run goes on while a leader is elected.
+        // Retry, because the run continues during a leader election.
         let answer = with_retries(|| client.get(&path)).await?;
         let details: JobDetails =
             serde_json::from_value(answer).context("failed to parse the response")?;
@@ -58,7 +59,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
             return Ok(EXIT_NO_RUN);
         };
         let ended = run.ended.is_some();
-        // A run that is waiting for a retry has the output of its last attempt.
+        // A run that is waiting for a retry still has the output of its last attempt.
         let has_output = run.state != "starting";
         if let Some(task) =
             run.task.clone().filter(|task| has_output && printed.as_ref() != Some(task))
@@ -73,7 +74,8 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
         if ended {
             return Ok(exit_code(&run));
         }
-        // Ignore digits, or the retry countdown and free resources would repeat the message.
+        // Compare without digits. Otherwise, every change in the retry countdown or in free
+        // resources would print the message again.
         let news = pending_reason(&run);
         let fact = (run.tries, news.replace(|c: char| c.is_ascii_digit() || c == '.', ""));
         if fact != told && !news.is_empty() {
@@ -84,7 +86,7 @@ async fn follow(client: &Client, started: &RunStarted) -> Result<u8> {
     }
 }
 
-/// Why a run has not started, for its user.
+/// Returns the user-facing reason why a run has not started.
 fn pending_reason(run: &RunView) -> &str {
     match run.state.as_str() {
         "starting" | "waiting" => &run.message,

@@ -175,7 +175,7 @@ fn temperature(agent: &AgentView) -> String {
     degrees.map_or_else(|| "-".into(), |degrees| format!("{degrees}C"))
 }
 
-/// Whether an agent is connected, and whether it is drained.
+/// Formats an agent's connection and drain state.
 pub(crate) fn state(agent: &AgentView) -> String {
     match (agent.connected, agent.drain.as_deref()) {
         (true, None) => "connected".into(),
@@ -185,7 +185,7 @@ pub(crate) fn state(agent: &AgentView) -> String {
     }
 }
 
-/// Characters of an id that are shown; enough to identify the agent.
+/// Number of ID characters shown, which is enough to identify an agent.
 const ID_CHARS: usize = 12;
 
 pub(crate) fn used(used: f64, total: f64) -> String {

@@ -1,4 +1,4 @@
-//! `backup`: writes everything that defines this cluster into one encrypted file.
+//! `backup`: writes the complete cluster state to a single encrypted file.
 
 use super::passphrase;
 use crate::client::{Client, full_body, response_error};
@@ -30,7 +30,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: BackupArgs) -> Resu
     if let Some(dir) = beside.filter(|dir| !dir.is_dir()) {
         bail!("{} is not a directory. Create it or choose another path", dir.display());
     }
-    // Before anything is fetched, which is useless without a passphrase.
+    // Get the passphrase first, because the download would be wasted without it.
     let passphrase = if args.unencrypted {
         None
     } else {

@@ -101,7 +101,7 @@ fn render(view: &DrainView) -> String {
     head + &table.render()
 }
 
-/// The progress of draining, printed only when it changes.
+/// Formats the drain progress, which the caller prints only when it changes.
 fn progress(view: &DrainView) -> String {
     if view.state == "open" {
         return format!("{} was undrained\n", view.host);

@@ -82,7 +82,7 @@ pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u
                     written = Some(now);
                 }
             }
-            // HAProxy keeps its current configuration.
+            // While the API is unavailable, HAProxy keeps its current configuration.
             Err(error) if !silent => {
                 print_best_effort(&format!("failed to list tasks: {error}\n"));
                 silent = true;
@@ -93,7 +93,7 @@ pub async fn run(client: &Client, _: &GlobalArgs, args: HaproxyArgs) -> Result<u
     }
 }
 
-/// Replace the file if HAProxy can read the new one.
+/// Replaces the config file if the new configuration passes `haproxy -c`.
 fn write(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
     fs::write(&new, text).with_context(|| format!("failed to write {}", new.display()))?;
@@ -115,7 +115,7 @@ fn reload(command: &str) -> Result<()> {
     }
 }
 
-/// The configuration for the tasks of `GET /v2/tasks`.
+/// Generates the configuration from a `GET /v2/tasks` response.
 fn configuration(answer: &Value) -> String {
     let mut apps: BTreeMap<(String, u64), Vec<String>> = BTreeMap::new();
     for task in answer["tasks"].as_array().into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! `masters`, `rm-node`, `token`: the nodes of the cluster, and the token to join it.
+//! `masters`, `rm-node` and `token`: manage cluster membership and the join token.
 
 use crate::client::Client;
 use crate::commands::data::volumes;
@@ -12,7 +12,7 @@ use http::Method;
 use serde_json::Value;
 use std::io::{IsTerminal, Write};
 
-/// Characters of an id that are shown; enough to identify the node.
+/// Number of ID characters shown, which is enough to identify a node.
 const ID_CHARS: usize = 12;
 
 #[derive(Args, Debug)]

@@ -1,4 +1,4 @@
-//! `nodes`: masters and agents in one list.
+//! `nodes`: lists masters and agents in a single table.
 
 use crate::client::Client;
 use crate::commands::GlobalArgs;
@@ -9,7 +9,7 @@ use bramble_protocol::native::{AgentView, MasterView};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Characters of a node ID that are shown.
+/// Number of node ID characters shown.
 const ID_CHARS: usize = 12;
 
 /// A node, which runs a master, an agent or both.

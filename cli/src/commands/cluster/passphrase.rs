@@ -1,4 +1,4 @@
-//! Reads a passphrase: from a file, or from the terminal without showing it.
+//! Reads a passphrase from a file, or from the terminal with echo disabled.
 
 use crate::commands::workloads::terminal::prompt_hidden;
 use anyhow::{Context, Result, bail};
@@ -6,11 +6,11 @@ use bramble_protocol::secret::Secret;
 use std::io::{IsTerminal, Read, stdin};
 use std::path::Path;
 
-/// Longest passphrase in bytes.
+/// Maximum passphrase length in bytes.
 const PASSPHRASE_BYTES_MAX: u64 = 4096;
 
-/// Read the passphrase from `file`, or ask for it at the terminal (twice, if it is a new one).
-/// `None`: there is neither a file nor a terminal.
+/// Reads the passphrase from `file`, or prompts for it (twice if it is `new`). Returns `None` if
+/// there is neither a file nor a terminal.
 ///
 /// # Errors
 /// The file cannot be read or is empty, or the two inputs differ.
@@ -42,7 +42,7 @@ fn non_empty(bytes: Vec<u8>) -> Result<Secret> {
     Ok(Secret::new(bytes))
 }
 
-/// Editors add a newline at the end of a file, which is not part of the passphrase.
+/// Strips trailing newlines, which editors add to files and are not part of the passphrase.
 fn trimmed(mut bytes: Vec<u8>) -> Vec<u8> {
     while matches!(bytes.last(), Some(b'\n' | b'\r')) {
         bytes.pop();

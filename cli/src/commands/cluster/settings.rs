@@ -1,4 +1,4 @@
-//! `settings`: shows and changes the settings of the whole cluster.
+//! `settings`: shows and changes cluster-wide settings.
 
 use crate::client::Client;
 use crate::commands::GlobalArgs;

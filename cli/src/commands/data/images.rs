@@ -1,4 +1,4 @@
-//! `load` and `images`.
+//! `load` and `images`: upload, list and remove container images.
 
 use crate::client::{Body, Client, response_error};
 use crate::commands::{GlobalArgs, encode};
@@ -147,15 +147,15 @@ pub(crate) fn progress_bar(bytes: Option<u64>) -> ProgressBar {
 #[error("{0}")]
 pub(crate) struct UploadRejected(String);
 
-/// The connection to the node broke before the upload was done.
+/// The connection to the node was lost before the upload completed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{0}")]
 struct UploadInterrupted(String);
 
-/// Read progress lines until the last one.
+/// Reads progress lines until the upload completes, and returns the loaded images.
 ///
 /// # Errors
-/// A [`UploadRejected`], or the connection broke.
+/// The node rejected the upload ([`UploadRejected`]), or the connection was lost.
 pub(crate) async fn follow(
     mut body: hyper::body::Incoming,
     bar: &ProgressBar,

@@ -1,4 +1,4 @@
-//! `volume`: lists persistent volumes, and removes one.
+//! `volume`: lists and removes persistent volumes.
 
 use crate::client::Client;
 use crate::commands::{GlobalArgs, encode};
@@ -11,7 +11,7 @@ use http::Method;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Characters of a timestamp that are its date.
+/// Length of the date part of a timestamp.
 const DATE_CHARS: usize = 10;
 
 #[derive(Args, Debug)]
@@ -55,7 +55,8 @@ async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// A table of the volumes on the node with this name or id prefix; empty if it has none.
+/// Renders a table of the volumes on a node, given its name or ID prefix. Returns an empty string
+/// if the node has no volumes.
 pub(crate) async fn on_node(client: &Client, node: &str) -> Result<String> {
     let answer = client.get("/v1/bramble/volumes").await?;
     let mut volumes: Vec<VolumeView> =
@@ -96,7 +97,8 @@ fn state_label(volume: &VolumeView) -> String {
     }
 }
 
-/// A message about the volumes that an app leaves behind; empty if it has none.
+/// Returns a notice about the volumes that are retained after an app is removed, or an empty string
+/// if the app has no volumes.
 pub(crate) async fn retention_notice(client: &Client, app: &str) -> Result<String> {
     let answer = client.get("/v1/bramble/volumes").await?;
     let volumes: Vec<VolumeView> =

@@ -1,5 +1,5 @@
-//! Reads files with definitions for `deploy`: an app, a pod, a group or an array of apps, as users
-//! write them or as the API returns them.
+//! Reads definition files for `deploy`. A file contains an app, a pod, a group, an array of apps or
+//! jobs, either written by hand or saved from an API response.
 
 use super::docker;
 use super::project::ProjectArgs;
@@ -14,7 +14,7 @@ use http::StatusCode;
 use serde_json::Value;
 use std::io::Read;
 
-/// The content of a file.
+/// The parsed contents of a definition file.
 #[derive(Debug, PartialEq)]
 pub enum Definition {
     One {
@@ -23,15 +23,15 @@ pub enum Definition {
         body: Value,
     },
     Apps(Value),
-    /// Jobs in Chronos' JSON.
+    /// Jobs in the Chronos JSON format.
     Jobs(Vec<Value>),
 }
 
-/// Read a file; `-` is standard input.
+/// Reads a definition file, or standard input if `file` is `-`.
 ///
 /// # Errors
-/// The file cannot be read, is not JSON, or defines nothing: the error names it and says what to
-/// do.
+/// The file cannot be read or parsed, or defines nothing. The error names the file and suggests a
+/// fix.
 pub async fn read(client: &Client, file: &str, project: &ProjectArgs) -> Result<Definition> {
     let shown = if file == "-" { "standard input" } else { file };
     let mut bytes = Vec::new();
@@ -76,7 +76,7 @@ fn unwrapped(mut value: Value) -> Value {
     }
 }
 
-/// Whether a definition is a job's, by keys that an app does not have.
+/// Returns whether a definition describes a job, based on keys that apps do not have.
 fn is_job(value: &Value) -> bool {
     let has = |key: &str| value.get(key).is_some_and(|value| !value.is_null());
     has("name") && !has("id") && ["schedule", "parents", "command"].into_iter().any(has)
@@ -126,7 +126,7 @@ fn classify(value: Value) -> Result<Definition> {
     Ok(Definition::One { kind, id, body: value })
 }
 
-/// The kind of a definition, by keys that the other kinds do not have.
+/// Infers the kind of a definition from the keys that are unique to each kind.
 fn kind_of(value: &Value) -> Kind {
     if value.get("containers").is_some() {
         Kind::Pod
@@ -151,7 +151,7 @@ impl Definition {
         }
     }
 
-    /// Every app in the definition, with its absolute id.
+    /// Returns every app in the definition, with its absolute ID.
     pub fn apps(&mut self) -> Vec<(String, &mut Value)> {
         match self {
             Definition::One { kind: Kind::App, id, body } => vec![(resolved("", id), body)],
@@ -179,7 +179,7 @@ impl Definition {
     }
 }
 
-/// The number of instances that an app should have now; `None`: the app does not exist.
+/// Returns an app's desired instance count, or `None` if the app does not exist.
 async fn count_of(client: &Client, path: &str) -> Result<Option<u64>, ClientError> {
     match client.get(path).await {
         Ok(answer) => Ok(answer.get("app").map(|app| number(app, "instances"))),
@@ -188,7 +188,7 @@ async fn count_of(client: &Client, path: &str) -> Result<Option<u64>, ClientErro
     }
 }
 
-/// Resolve an id relative to its group; `base` has no slash at its end.
+/// Resolves an ID relative to its group. `base` must not have a trailing slash.
 fn resolved(base: &str, id: &str) -> String {
     if id.starts_with('/') { id.into() } else { format!("{base}/{id}") }
 }

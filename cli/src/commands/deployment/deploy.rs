@@ -1,4 +1,4 @@
-//! `deploy`: creates or changes apps, and waits until they run or have failed.
+//! `deploy`: creates or updates apps, and optionally waits until they are running or have failed.
 
 use super::definition::{self, Definition};
 use super::project::ProjectArgs;
@@ -20,13 +20,13 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// Milliseconds between two checks of a running deployment.
+/// Poll interval for a deployment in progress, in milliseconds.
 pub(crate) const POLL_INTERVAL_MS: u64 = 200;
 /// Seconds that instances may be unschedulable before `--wait` fails. Offers take a moment to
 /// arrive after a change.
 pub(crate) const UNSCHEDULABLE_TIMEOUT_S: u64 = 5;
-/// Milliseconds for which new tasks without health checks are watched after their deployment: most
-/// commands that cannot work fail in the first second.
+/// How long to watch new tasks without health checks after their deployment finishes, in
+/// milliseconds. Most broken commands fail within the first second.
 pub(crate) const SETTLE_MS: u128 = 1_000;
 
 #[derive(Args, Debug)]
@@ -67,7 +67,8 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: DeployArgs) -> Resu
         }
         Definition::One { kind: Kind::App, id, body } => {
             let path = app_path(id);
-            // Only a POST can distinguish creating from changing without a race.
+            // Try POST first, because only POST distinguishes a create from an update without a
+            // race.
             let created = client.call(Method::POST, "/v2/apps", Some(&bytes(body))).await;
             match created {
                 Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
@@ -92,7 +93,7 @@ fn bytes(body: &Value) -> Vec<u8> {
     body.to_string().into_bytes()
 }
 
-/// Replace the app's definition by the file's: keys that are not in the file are removed.
+/// Replaces the deployed definition with the file's. Keys that are not in the file are removed.
 async fn put(
     client: &Client,
     path: &str,
@@ -106,7 +107,7 @@ async fn put(
     client.call(Method::PUT, &path, Some(&bytes(body))).await
 }
 
-/// Print which deployment was started, and wait for it if the user wants that.
+/// Prints the deployment that was started, or waits for it if `--wait` is set.
 pub async fn report(
     client: &Client,
     common: &GlobalArgs,
@@ -221,7 +222,8 @@ async fn wait_for_deployment(
     }
 }
 
-/// One line about the deployment's step and its unfinished apps, such as their image pulls.
+/// Returns a one-line summary of the deployment's current step and its unfinished apps, including
+/// details such as image pulls.
 async fn progress(client: &Client, apps: &[&str], deployment: Option<&DeploymentView>) -> String {
     let mut parts = Vec::from_iter(
         deployment.map(|one| format!("step {}/{}", one.current_step, one.total_steps)),
@@ -239,8 +241,8 @@ async fn progress(client: &Client, apps: &[&str], deployment: Option<&Deployment
     parts.join(", ")
 }
 
-/// Whether an app was configured again after the version to be deployed. Another number of instances
-/// alone replaces nothing: apps may scale themselves.
+/// Returns whether an app's configuration changed after `version`, the version being deployed. A
+/// change to only the instance count does not supersede it, because apps may autoscale.
 fn is_later(app: &Value, version: &str) -> bool {
     let wanted = timestamp::parse(version);
     let configured = app.get("versionInfo").map(|info| text(info, "lastConfigChangeAt"));
@@ -248,7 +250,7 @@ fn is_later(app: &Value, version: &str) -> bool {
     wanted.is_some() && timestamp::parse(at) > wanted
 }
 
-/// The present state of an app; `None` if it does not exist any more.
+/// Fetches the current state of an app, or `None` if the app no longer exists.
 async fn fetch_app(client: &Client, app: &str) -> Result<Option<Value>> {
     match client.get(&app_path(app)).await {
         Ok(mut answer) => Ok(answer.get_mut("app").map(Value::take)),
@@ -257,8 +259,8 @@ async fn fetch_app(client: &Client, app: &str) -> Result<Option<Value>> {
     }
 }
 
-/// Whether new tasks of this version have no health checks: their deployment is done as soon as
-/// they have started, although they may fail in the next moment.
+/// Returns whether this version has new tasks without health checks. Their deployment finishes as
+/// soon as they start, even though they may fail immediately afterwards.
 fn has_new_unchecked_tasks(app: &Value, version: &str) -> bool {
     let version = timestamp::parse(version);
     let new = |task: &Value| timestamp::parse(text(task, "version")) >= version;
@@ -268,7 +270,7 @@ fn has_new_unchecked_tasks(app: &Value, version: &str) -> bool {
         && number(app, "instances") > 0
 }
 
-/// How many instances an app still lacks, if any.
+/// Describes the shortfall if an app has fewer running or healthy instances than desired.
 fn missing(app: &Value, id: &str) -> Option<String> {
     let (wanted, running) = (number(app, "instances"), number(app, "tasksRunning"));
     if running < wanted {
@@ -281,7 +283,7 @@ fn missing(app: &Value, id: &str) -> Option<String> {
     Some(format!("{id}: {running}/{wanted} running, {healthy} healthy"))
 }
 
-/// The reason why a task of this version failed, if one did.
+/// Describes the last task failure, unless it belongs to an earlier version.
 fn failed(app: &Value, id: &str, version: &str) -> Option<String> {
     let failure = app.get("lastTaskFailure")?;
     let at = timestamp::parse(text(failure, "version"));
@@ -298,7 +300,7 @@ pub(crate) async fn scheduling_failures(client: &Client, apps: &[&str]) -> Resul
     for app in apps {
         let answer = match why::fetch(client, app).await {
             Ok(answer) => answer,
-            // The app was removed meanwhile, so nothing waits.
+            // The app has been removed, so it has no pending instances.
             Err(_) => continue,
         };
         let why: Why =
@@ -334,7 +336,7 @@ mod tests {
         let (old, new) = (json!([{"version": OLD}]), json!([{"version": OLD}, {"version": NEW}]));
         for (app, young) in [
             (app(json!([]), 1, new.clone()), true),
-            // The task has failed already, and the next one does not exist yet.
+            // The task has already failed, and its replacement does not exist yet.
             (app(json!([]), 1, json!([])), true),
             (app(json!([]), 1, old), false),
             (app(json!([]), 0, json!([])), false),

@@ -27,7 +27,8 @@ pub struct RunArgs {
     words: Vec<String>,
 }
 
-/// Whether a file's name, or else its content, is that of a compose file or a `docker run` line.
+/// Returns whether a file is a Compose file or contains `docker run` commands, based on its
+/// extension or, failing that, its content.
 pub fn is_docker_format(file: &str, content: &str) -> bool {
     let is_yaml = Path::new(file).extension().is_some_and(|end| end == "yaml" || end == "yml");
     let first = content.trim_start_matches('\u{feff}').trim_start();
@@ -81,7 +82,7 @@ async fn print_notes(client: &Client, made: &Translation) {
     }
 }
 
-/// `run IMAGE`: once, or with `-d` as an app.
+/// Implements `bramble run IMAGE`, which starts a one-off run, or creates an app with `-d`.
 pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<u8> {
     let RunWords { options, words } = match bramble_compose::split_run(&args.words) {
         Ok(read) => read,
@@ -99,7 +100,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: RunArgs) -> Result<
             );
         }
         return run_once(client, common, &words, has("rm")).await.or_else(|error| {
-            // Any other code could be that of the command.
+            // Use `EXIT_NO_RUN`, because any other code could be mistaken for the command's own.
             note!("bramble: {error:#}");
             Ok(runs::EXIT_NO_RUN)
         });

@@ -1,8 +1,8 @@
-//! Compose projects: which group a file is deployed to, and what happens to services that it no
-//! longer has.
+//! Compose projects: selects the group that a file is deployed to, and handles orphans (services
+//! that were removed from the file).
 //!
 //! Apps are labelled with their project. Earlier releases set no label and always named the group
-//! after the file's directory, so such a group is matched to a file by its services.
+//! after the file's directory, so an unlabelled group is matched to a file by comparing services.
 
 use crate::client::Client;
 use crate::commands::{list, text};
@@ -26,7 +26,8 @@ pub struct ProjectArgs {
     remove_orphans: bool,
 }
 
-/// Translate a Compose file in `directory` into the definition to deploy, and its notes.
+/// Translates a Compose file in `directory`. Returns the definition to deploy and the translation
+/// notes.
 ///
 /// # Errors
 /// The file is invalid, or its group may belong to another project.
@@ -43,7 +44,7 @@ pub(crate) async fn translate(
     let into = |group: &str| {
         bramble_compose::compose(content, group, variable).context("translation failed")
     };
-    // A file in the root directory has always been deployed under its own name.
+    // For compatibility, a file in the root directory is deployed under its project name.
     let directory = Some(directory).filter(|name| !name.is_empty()).or(named.as_deref());
     let directory = project_id(directory.unwrap_or("compose"));
     let named = named.as_deref().map(project_id);
@@ -54,7 +55,7 @@ pub(crate) async fn translate(
         Some(group) => group.clone(),
         None => cluster.group_for(&file, named.as_deref(), &directory)?,
     };
-    // Choosing the directory's group claims it for the name in the file.
+    // Deploying to the directory's group claims that group for the project named in the file.
     let project = named.filter(|_| group == directory).unwrap_or_else(|| group.clone());
     if project != group {
         note!("note: project {project} keeps its group /{group}, which has its data");
@@ -72,7 +73,7 @@ pub(crate) async fn translate(
             ),
         }
     }
-    // A group replaces all its apps, an array only those that it names.
+    // Deploying a group replaces all of its apps; deploying an array replaces only those listed.
     let definition = match (orphans.is_empty(), args.remove_orphans) {
         (true, _) => Translation::definition(made.apps.clone()),
         (false, true) => json!({ "id": format!("/{group}"), "apps": made.apps }),
@@ -81,7 +82,7 @@ pub(crate) async fn translate(
     Ok((definition, made))
 }
 
-/// The deployed apps, and the ids of all apps that have volumes, including removed ones.
+/// The deployed apps, and the IDs of all apps that have volumes, including removed apps.
 struct Cluster {
     apps: Vec<Value>,
     with_data: BTreeSet<String>,
@@ -90,7 +91,8 @@ struct Cluster {
 impl Cluster {
     async fn read(client: &Client) -> Result<Self> {
         let apps = list(&client.get("/v2/apps").await?, "apps").to_vec();
-        // Users of one group may not list volumes; their deployed apps still count.
+        // Users who are limited to a group may not list volumes. Their deployed apps are still
+        // checked for volumes.
         let volumes = client.get("/v1/bramble/volumes").await.unwrap_or_default();
         let volumes: Vec<VolumeView> = serde_json::from_value(volumes).unwrap_or_default();
         let is_stateful = |app: &&Value| {
@@ -156,7 +158,7 @@ impl Cluster {
     }
 }
 
-/// The image of each service, without its tag or digest.
+/// Maps each service to its image name, without the tag or digest.
 fn services<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, &'a str> {
     let service = |app: &'a Value| {
         let image =
@@ -171,7 +173,7 @@ fn services<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, 
 mod tests {
     use super::*;
 
-    /// `web=nginx:1 db=postgres` as apps of a group.
+    /// Builds the apps of a group from a string such as `web=nginx:1 db=postgres`.
     fn apps(group: &str, owner: Option<&str>, services: &str) -> Vec<Value> {
         let app = |(name, image)| {
             json!({"id": format!("/{group}/{name}"), "labels": {LABEL_PROJECT: owner},

@@ -56,7 +56,8 @@ async fn rollback_target(client: &Client, app: &str) -> Result<RollbackTargetVie
     }
 }
 
-/// The version before the present one: older nodes do not report which versions worked.
+/// Returns the version before the current one. This is the fallback for older nodes, which do not
+/// report which versions worked.
 async fn previous_version(client: &Client, app: &str) -> Result<RollbackTargetView> {
     let answer: Value = client.get(&format!("{}/versions", app_path(app))).await?;
     match list(&answer, "versions").get(1).and_then(Value::as_str) {

@@ -48,7 +48,7 @@ pub async fn in_progress(client: &Client) -> Result<Vec<DeploymentView>> {
     serde_json::from_value(answer).context("failed to parse the deployment list")
 }
 
-/// The deployment with this id, or the one that changes this app.
+/// Finds the deployment whose ID is `name`, or else the deployment that changes the app `name`.
 pub fn find_deployment<'a>(all: &'a [DeploymentView], name: &str) -> Result<&'a DeploymentView> {
     let touches = |deployment: &&DeploymentView| {
         deployment.apps.iter().any(|app| app.app.trim_matches('/') == name.trim_matches('/'))

@@ -11,14 +11,15 @@ use bramble_protocol::{ALERTS_FILE, codec};
 use http::StatusCode;
 use serde_json::json;
 
-/// Temperature in degrees from which a machine is reported as hot: a Raspberry Pi slows down at 80.
+/// Temperature in degrees Celsius at which a node is reported as hot. A Raspberry Pi throttles at
+/// 80.
 const HOT_C: i32 = 75;
 /// Wear percentage at which an SD card is reported as worn.
 const WORN_PERCENT: u8 = 80;
 /// Exit code when a problem was found.
 const EXIT_FOUND: u8 = 1;
 
-/// A problem of a machine.
+/// A problem found on a node.
 #[derive(Debug, PartialEq, Eq)]
 struct Finding {
     host: String,
@@ -38,7 +39,7 @@ pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
             (if status.elected { status.agents } else { Vec::new() }, status.attention)
         }
     };
-    // The other alerts are about apps, or repeat what `examine` finds.
+    // Skip the alert kinds that concern apps or duplicate the findings of `examine`.
     let alerts =
         alerts.into_iter().filter(|alert| !AlertKind::KINDS.contains(&alert.kind.as_str()));
     let alerts = alerts.map(|a| Finding { host: a.subject, what: a.what, advice: a.remedy });
@@ -55,7 +56,7 @@ pub async fn run(client: &Client, common: &GlobalArgs) -> Result<u8> {
     Ok(if found.is_empty() { 0 } else { EXIT_FOUND })
 }
 
-/// The alerts of this host's agent, which it cannot report without a leader.
+/// Reads the local agent's alerts from disk, because the agent cannot report them without a leader.
 fn local_findings(common: &GlobalArgs) -> impl Iterator<Item = Finding> {
     let bytes = std::fs::read(common.run_dir().join(ALERTS_FILE)).unwrap_or_default();
     let alerts: Vec<HostAlert> = codec::from_bytes(&bytes).unwrap_or_default();
@@ -77,7 +78,7 @@ fn render(found: &[Finding], agents: usize) -> String {
     found.iter().map(line).collect()
 }
 
-/// All problems of one machine.
+/// Returns all problems found on one node.
 fn examine(agent: &AgentView) -> Vec<Finding> {
     let finding = |(what, advice): (String, &str)| Finding {
         host: agent.name.clone(),

@@ -63,7 +63,7 @@ async fn copy(answer: Response<Incoming>, common: &GlobalArgs, args: &EventsArgs
 fn event(line: &[u8], app: Option<&str>) -> Option<Value> {
     let event: Value = serde_json::from_slice(line.strip_prefix(b"data:")?).ok()?;
     let names = |app: &str| {
-        // Also the last part of a longer id.
+        // This also matches the last segment of a longer ID.
         let wanted = format!("/{}\"", app.trim_matches('/'));
         event.to_string().contains(&wanted)
     };

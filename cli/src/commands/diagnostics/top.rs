@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// Clears a terminal, and goes to its first line.
+/// Escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[H\x1b[2J\x1b[3J";
-/// Apps that fit on a screen.
+/// Maximum number of apps shown, so that the table fits on one screen.
 const APPS_SHOWN: usize = 30;
 
 #[derive(Args, Clone, Debug)]
@@ -67,7 +67,7 @@ async fn sample(client: &Client) -> Result<Vec<NodeUsageView>> {
     serde_json::from_value(answer).context("failed to parse the response")
 }
 
-/// Cores that were busy.
+/// Returns the average number of busy cores between two CPU time samples (in milliseconds).
 fn busy(before: u64, now: u64, seconds: f64) -> f64 {
     now.saturating_sub(before) as f64 / 1000.0 / seconds
 }

@@ -1,5 +1,6 @@
-//! Apps that cannot move stop with their node. They must run again before the next node restarts,
-//! which may have the only other instances.
+//! Tracks the recovery of apps that cannot be migrated and therefore stop when their node reboots.
+//! They must be running again before the next node reboots, because that node may host their only
+//! other instances.
 
 use crate::client::Client;
 use crate::commands::workloads::{pods, ps};
@@ -8,7 +9,7 @@ use anyhow::Result;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The containers of an app or pod.
+/// Container counts of an app or pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContainerCounts {
     /// Desired count; more may run during a deployment.
@@ -50,7 +51,7 @@ pub async fn container_counts(client: &Client) -> Result<BTreeMap<String, Contai
     Ok(working)
 }
 
-/// The first of `apps` with fewer working containers than before.
+/// Returns the first of `apps` that has fewer running or healthy containers than before.
 pub fn missing<'a>(
     apps: &'a [String],
     before: &BTreeMap<String, ContainerCounts>,
@@ -82,7 +83,7 @@ mod tests {
             (all(2, 3, 2), None),
             (all(2, 1, 1), Some("/db")),
             (all(2, 2, 1), Some("/db")),
-            // The app was scaled down or removed meanwhile.
+            // The app was scaled down or removed in the meantime.
             (all(1, 1, 1), None),
             (BTreeMap::new(), None),
         ] {

@@ -10,10 +10,10 @@ use tokio::io::AsyncReadExt;
 
 /// Size of the header in bytes.
 const HEAD_BYTES: usize = 4096;
-/// Its first line. The node checks the whole file; here only version and board are needed.
+/// The first line of the header. The CLI reads only the header; the node verifies the whole file.
 const MAGIC: &str = "# bramble node update 2\n";
 
-/// An update file for the nodes of one kind of board.
+/// An OS update file for one board type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateFile {
     pub path: PathBuf,
@@ -30,8 +30,10 @@ struct Head {
 }
 
 impl UpdateFile {
+    /// Reads the header of an update file and checks the file's size against it.
+    ///
     /// # Errors
-    /// The file cannot be read, is no update file, or is incomplete.
+    /// The file cannot be read, is not an update file, or is incomplete.
     pub async fn open(path: &Path) -> Result<Self> {
         let shown = path.display();
         let mut file =
@@ -53,8 +55,8 @@ impl UpdateFile {
     }
 }
 
-/// Locks the file so that no other process on this host can start an update with it. An update
-/// keeps running after its terminal is lost.
+/// Locks the file so that no other process on this host can start an update with it. This matters
+/// because an update keeps running after its terminal disconnects.
 ///
 /// # Errors
 /// Another update with this file is running.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// A master that responded within this many seconds counts as reachable.
 const PRESENT_SECONDS: u64 = 10;
-/// Longest wait until all masters have noticed that the previous node is back.
+/// Maximum time to wait for all masters to notice that the previously updated node is back.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const VOTER: &str = "voter";
 
@@ -30,7 +30,7 @@ pub async fn check(client: &Client, id: &str) -> Result<()> {
     }
 }
 
-/// Whether a master has answered recently.
+/// Returns whether a master has responded recently.
 pub fn is_reachable(master: &MasterView) -> bool {
     master.answers || master.heard_seconds_ago.is_some_and(|ago| ago < PRESENT_SECONDS)
 }
@@ -49,7 +49,8 @@ fn restart_blocker(id: &str, views: &[OsView], masters: &[MasterView]) -> Option
     let voters: Vec<_> = masters.iter().filter(|master| master.standing == VOTER).collect();
     let mut away = voters.iter().filter(|master| master.id != id && !is_reachable(master));
     let left = voters.iter().filter(|master| master.id != id && is_reachable(master)).count();
-    // With one or two masters every restart loses quorum, so that alone does not block it.
+    // With one or two masters, every restart loses quorum, so quorum loss blocks the restart only
+    // if another voter is unreachable.
     let away = away.next().filter(|_| left <= voters.len() / 2)?;
     Some(format!(
         "{0} is unreachable, so restarting this node would lose quorum. Bring it back, or \
@@ -86,7 +87,7 @@ mod tests {
             (&[None, here], "b", None),
             (&[None, here, here], "b", None),
             (&[None, here, gone], "b", Some("rm-node c")),
-            // The node has no vote itself, or is the missing master.
+            // The node is not a voter, or is itself the unreachable master.
             (&[None, here, gone], "agent", None),
             (&[None, here, None], "c", None),
             (&[None, here, here, here, gone], "b", None),

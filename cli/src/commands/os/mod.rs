@@ -1,4 +1,4 @@
-//! `os`: shows the image that each node was started from, and installs a new one, node by node.
+//! `os`: shows the image that each node booted from, and rolls out a new image one node at a time.
 
 mod apps;
 mod file;
@@ -16,11 +16,12 @@ use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
 use std::time::{Duration, Instant};
 
-/// Pause between two checks of a cluster whose nodes restart.
+/// Interval between cluster status checks while nodes reboot.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long essential requests are retried, because restarting a node may cause an election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The slowest request makes the cluster ask every node for its slots.
+/// Timeout of a single request. It allows for the slowest request, which queries every node for its
+/// slots.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Args, Debug)]
@@ -56,7 +57,7 @@ async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T> {
     serde_json::from_value(client.get(path).await?).context("failed to parse the response")
 }
 
-/// Applies a timeout to a request, because the other node may be shutting down.
+/// Applies a timeout to a request, because the node that serves it may be shutting down.
 async fn with_timeout<T>(asked: impl Future<Output = Result<T>>) -> Result<T> {
     match tokio::time::timeout(REQUEST_TIMEOUT, asked).await {
         Ok(answer) => answer,

@@ -17,30 +17,32 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Maximum upload attempts. Writing to an SD card can load a small node so much that it loses the
-/// leader, or its own leadership, which interrupts the upload.
+/// Maximum number of upload attempts. Writing to an SD card can overload a small node so that it
+/// loses contact with the leader, or loses leadership, which interrupts the upload.
 const UPLOAD_ATTEMPTS: u32 = 5;
-/// Pause before the next try.
+/// Delay between upload attempts.
 const UPLOAD_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Longest wait until the spare slot is written after a broken upload: the same as on the node.
+/// Maximum time to wait for the spare slot to be written after an interrupted upload. Matches the
+/// timeout on the node.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a node must be healthy before its new image is confirmed.
 const HEALTHY_FOR: Duration = Duration::from_secs(5);
-/// Longest time until a node that restarts has left its cluster.
+/// Maximum time for a rebooting node to disconnect from the cluster.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum time for the local host to shut down, including its apps.
 const LOCAL_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node to update, with the options.
+/// The update of a single node, with its options.
 pub struct NodeUpdate<'a> {
     pub client: &'a Client,
     pub id: String,
     pub host: String,
     pub slots: OsSlots,
     pub file: &'a UpdateFile,
-    /// This command runs on the node and exits with it, so it cannot wait for the reboot.
+    /// Whether this command runs on the node being updated. If so, the reboot terminates the
+    /// command, which therefore cannot wait for the node.
     pub own: bool,
-    /// The node has no agent, and so no tasks to move.
+    /// Whether the node has no agent, and therefore no tasks to migrate.
     pub master_only: bool,
     pub drain: Duration,
     pub rejoin_timeout: Duration,
@@ -48,10 +50,10 @@ pub struct NodeUpdate<'a> {
     pub stage: Stage,
 }
 
-/// The progress of a node's update, needed when it is interrupted.
+/// Records how far a node's update has progressed, so that an interruption can be handled.
 #[derive(Debug, Default)]
 pub struct Stage {
-    /// Drained by this update, not by the node's owner.
+    /// Whether the node was drained by this update rather than by an operator.
     drained: AtomicBool,
     restarts: AtomicBool,
     confirmed: AtomicBool,
@@ -65,14 +67,14 @@ enum BootState {
     FellBack,
 }
 
-/// The result of an upload that was not refused.
+/// The result of an upload that the node did not reject outright.
 enum Upload {
     Done,
     Broken(anyhow::Error),
 }
 
 impl NodeUpdate<'_> {
-    /// Update the node. After an error it has its old image, or is returning to it.
+    /// Updates the node. After an error, the node is running its old image or is reverting to it.
     pub async fn update(&self) -> Result<()> {
         self.report(&format!("{} -> {}", self.slots.version, self.file.version));
         self.upload().await?;
@@ -81,14 +83,14 @@ impl NodeUpdate<'_> {
             Ok(stayed) => stayed,
             Err(error) => return Err(self.back_out(error).await),
         };
-        // Checked again: the steps before took minutes.
+        // Check again, because the previous steps may have taken minutes.
         if let Err(error) = guard::check(self.client, &self.id).await {
             return Err(self.back_out(error).await);
         }
         let spare = if self.slots.slot == "a" { "b" } else { "a" };
         self.report(&format!("rebooting into slot {spare}"));
         self.stage.restarts.store(true, Ordering::Relaxed);
-        // A node that its owner has drained stays drained.
+        // A node that an operator drained stays drained.
         let opens = self.stage.drained.load(Ordering::Relaxed);
         let path = format!("os/try?alone={}&drained={}", self.own, !opens);
         let tried = with_timeout(self.post(&path)).await;
@@ -129,7 +131,8 @@ impl NodeUpdate<'_> {
                 .into());
             }
         }
-        // Drained until then: apps must not move to a node that will restart again.
+        // Keep the node drained until the image is confirmed. Apps must not move to a node that may
+        // reboot again.
         let confirmed = retry(|| self.post("os/confirm")).await;
         confirmed.with_context(|| {
             format!(
@@ -152,12 +155,13 @@ impl NodeUpdate<'_> {
         Ok(())
     }
 
-    /// Whether the node restarts already, so that an interruption cannot leave it as it was.
+    /// Returns whether the reboot has been triggered, after which an interruption can no longer
+    /// leave the node unchanged.
     pub fn restarts(&self) -> bool {
         self.stage.restarts.load(Ordering::Relaxed)
     }
 
-    /// A hint for a node that stays drained, if it does.
+    /// Returns a hint to undrain the node if this update left it drained, or else an empty string.
     pub fn stays_drained(&self) -> String {
         match self.stage.drained.load(Ordering::Relaxed) {
             true => format!(". The node remains drained; run `bramble undrain {}`", self.host),
@@ -198,7 +202,7 @@ impl NodeUpdate<'_> {
     }
 
     async fn upload(&self) -> Result<()> {
-        // An interrupted update has started this.
+        // An earlier, interrupted update may have started writing the slot.
         if self.slots.writing && self.was_written().await {
             return Ok(());
         }
@@ -229,8 +233,8 @@ impl NodeUpdate<'_> {
         Ok(())
     }
 
-    /// Refuse to write if another update has restarted the node: its earlier spare slot then has
-    /// the image that runs now, and the other one the image to return to.
+    /// Fails if another update has rebooted the node into its other slot. The former spare slot is
+    /// then the active slot, and writing would overwrite the fallback image.
     async fn check_slot(&self) -> Result<()> {
         let view: Option<OsView> = self.fetch("os").await;
         match view.and_then(|view| view.slots) {
@@ -245,8 +249,8 @@ impl NodeUpdate<'_> {
         }
     }
 
-    /// Whether the node has written the whole image although the upload broke. If it has not
-    /// started to write yet, it never will.
+    /// Returns whether the node wrote the complete image even though the upload was interrupted. A
+    /// node that has not started writing by now never will.
     async fn was_written(&self) -> bool {
         let end = Instant::now() + WRITE_TIMEOUT;
         let mut answers_until = Instant::now() + RETRY_TIMEOUT;
@@ -258,7 +262,7 @@ impl NodeUpdate<'_> {
                     seen = true;
                     answers_until = Instant::now() + RETRY_TIMEOUT;
                 }
-                // Without having seen it written, the image may be from an earlier update.
+                // Unless the write was observed, the spare image may be from an earlier update.
                 Some(slots) => {
                     return seen && slots.spare_version == Some(self.file.version.clone());
                 }
@@ -269,7 +273,7 @@ impl NodeUpdate<'_> {
         false
     }
 
-    /// An error means that the node refuses the upload, and would refuse it again.
+    /// Makes one upload attempt. An `Err` is permanent: a retry would fail in the same way.
     async fn upload_once(&self) -> Result<Upload> {
         let file = tokio::fs::File::open(&self.file.path)
             .await
@@ -345,7 +349,7 @@ impl NodeUpdate<'_> {
     /// Returns whether the node is rebooting even though its response was lost.
     async fn is_going_down(&self) -> bool {
         if self.own {
-            // In that case this program ends here.
+            // If the local node is rebooting, this process is terminated during the sleep.
             tokio::time::sleep(LOCAL_SHUTDOWN_TIMEOUT).await;
             return false;
         }
@@ -359,8 +363,8 @@ impl NodeUpdate<'_> {
         false
     }
 
-    /// Wait until apps that stopped with the node work as before: their other instances may be on
-    /// the next one.
+    /// Waits until the apps that stopped with the node have recovered, because their other
+    /// instances may be on the next node to reboot.
     async fn wait_for_apps(
         &self,
         apps: &[String],
@@ -368,7 +372,7 @@ impl NodeUpdate<'_> {
     ) -> Result<()> {
         let until = Instant::now() + self.rejoin_timeout;
         loop {
-            // For a moment the cluster may have no leader.
+            // Ignore errors, because the cluster may briefly have no leader.
             let now = with_timeout(container_counts(self.client)).await.ok();
             let missing = now.as_ref().map(|now| missing(apps, before, now));
             if missing == Some(None) {
@@ -387,8 +391,8 @@ impl NodeUpdate<'_> {
         }
     }
 
-    /// Wait until the cluster has seen the node healthy for a while, with its new image or the old
-    /// one.
+    /// Waits until the node has been consistently healthy for a while, on either the new or the old
+    /// image.
     async fn wait(&self, spare: &str) -> Result<BootState> {
         let until = Instant::now() + self.rejoin_timeout;
         let mut seen = (BootState::NotYet, Instant::now());
@@ -406,7 +410,8 @@ impl NodeUpdate<'_> {
             let enough = match look {
                 BootState::NotYet => None,
                 BootState::New => Some(HEALTHY_FOR),
-                // A node that is shutting down may lose its leader and connect once more.
+                // Wait longer, because a node that is still shutting down may lose its leader and
+                // then reconnect briefly.
                 BootState::FellBack => Some(DISCONNECT_TIMEOUT),
             };
             if enough.is_some_and(|enough| seen.1.elapsed() >= enough) {
@@ -417,7 +422,7 @@ impl NodeUpdate<'_> {
         Ok(BootState::NotYet)
     }
 
-    /// Whether the cluster sees the node as healthy.
+    /// Returns whether the cluster reports the node as healthy.
     async fn is_healthy(&self) -> bool {
         if self.master_only {
             let masters: Option<Vec<MasterView>> = get(self.client, "/v1/bramble/masters").await;
@@ -438,7 +443,8 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Option<T> {
     with_timeout(read(client, path)).await.ok()
 }
 
-/// What a node's slots show. A node that has not restarted yet still runs from the old slot.
+/// Derives the boot state from a node's slots. The old slot indicates a fallback only if the node
+/// has `left` the cluster in between; otherwise, the node has not rebooted yet.
 fn boot_state(
     slots: Option<&OsSlots>,
     old: &str,

@@ -1,4 +1,4 @@
-//! Installs a new image on every node, one after the other.
+//! Rolls out a new OS image to the cluster, one node at a time.
 
 use super::file::{UpdateFile, lock_file};
 use super::node::{NodeUpdate, Stage};
@@ -32,17 +32,17 @@ pub struct UpdateArgs {
     drain_timeout: u64,
 }
 
-/// What to do with a node.
+/// The planned action for a node.
 #[derive(Debug, PartialEq, Eq)]
 enum Plan<'a> {
     Update(&'a UpdateFile),
-    /// The node runs this version already.
+    /// The node already runs this version.
     Done(String),
-    /// Skip the node for this reason.
+    /// The node is skipped for the given reason.
     Skip(String),
 }
 
-/// The results of all nodes.
+/// The outcome of the update for each node.
 #[derive(Default)]
 struct Report {
     updated: Vec<String>,
@@ -54,7 +54,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: UpdateArgs) -> Resu
     let (mut files, mut held) = (Vec::new(), Vec::new());
     for path in &args.files {
         files.push(UpdateFile::open(path).await?);
-        // Held until this program ends.
+        // The lock is held until the process exits.
         held.push(lock_file(path)?);
     }
     let status: Status = read(client, "/v1/bramble/status").await?;
@@ -133,8 +133,9 @@ impl Report {
     }
 }
 
-/// The present state of a node: updating those before it took minutes. If it was known before, wait
-/// for it, because a new leader may not know its agents yet.
+/// Fetches a node's current state, because updating the previous nodes took minutes. If the node
+/// reported its slots before, waits until it does so again: a new leader may not know its agents
+/// yet.
 async fn current_view(client: &Client, before: &OsView) -> Result<Option<OsView>> {
     let until = Instant::now() + RETRY_TIMEOUT;
     loop {
@@ -190,7 +191,7 @@ async fn update_interruptibly(node: &NodeUpdate<'_>, signals: &mut ShutdownSigna
     }
 }
 
-/// Id of the node on this machine, if there is one: its restart ends this program.
+/// Returns the ID of the node on this host, if any. Rebooting that node terminates this process.
 async fn local_node_id(common: &GlobalArgs) -> Option<String> {
     let own: LocalNode =
         with_timeout(read(&common.local_client()?, "/v1/bramble/node")).await.ok()?;
@@ -201,8 +202,8 @@ fn matches_name(view: &OsView, name: &str) -> bool {
     view.host == name || view.agent_id == name
 }
 
-/// The leader comes late, because its restart causes an election; this program's own node comes
-/// last, because its restart ends the program.
+/// Sorts nodes into update order. The leader comes after the other nodes, because its reboot causes
+/// an election. The local node comes last, because its reboot terminates this process.
 fn ordered(mut views: Vec<OsView>, leader: Option<&str>, own: Option<&str>) -> Vec<OsView> {
     views.sort_by_key(|view| {
         let host = Some(view.host.as_str());

@@ -1,4 +1,5 @@
-//! `apps`, `scale`, `restart`, `rm`: they work with pods too, or [`pods`] explains why not.
+//! `apps`, `scale`, `start`, `stop`, `restart` and `rm`. Pods are handled by [`pods`] where the
+//! command supports them.
 
 use super::pods;
 use crate::client::{Client, ClientError};
@@ -152,7 +153,7 @@ pub async fn stop(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result
     scale(client, common, args.scaled_to(0)).await
 }
 
-/// Scales an app or pod to the instance count of its newest version that had any.
+/// Scales an app or pod back to its most recent nonzero instance count, or to 1 if it has none.
 pub async fn start(client: &Client, common: &GlobalArgs, args: AppArgs) -> Result<u8> {
     let mut path = format!("{}/versions", app_path(&args.app));
     let (mut versions, count) = match client.get(&path).await {
@@ -181,7 +182,8 @@ pub async fn restart(client: &Client, common: &GlobalArgs, args: AppArgs) -> Res
 
 pub async fn remove(client: &Client, common: &GlobalArgs, args: RemoveArgs) -> Result<u8> {
     let RemoveArgs { app: AppArgs { app, wait, .. }, volumes, group } = args;
-    // The same default as in Marathon: users often remove an app because its deployment hangs.
+    // Force by default, as in Marathon, because users often remove an app whose deployment is
+    // stuck.
     let query = format!("?force=true&wipe={volumes}");
     if group && app.trim_matches('/').is_empty() {
         bail!("cannot remove the root group. Specify a subgroup");

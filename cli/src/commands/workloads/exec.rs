@@ -1,4 +1,4 @@
-//! `exec`: runs a command inside a task, with its input, output and exit code.
+//! `exec`: runs a command inside a task and forwards its input, output and exit code.
 
 use super::terminal;
 use crate::client::{Client, full_body, response_error};
@@ -15,9 +15,9 @@ use std::io::Write;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Bytes of input sent in one frame.
+/// Maximum number of input bytes per frame.
 const INPUT_BYTES: usize = 16 * 1024;
-/// Exit code when the output's reader has closed it: the same as after SIGPIPE.
+/// Exit code when the reader closes standard output. Matches termination by SIGPIPE.
 const EXIT_BROKEN_PIPE: u8 = 128 + 13;
 
 #[derive(Args, Debug)]
@@ -68,7 +68,7 @@ pub async fn run(client: &Client, args: ExecArgs) -> Result<u8> {
 const CLOSED: &str =
     "the connection closed before the command exited: the node stopped, or your access was revoked";
 
-/// Print output until the command has ended.
+/// Prints the command's output until it exits, and returns its exit code.
 async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
     loop {
         let said = frame::read_frame::<ExecOutput>(down).await;
@@ -92,7 +92,7 @@ async fn receive(down: &mut (impl tokio::io::AsyncRead + Unpin)) -> Result<u8> {
     }
 }
 
-/// Send what the user types, and the terminal's size when that changes.
+/// Forwards standard input and terminal size changes to the command.
 async fn send_input(mut up: impl AsyncWrite + Unpin, tty: bool) -> Result<()> {
     let mut stdin = tokio::io::stdin();
     let mut resized =

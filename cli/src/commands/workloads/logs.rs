@@ -1,4 +1,4 @@
-//! `logs`: prints the output of tasks; with several tasks, each line names its task.
+//! `logs`: prints the output of tasks. With several tasks, each line is prefixed with its task.
 
 use crate::client::{Client, ClientError, full_body, response_error, with_retries};
 use crate::commands::{app_path, encode, list, text};
@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 /// Poll interval for new tasks while following an app's output.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Characters of an instance's id that are shown.
+/// Number of instance ID characters shown in a line prefix.
 const INSTANCE_CHARS: usize = 6;
 
 #[derive(Args, Clone, Debug)]
@@ -38,23 +38,23 @@ pub struct LogsArgs {
 }
 
 impl LogsArgs {
-    /// Both outputs of one task, which may have ended.
+    /// Selects both standard output and standard error of one task, which may have exited.
     pub fn of_task(task: String, follow: bool, tail: Option<u32>) -> Self {
         Self { task, follow, stderr: false, stdout: false, tail }
     }
 }
 
-/// Print both outputs of a task until it ends.
+/// Follows a task's standard output and standard error until the task exits.
 pub async fn of_task(client: &Client, task: &str) -> Result<()> {
     run(client, LogsArgs::of_task(task.into(), true, None)).await.map(|_| ())
 }
 
-/// One output of one task.
+/// One log stream (standard output or standard error) of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Source {
     task: String,
     stderr: bool,
-    /// The stream on which it is printed.
+    /// The local stream that the log is written to.
     to: Stream,
     /// Prefix of each line.
     prefix: String,
@@ -67,7 +67,7 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
     let mut first: Vec<Source> =
         known.iter().flat_map(|task| sources(&args, task, several)).collect();
     if !several {
-        // The name as given: it may be that of a task that has ended.
+        // Use the name as given, because it may refer to a task that has exited.
         first = sources(&args, args.task.trim_start_matches('/'), false);
     }
     for source in first {
@@ -94,7 +94,7 @@ pub async fn run(client: &Client, args: LogsArgs) -> Result<u8> {
     }
 }
 
-/// The outputs of a task to print; with `several` tasks, each line gets a prefix.
+/// Returns the log streams to print for a task. With `several` tasks, each line gets a prefix.
 fn sources(args: &LogsArgs, task: &str, several: bool) -> Vec<Source> {
     let prefix = if several { prefix(task) } else { String::new() };
     let source = |stderr, to| Source { task: task.into(), stderr, to, prefix: prefix.clone() };
@@ -104,7 +104,7 @@ fn sources(args: &LogsArgs, task: &str, several: bool) -> Vec<Source> {
     }
 }
 
-/// The tasks of an app or pod; none if `name` is a task or unknown.
+/// Returns the task IDs of an app or pod, or an empty list if `name` is a task or is unknown.
 async fn tasks(client: &Client, name: &str) -> Vec<String> {
     if name.contains(".instance-") {
         return Vec::new();
@@ -120,7 +120,8 @@ async fn tasks(client: &Client, name: &str) -> Vec<String> {
     containers.map(id).filter(|id| !id.is_empty()).collect()
 }
 
-/// `web.7f3a1c | `, for a pod also with the name of the container.
+/// Returns a task's line prefix, such as `web.7f3a1c | `. For a pod, it includes the container
+/// name.
 fn prefix(task: &str) -> String {
     let Some((app, rest)) = task.split_once(".instance-") else { return format!("{task} | ") };
     let mut parts = rest.split('.');
@@ -131,7 +132,7 @@ fn prefix(task: &str) -> String {
     }
 }
 
-/// Print one output until its end. `false`: standard output is closed.
+/// Prints a log stream to its end. Returns `false` if the local output stream is closed.
 async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
     let path = format!(
         "/v1/bramble/tasks/{}/logs?stderr={}&follow={}",
@@ -163,7 +164,7 @@ async fn copy(client: Client, args: LogsArgs, source: Source) -> Result<bool> {
         let new = data.slice(known.min(data.len())..);
         known -= data.len() - new.len();
         printed += new.len();
-        // `bramble logs | head` ends when `head` ends.
+        // Stop when the reader exits, as in `bramble logs | head`.
         if !write_to(source.to, &lines.push(&new))? {
             return Ok(false);
         }

@@ -28,7 +28,7 @@ pub async fn with_hint(client: &Client, name: &str, error: Error) -> Error {
     of_job(client, name, error).await
 }
 
-/// If a command failed because there is no such app or task, point to the job of that name.
+/// Replaces a "not found" error for an app or task with a hint if `name` is a job.
 pub async fn of_job(client: &Client, name: &str, error: Error) -> Error {
     let status = StatusCode::NOT_FOUND;
     let unknown = error.downcast_ref::<ClientError>().and_then(ClientError::status) == Some(status);

@@ -12,15 +12,15 @@ use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// Header with the id of the deployment that a request started.
+/// Response header with the ID of the deployment that a request started.
 const DEPLOYMENT_HEADER: &str = "Marathon-Deployment-Id";
 
-/// The API's path of a pod: `/v2/pods/a/b`.
+/// Returns the API path of a pod, such as `/v2/pods/a/b`.
 fn pod_path(id: &str) -> String {
     format!("/v2/pods/{}", encode(id.trim_matches('/')))
 }
 
-/// `bramble pods`.
+/// Runs `bramble pods`.
 pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     let statuses = client.get("/v2/pods/::status").await?;
     if common.json {
@@ -31,7 +31,7 @@ pub async fn list(client: &Client, common: &GlobalArgs) -> Result<u8> {
     Ok(0)
 }
 
-/// The same table for `apps`; `None` if there are no pods.
+/// Renders the pod table for `bramble apps`. Returns `None` if there are no pods.
 pub async fn beside_apps(client: &Client) -> Result<Option<String>> {
     let statuses = client.get("/v2/pods/::status").await?;
     let any = statuses.as_array().is_some_and(|all| !all.is_empty());
@@ -56,21 +56,21 @@ fn table(statuses: &Value) -> Table {
     table
 }
 
-/// One container, with what `ps` shows.
+/// A pod container, with the fields that `ps` shows.
 pub struct Container {
     pub id: String,
     pub pod: String,
     pub state: String,
     pub health: &'static str,
-    /// Id of its agent.
+    /// ID of the agent that runs the container.
     pub agent: String,
     pub host: String,
     pub ports: String,
-    /// When its state last changed, as the API gives it.
+    /// API timestamp of the last state change. Empty unless the container is running.
     pub since: String,
 }
 
-/// Every container of every pod.
+/// Returns the containers of all pods.
 pub async fn containers(client: &Client) -> Result<Vec<Container>> {
     let statuses = client.get("/v2/pods/::status").await?;
     let mut all = Vec::new();
@@ -105,7 +105,8 @@ fn container(pod: &Value, instance: &Value, container: &Value) -> Container {
     }
 }
 
-/// Create a pod, or replace its definition. Without a count in the file, the pod keeps its own.
+/// Creates a pod or replaces its definition. If the file omits `scaling`, the pod keeps its current
+/// instance count.
 pub async fn deploy(
     client: &Client,
     common: &GlobalArgs,
@@ -115,7 +116,7 @@ pub async fn deploy(
 ) -> Result<u8> {
     let created = client.exchange(Method::POST, "/v2/pods", body.to_string().as_bytes()).await;
     let answer = match created {
-        // If an app has this id, the next request is refused with the same message.
+        // If the ID belongs to an app, the PUT below fails with the same message.
         Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
             let mut body = body.clone();
             if body.get("scaling").is_none_or(Value::is_null)
@@ -132,7 +133,7 @@ pub async fn deploy(
     report(client, common, answer, Some(id), wait).await
 }
 
-/// Remove a pod; `None`: it does not exist.
+/// Removes a pod. Returns `None` if the pod does not exist.
 pub async fn remove(
     client: &Client,
     common: &GlobalArgs,
@@ -147,7 +148,7 @@ pub async fn remove(
     }
 }
 
-/// Set the number of a pod's instances; `None`: the pod does not exist.
+/// Sets a pod's instance count. Returns `None` if the pod does not exist.
 pub async fn scale(
     client: &Client,
     common: &GlobalArgs,
@@ -165,8 +166,8 @@ pub async fn scale(
     report(client, common, answer, Some(id), wait).await.map(Some)
 }
 
-/// Print which deployment was started, and wait for it if the user wants that. `pod`: the pod that
-/// must run then.
+/// Prints the deployment that was started, or waits for it if `--wait` is set. `pod` names the pod
+/// that must be running afterwards, if any.
 async fn report(
     client: &Client,
     common: &GlobalArgs,
@@ -188,7 +189,7 @@ async fn report(
     Ok(0)
 }
 
-/// Wait for the end of a deployment, and for the first moments of the containers that it started.
+/// Waits for a deployment to finish and briefly watches the containers that it started.
 async fn wait_for_deployment(
     client: &Client,
     deployment: &str,
@@ -232,7 +233,7 @@ async fn wait_for_deployment(
     }
 }
 
-/// The present status of a pod; `None` if it does not exist any more.
+/// Fetches the current status of a pod, or `None` if the pod no longer exists.
 async fn fetch_status(client: &Client, id: &str) -> Result<Option<Value>> {
     match client.get(&format!("{}::status", pod_path(id))).await {
         Ok(status) => Ok(Some(status)),
@@ -241,7 +242,8 @@ async fn fetch_status(client: &Client, id: &str) -> Result<Option<Value>> {
     }
 }
 
-/// Whether a pod has no health checks, so that its containers count as working once they run.
+/// Returns whether a pod has instances but no health checks, so that its containers count as
+/// healthy as soon as they run.
 fn is_unchecked(status: &Value) -> bool {
     let containers = status.get("spec").map(|spec| items(spec, "containers")).unwrap_or_default();
     !containers.iter().any(|container| container.get("healthCheck").is_some())

@@ -56,7 +56,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: PsArgs) -> Result<u
         ]);
     }
     let containers = match pods::containers(client).await {
-        // A node without a master knows its own tasks, but not to which pods they belong.
+        // A node that cannot reach a master knows its own tasks, but not which pods they belong to.
         Err(error) if stale.is_some() => {
             stale::warn(&format!("containers of pods are not shown: {error}"));
             Vec::new()
@@ -100,20 +100,21 @@ fn exited_table(ended: &[TaskExitView]) -> Table {
     table
 }
 
-/// How often the instance has run before: its task ids end with that number, starting at 1.
+/// Returns how many times the instance ran before this task. A task ID ends with its run number,
+/// starting at 1.
 fn runs_before(task_id: &str) -> u32 {
     let run = task_id.rsplit_once('.').and_then(|(_, run)| run.parse::<u32>().ok());
     run.map_or(0, |run| run.saturating_sub(1))
 }
 
-/// The nodes' names by their agents' ids; empty if no master answers.
+/// Maps agent IDs to node names. The map is empty if no master responds.
 async fn names(client: &Client) -> BTreeMap<String, String> {
     let Ok(answer) = client.get("/v1/bramble/agents").await else { return BTreeMap::new() };
     let agents: Vec<AgentView> = serde_json::from_value(answer).unwrap_or_default();
     agents.into_iter().map(|agent| (agent.id, agent.name)).collect()
 }
 
-/// A task's state in the form that is shown: `running`.
+/// Formats a task's state for display, such as `running`.
 pub(crate) fn state(task: &Value) -> String {
     text(task, "state").trim_start_matches("TASK_").to_lowercase()
 }
@@ -127,7 +128,7 @@ pub(crate) fn health(task: &Value) -> &'static str {
     if results.iter().all(alive) { "healthy" } else { "unhealthy" }
 }
 
-/// The time since an API timestamp.
+/// Formats the time elapsed since an API timestamp.
 fn since(started: &str) -> String {
     let Some(started) = timestamp::parse(started) else { return "-".into() };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

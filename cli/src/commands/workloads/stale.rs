@@ -14,12 +14,12 @@ const STALE_HEADER: &str = "x-bramble-stale";
 pub fn reason(headers: &HeaderMap) -> Option<String> {
     headers.get(STALE_HEADER)?;
     let warning = headers.get(WARNING).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    // `110 - "text"`, the form of RFC 7234.
+    // The header has the RFC 7234 format: `110 - "text"`.
     let words = warning.split('"').nth(1).unwrap_or("this node cannot reach a master");
     Some(format!("{words}; this may be out of date"))
 }
 
-/// Print the reason on standard error, where it does not disturb programs that read the output.
+/// Prints the reason to standard error, so that it does not affect scripts that parse the output.
 pub fn warn(reason: &str) {
     note!("bramble: warning: {reason}");
 }

@@ -1,5 +1,5 @@
-//! Changes the mode of the user's terminal: raw for `exec -t`, without echo while a secret is
-//! typed. The old mode is always restored.
+//! Switches the terminal to raw mode for `exec -t`, and disables echo while a secret is typed. The
+//! previous mode is always restored.
 
 use anyhow::{Context, Result, bail};
 use nix::sys::termios::{self, LocalFlags, SetArg, Termios};
@@ -11,7 +11,7 @@ pub struct RawTerminal {
 }
 
 impl RawTerminal {
-    /// Set standard input to raw mode; `None` if it is not a terminal.
+    /// Sets standard input to raw mode. Returns `None` if it is not a terminal.
     pub fn enter() -> Result<Option<Self>> {
         if !stdin().is_terminal() {
             return Ok(None);
@@ -38,7 +38,7 @@ pub struct EchoGuard {
 }
 
 impl EchoGuard {
-    /// Turn off the echo of standard input.
+    /// Disables echo on standard input.
     pub fn begin() -> Result<Self> {
         let before = termios::tcgetattr(stdin()).context("failed to read the terminal mode")?;
         let mut silent = before.clone();
@@ -56,7 +56,7 @@ impl Drop for EchoGuard {
     }
 }
 
-/// Ask for a line at the terminal, without showing what is typed. Ctrl-C cancels and restores the terminal.
+/// Prompts for a line with echo disabled. Ctrl-C cancels the prompt and restores the terminal.
 pub async fn prompt_hidden(question: &str) -> Result<String> {
     let _silent = EchoGuard::begin()?;
     let mut prompt = stderr();
@@ -71,7 +71,7 @@ pub async fn prompt_hidden(question: &str) -> Result<String> {
         typed = typed => Some(typed),
         _ = tokio::signal::ctrl_c() => None,
     };
-    // The newline that the user typed was not shown either.
+    // Print a newline, because the user's Enter key was not echoed.
     writeln!(prompt).context("failed to write the prompt")?;
     let Some(typed) = typed else { bail!("canceled; nothing was changed") };
     let mut line = typed.context("failed to read input")?.context("failed to read input")?;
@@ -82,7 +82,7 @@ pub async fn prompt_hidden(question: &str) -> Result<String> {
 
 nix::ioctl_read_bad!(window_size, libc::TIOCGWINSZ, libc::winsize);
 
-/// Rows and columns of the terminal; 24 x 80 without a terminal.
+/// Returns the terminal's rows and columns, or 24 x 80 without a terminal.
 #[allow(unsafe_code)]
 pub fn size() -> (u16, u16) {
     let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };

@@ -1,4 +1,4 @@
-//! `versions`: lists an app's versions, and which one `rollback` would use.
+//! `versions`: lists an app's versions and marks the default target of `rollback`.
 
 use super::why;
 use crate::client::Client;
@@ -40,7 +40,7 @@ pub async fn run(client: &Client, common: &GlobalArgs, args: VersionsArgs) -> Re
     Ok(0)
 }
 
-/// The app's image, or else its command, in one line.
+/// Returns the app's image, or else its command, truncated to one short line.
 fn image_or_command(app: &Value) -> String {
     const CHARS_MAX: usize = 50;
     let image = app.pointer("/container/docker/image").and_then(Value::as_str);

@@ -1,4 +1,4 @@
-//! `why`: reports what is wrong with an app or a job, and what to do.
+//! `why`: diagnoses an app or job and suggests fixes.
 
 use crate::client::Client;
 use crate::commands::batch::jobs;
@@ -11,7 +11,7 @@ use bramble_protocol::native::{ForecastView, ObstacleView, PortConflictView, Tas
 use clap::Args;
 use serde_json::Value;
 
-/// Seconds for which a task exit still counts as a problem.
+/// How long a task exit still counts as a problem, in seconds.
 const RECENT_EXIT_S: u64 = 300;
 
 #[derive(Args, Debug)]
@@ -106,7 +106,7 @@ fn has_no_problems(why: &Why) -> bool {
         && settled
 }
 
-/// Why clients do not reach the app at a service port.
+/// Explains why clients cannot reach the app on a service port.
 fn lost_port(lost: &PortConflictView) -> Vec<String> {
     let port = lost.port;
     let app = lost.app.iter().map(|app| {

@@ -90,7 +90,8 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
             tracing::debug!(file = %shown, %error, "used bootstrap file still exists");
         }
         Err(error) => {
-            // Without the mark, the warning only comes again at the next start.
+            // If the marker cannot be written, the only effect is a repeated warning at the next
+            // start.
             let _ = std::fs::write(&mark, format!("{shown} has founded cluster {cluster_id}\n"));
             tracing::warn!(file = %shown, %error, "failed to delete used bootstrap file; this node now ignores it. Delete it \
                  manually: another node could use it to create a second cluster");
@@ -101,7 +102,7 @@ pub fn consume(config: &NodeConfig, cluster_id: &str) {
 fn remove(path: &Path) -> io::Result<()> {
     std::fs::remove_file(path)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    // The file is removed in any case. If a power cut brings it back, it will be removed again.
+    // A failed sync is harmless: if a power failure restores the file, it is deleted again.
     if let Err(error) = File::open(parent.unwrap_or(Path::new("."))).and_then(|d| d.sync_all()) {
         tracing::debug!(%error, "failed to sync deletion of bootstrap file");
     }

@@ -8,16 +8,17 @@ use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{AddressFamily, SockaddrLike};
 use std::time::{Duration, Instant};
 
-/// Time without any other node before bootstrapping. A bootstrapping node is found within two or
-/// three seconds; mDNS sends four queries in this period.
+/// How long no other node must be seen before bootstrapping. A bootstrapping node is discovered
+/// within two or three seconds, and mDNS sends four queries in this period.
 pub const QUIET_PERIOD: Duration = Duration::from_secs(10);
-/// Pause between two checks.
+/// Interval between checks.
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between checks that a higher-priority candidate still exists.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Required rounds without a response from any known address; the first may have started early.
+/// Number of probe rounds in which no known address may respond. One is not enough, because it may
+/// have started before the quiet period.
 const ROUNDS: u64 = 2;
-/// Pause before the reason for waiting is logged again.
+/// Interval at which the reason for waiting is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state of the network as seen by a bootstrap candidate.
@@ -25,11 +26,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 enum Observation {
     /// No wired or wireless network is connected, so finding no node proves nothing.
     NoNetwork,
-    /// This node is not announced yet, so the others cannot know of it.
+    /// This node has not been announced yet, so other nodes cannot discover it.
     NotAnnounced,
     /// Another candidate has priority.
     Rival,
-    /// A node of the cluster.
+    /// A node of the cluster was found.
     Cluster,
     Nobody,
 }
@@ -41,8 +42,8 @@ struct QuietPeriod {
 }
 
 impl QuietPeriod {
-    /// Whether it has lasted long enough, with `rounds` of trying all addresses so far. It begins
-    /// again whenever something is found.
+    /// Returns whether the quiet period has elapsed. `rounds` is the total number of completed
+    /// probe rounds. Any observation other than `Nobody` restarts the period.
     fn lasted(&mut self, heard: Observation, now: Instant, rounds: u64) -> bool {
         if heard != Observation::Nobody {
             self.since = None;
@@ -86,7 +87,7 @@ pub async fn wait_until_quiet(
     }
 }
 
-/// Announce that this node is a candidate, and look for others.
+/// Announces this node as a bootstrap candidate and starts browsing for other candidates.
 async fn announce_candidacy(
     finder: &PeerFinder,
     own: &BootstrapCandidate,
@@ -135,12 +136,12 @@ fn observe(
     }
 }
 
-/// Connections of this machine to a network.
+/// The host's network connectivity.
 #[derive(Clone, Copy, Debug, Default)]
 struct Network {
-    /// An interface has a carrier and an address.
+    /// Whether any interface has a carrier and an address.
     connected: bool,
-    /// One of these interfaces supports multicast.
+    /// Whether any connected interface supports multicast.
     multicast: bool,
 }
 
@@ -165,7 +166,7 @@ impl Network {
     }
 }
 
-/// Logs what this node waits for, when that changes and then at intervals.
+/// Logs why this node is waiting, whenever the reason changes and periodically after that.
 #[derive(Debug, Default)]
 struct WaitLogger {
     last_logged: Option<(Observation, Instant)>,
@@ -230,7 +231,7 @@ mod tests {
             (61, NotAnnounced, 61, false),
             (62, Nobody, 62, false),
             (71, Nobody, 71, false),
-            // The cable is removed and connected again.
+            // The cable is unplugged and reconnected.
             (72, NoNetwork, 72, false),
             (73, Nobody, 73, false),
             (82, Nobody, 82, false),
@@ -238,7 +239,7 @@ mod tests {
             (83, Nobody, 83, false),
             (92, Cluster, 92, false),
             (93, Nobody, 93, false),
-            // Trying addresses that do not answer takes longer.
+            // Probing unresponsive addresses makes a round take longer.
             (103, Nobody, 94, false),
             (104, Nobody, 95, true),
         ];
@@ -253,7 +254,7 @@ mod tests {
     fn host_with_only_loopback_is_not_connected() {
         use nix::sched::{CloneFlags, unshare};
         let inside = std::thread::spawn(|| {
-            // Without the right to create namespaces there is nothing to test.
+            // The test is skipped without permission to create namespaces.
             unshare(CloneFlags::CLONE_NEWNET).ok().map(|()| Network::now())
         });
         if let Some(network) = inside.join().expect("no panic") {
